@@ -106,7 +106,7 @@ impl Reader {
         }
         let cost = |record: &StoredRecord| match *sealed {
             true => open_cost(record, claim),
-            false if record.compressed && weight.splits(claim, record) => plain_len(record),
+            false if record.compressed && weight.splits(claim, from, record) => plain_len(record),
             false => 0,
         };
         if !allowance.take(records.iter().map(cost).fold(0, u64::saturating_add)) {

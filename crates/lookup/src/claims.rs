@@ -10,8 +10,9 @@ use queen_record::frame::FrameReader;
 use queen_record::ids::{LogId, Micros, Offset, PartitionId, TxHash};
 
 use super::{LookupError, Reader, end_of, missing};
+use crate::budget::Reserved;
 use crate::decrypt;
-use crate::record_cache::{Access, Unpacked, decompressed, detached};
+use crate::record_cache::{Access, Unpacked, decompressed, detached, shrink};
 
 /// Records are not looked into while what they may take up in the answer at most, all together, is less than this, and than this
 /// part of the room: so much of it may stay empty.
@@ -37,11 +38,11 @@ pub enum Weight {
 }
 
 impl Weight {
-    /// Whether a claim that ends inside this record decompresses it, and caches the rest.
-    pub(crate) fn splits(self, claim: &Claim, record: &StoredRecord) -> bool {
+    /// Whether a claim from `from` on that takes a part of this record decompresses it.
+    pub(crate) fn splits(self, claim: &Claim, from: Offset, record: &StoredRecord) -> bool {
         let Self::Stored = self else { return true };
-        let plain = plain_len(record);
-        let wanted = plain / u64::from(record.count.max(1)) * u64::from(claim.messages_max);
+        let (plain, rest) = (plain_len(record), end_of(record).0.saturating_sub(from.0));
+        let wanted = plain / u64::from(record.count.max(1)) * rest.min(claim.messages_max.into());
         plain >= FRAMED_SPLIT_BYTES && wanted <= record.payload.len() as u64 / FRAMED_PART
     }
 
@@ -314,11 +315,12 @@ impl Reader {
         let cached = self.cached(claim, weight, from, limit);
         let rest =
             cached.rest.map(|(next, left)| self.read_sound(log, claim.partition, next, left));
-        let (rest, damage) = match rest.transpose() {
+        let nothing = || (Vec::new(), self.empty_reservation());
+        let ((rest, _reservation), damage) = match rest.transpose() {
             Err(damage @ ReadError::Damage { .. }) if !cached.records.is_empty() => {
-                (Vec::new(), Some(damage.into()))
+                (nothing(), Some(damage.into()))
             }
-            rest => rest?.unwrap_or_default(),
+            rest => rest?.unwrap_or_else(|| (nothing(), None)),
         };
         let records = cached.followed_by(rest);
         let read = select(Some(&self.unpacked), claim, from, records, (bytes_max, weight))?;
@@ -364,8 +366,8 @@ impl Reader {
         partition: PartitionId,
         from: Offset,
         limit: ReadLimit,
-    ) -> Result<(Vec<StoredRecord>, Option<Damage>), ReadError> {
-        let damage = match self.qlog.read(log, partition, from, limit) {
+    ) -> Result<(Reserved<'_>, Option<Damage>), ReadError> {
+        let damage = match self.read((log, partition), from, limit) {
             Err(damage @ ReadError::Damage { .. }) => damage,
             whole => return whole.map(|records| (records, None)),
         };
@@ -381,7 +383,9 @@ impl Reader {
         if sound.is_empty() {
             return Err(damage);
         }
-        Ok((sound, Some(damage.into())))
+        let mut reservation = self.empty_reservation();
+        reservation.cover(&sound);
+        Ok(((sound, reservation), Some(damage.into())))
     }
 
     /// Reads the newest message of a claim that may be delivered.
@@ -415,7 +419,7 @@ impl Reader {
             return Ok(nothing(wanted));
         };
         let limit = ReadLimit { messages: 1, bytes: 1 };
-        let records = self.qlog.read(log, claim.partition, newest, limit)?;
+        let (records, _reservation) = self.read((log, claim.partition), newest, limit)?;
         if since.is_some_and(|since| records.iter().any(|record| record.created < since)) {
             return Ok(nothing(wanted));
         }
@@ -481,9 +485,16 @@ pub(crate) fn select(
     // Only a claim from an offset is known to end within the applied messages.
     if let (Some(cache), Some(last), ClaimFrom::Offset(_)) =
         (unpacked, records.last_mut(), claim.from)
-        && (next == end_of(last) || weight.splits(claim, last))
+        && (next == end_of(last) || weight.splits(claim, from, last))
     {
         cache.keep(claim.partition, from..next, last, Access::Sequential);
+    }
+    // A response holds its records until it is sent. For JSON, only small ones are still compressed.
+    for record in &mut records {
+        let is_small = record.compressed && weight != Weight::Stored;
+        if !is_small && weight.splits(claim, from, record) {
+            shrink(record, &(from..next));
+        }
     }
     Ok(ClaimRead { delivered, records, bytes, damage: None })
 }

@@ -10,6 +10,7 @@ use queen_record::frame::{Frame, FrameReader};
 use queen_record::ids::{LogId, Micros, Offset, PartitionId, QueueId};
 use queen_state::GroupFilter;
 
+use crate::budget::Reserved;
 use crate::claims::plain_len;
 use crate::{LookupError, Reader, end_of, frames_of, missing};
 
@@ -187,7 +188,7 @@ impl Reader {
         }
         let origin = Origin { id, queue: &scan.queue.0, partition: &range.name };
         while result.offsets.end < end && *budget > 0 {
-            let records = self.read_ahead(log, id, result.offsets.end..end)?;
+            let (records, _reservation) = self.read_ahead(log, id, result.offsets.end..end)?;
             if records.is_empty() {
                 result.holes.push(result.offsets.end..end);
                 result.offsets.end = end;
@@ -214,9 +215,9 @@ impl Reader {
         log: LogId,
         id: PartitionId,
         offsets: Range<Offset>,
-    ) -> Result<Vec<StoredRecord>, LookupError> {
+    ) -> Result<Reserved<'_>, LookupError> {
         let read = |messages, bytes| {
-            self.qlog.read_sparse(log, id, offsets.start, ReadLimit { messages, bytes })
+            self.read_sparse((log, id), offsets.start, ReadLimit { messages, bytes })
         };
         let messages = u32::try_from(offsets.end.0 - offsets.start.0).unwrap_or(u32::MAX);
         Ok(read(messages.min(READ_MESSAGES), READ_BYTES).or_else(|_| read(1, 1))?)

@@ -13,8 +13,8 @@ use crate::at_once::OPEN_COST;
 use crate::claims::plain_len;
 use crate::record_cache::{Access, decompressed};
 use crate::{
-    ClaimAnswer, ClaimLookup, ClaimRead, ClaimRoom, Found, LookupError, Reader, Scan, Scanned,
-    Weight, end_of, missing,
+    ClaimAnswer, ClaimLookup, ClaimRead, ClaimRoom, Found, LookupError, Reader, Reservation, Scan,
+    Scanned, Weight, end_of, missing,
 };
 
 /// The records that one pop reads to collect its matches, in decompressed bytes. Its batch ends there.
@@ -149,7 +149,9 @@ impl Reader {
         source: &mut Source<'_>,
     ) -> Result<Step, LookupError> {
         let (claim, taken) = (batch.claim, batch.read.records.len());
-        let Some(record) = self.record_of(claim, next, source)? else { return Ok(Step::GiveUp) };
+        let Some((record, _reservation)) = self.record_of(claim, next, source)? else {
+            return Ok(Step::GiveUp);
+        };
         if claim.deliver_until.is_some_and(|until| record.created > until) {
             batch.read.delivered.too_young = Some(record.created);
             return Ok(Step::End);
@@ -179,23 +181,25 @@ impl Reader {
         claim: &Claim,
         next: Offset,
         source: &Source<'_>,
-    ) -> Result<Option<StoredRecord>, LookupError> {
+    ) -> Result<Option<(StoredRecord, Reservation<'_>)>, LookupError> {
         let (partition, one) = (claim.partition, ReadLimit { messages: 1, bytes: 1 });
         if let Some(cached) = self.unpacked.peek(partition, next, one, 0) {
-            return Ok(Some(cached));
+            return Ok(Some((cached, self.empty_reservation())));
         }
         let log = self.log(claim.route, partition);
-        let records = match source {
-            Source::Disk(_) => self.qlog.read(log, partition, next, one)?,
+        let (records, reservation) = match source {
+            Source::Disk(_) => self.read((log, partition), next, one)?,
             Source::Memory(allowance) => {
                 match self.qlog.try_read_within(log, partition, (next, one), allowance)? {
-                    Some(records) if allowance.take(records.iter().map(plain_len).sum()) => records,
+                    Some(records) if allowance.take(records.iter().map(plain_len).sum()) => {
+                        (records, self.empty_reservation())
+                    }
                     _ => return Ok(None),
                 }
             }
         };
         let record = records.into_iter().find(|it| (it.base..end_of(it)).contains(&next));
-        record.map(Some).ok_or_else(|| missing(partition, next))
+        record.map(|record| Some((record, reservation))).ok_or_else(|| missing(partition, next))
     }
 
     /// Takes the batch's messages from an uncompressed record.

@@ -2,6 +2,7 @@
 #![forbid(unsafe_code)]
 
 mod at_once;
+mod budget;
 mod claims;
 #[deprecated(note = "each item names its replacement")]
 pub mod compat;
@@ -12,6 +13,8 @@ mod message;
 mod overdue;
 mod record_cache;
 
+#[doc(hidden)]
+pub use budget::Reservation;
 #[expect(deprecated, reason = "released paths")]
 pub use compat::message_of;
 pub use evaluate::{Scan, ScanRange, Scanned, ScannedRange};
@@ -243,12 +246,18 @@ pub struct Reader {
     vault: Arc<Vault>,
     /// What pops took a part of.
     unpacked: Arc<Unpacked>,
+    budget: Arc<budget::Budget>,
 }
 
 impl Reader {
     /// A reader of these logs that opens their payloads with this vault.
     pub fn new(qlog: Qlog, vault: Arc<Vault>) -> Self {
-        Self { qlog, vault, unpacked: Arc::new(Unpacked::new()) }
+        Self {
+            qlog,
+            vault,
+            unpacked: Arc::new(Unpacked::new()),
+            budget: Arc::new(budget::Budget::new()),
+        }
     }
 
     /// Records that are delivered piece by piece.
@@ -345,6 +354,8 @@ impl Reader {
                 continue;
             }
             if let Some(record) = self.qlog.record_at(log, partition, offset)? {
+                let mut reservation = self.empty_reservation();
+                reservation.cover(std::slice::from_ref(&record));
                 let all = (record.base.0..).map(Offset).zip(ids_of(&record).unwrap_or_default());
                 ids.extend(all.filter(|(at, _)| offsets.contains(at)));
             }
@@ -424,9 +435,9 @@ impl Reader {
         let mut wanted = offsets.iter().copied().peekable();
         while let Some(first) = wanted.peek().copied() {
             let limit = ReadLimit { messages: 1, bytes: 1 };
-            let records = match self.unpacked.peek(partition, first, limit, 0) {
-                Some(cached) => vec![cached],
-                None => self.qlog.read(log, partition, first, limit)?,
+            let (records, _reservation) = match self.unpacked.peek(partition, first, limit, 0) {
+                Some(cached) => (vec![cached], self.empty_reservation()),
+                None => self.read((log, partition), first, limit)?,
             };
             let record = records.first().filter(|record| record.base <= first);
             let (Some(record), Some(frames)) = (record, record.and_then(frames_of)) else {

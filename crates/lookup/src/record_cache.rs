@@ -22,6 +22,8 @@ use window::Window;
 use windows::Windows;
 
 const BYTES_MAX: u64 = 32 << 20;
+/// A smaller record is not worth a copy.
+const SHRINK_BYTES: u64 = 32 << 10;
 
 /// How a reader moves through a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -121,6 +123,19 @@ impl Unpacked {
         };
         *last = detached(&whole.last_read());
         self.0.lock().insert(partition, &whole);
+    }
+}
+
+/// Replaces a large record with a copy of its messages in `kept`, if those are at most half of it.
+pub(crate) fn shrink(record: &mut StoredRecord, kept: &Range<Offset>) {
+    let kept = kept.start.max(record.base)..kept.end.min(end_of(record));
+    let is_sparse = !kept.is_empty() && 2 * (kept.end.0 - kept.start.0) <= record.count.into();
+    if is_sparse
+        && plain_len(record) >= SHRINK_BYTES
+        && let Some(whole) = decompressed(record)
+        && let Some(window) = Window::new(whole, &kept, Access::Sequential)
+    {
+        *record = detached(&window.last_read());
     }
 }
 

@@ -74,6 +74,8 @@ pub struct StoredRecord {
 #[derive(Clone, Copy)]
 pub(crate) enum Wait<'a> {
     Yes,
+    /// Also for this function, which gets the size of each buffer of records before it is allocated.
+    Admitted(&'a dyn Fn(u64)),
     No(&'a Allowance),
 }
 
@@ -127,6 +129,24 @@ impl Qlog {
     ) -> Result<Vec<StoredRecord>, ReadError> {
         let found = self.shared.read(log, partition, from, limit, (Wait::Yes, Holes::Allowed))?;
         Ok(found.unwrap_or_default())
+    }
+
+    /// As `read`, or `read_sparse`. Calls `admit` with the size of each buffer of records before it
+    /// allocates that.
+    ///
+    /// # Errors
+    /// As `read`.
+    #[doc(hidden)]
+    pub fn read_admitted(
+        &self,
+        (log, partition): (LogId, PartitionId),
+        from: Offset,
+        limit: ReadLimit,
+        is_sparse: bool,
+        admit: &dyn Fn(u64),
+    ) -> Result<Vec<StoredRecord>, ReadError> {
+        let how = (Wait::Admitted(admit), if is_sparse { Holes::Allowed } else { Holes::Damage });
+        Ok(self.shared.read(log, partition, from, limit, how)?.unwrap_or_default())
     }
 
     /// As `read`, but only from memory; `None` when it would have to wait for the device.
@@ -382,6 +402,9 @@ impl Shared {
         for run in records.chunk_by(are_close) {
             let (Some(first), Some(last)) = (run.first(), run.last()) else { continue };
             let len = last.at + u64::from(last.len) - first.at;
+            if let Wait::Admitted(admit) = wait {
+                admit(len);
+            }
             let bytes = self.pread(file, Ext::Log, first.at, len, wait);
             let bytes = bytes.inspect_err(|_| {
                 self.note_damage(file);

@@ -124,7 +124,7 @@ impl Shared {
                 Err(error) => {
                     // Whoever changes names has changed the files too when this is free.
                     match wait {
-                        Wait::Yes => drop(found.swap.lock()),
+                        Wait::Yes | Wait::Admitted(_) => drop(found.swap.lock()),
                         Wait::No(_) if found.swap.try_lock().is_none() => return Ok(None),
                         Wait::No(_) => {}
                     }

@@ -169,10 +169,10 @@ impl Fetch {
             };
             let from = Offset(reading.next);
             let records = match cache.get(id, from, limit) {
-                Some(cached) => Ok(vec![cached]),
-                None => qlog.read_sparse(log, id, from, limit),
+                Some(cached) => Ok((vec![cached], views.reader.empty_reservation())),
+                None => views.reader.read_sparse((log, id), from, limit),
             };
-            let records = match records {
+            let (records, _reservation) = match records {
                 Ok(records) => records,
                 // What retention removed while this read may look like a gap.
                 Err(_) if !is_retained(views, id, reading.next) => {

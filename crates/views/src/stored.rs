@@ -1,11 +1,10 @@
 //! Stored messages as the reads show them: read, verified, decoded.
 
-use std::ops::Range;
+use std::ops::{Deref, Range};
 
 use bytes::Bytes;
 use queen_api::{CallError, StoredMessage};
-use queen_lookup::frames_of;
-use queen_lookup::stored_message;
+use queen_lookup::{Reservation, frames_of, stored_message};
 use queen_qlog::{ReadLimit, StoredRecord};
 use queen_record::frame::FrameReader;
 use queen_record::ids::{EntryIndex, LogId, Offset, PartitionId, TxHash};
@@ -50,11 +49,32 @@ pub(crate) fn message_at(
 ) -> Result<Option<Shown>, CallError> {
     let Some(record) = record_at(views, log, id, offset)? else { return Ok(None) };
     let mut found = None;
-    messages_with_cancelled(views, id, &record, offset.0..offset.0.saturating_add(1), |shown| {
-        found = Some(shown);
-        true
-    })?;
+    messages_with_cancelled(
+        views,
+        id,
+        &record,
+        offset.0..offset.0.saturating_add(1),
+        |mut shown| {
+            detach(&mut shown.message);
+            found = Some(shown);
+            true
+        },
+    )?;
     Ok(found)
+}
+
+/// A record that counts against the budget of all reads until it is dropped.
+pub(crate) struct ReservedRecord<'a> {
+    pub(crate) record: StoredRecord,
+    _reservation: Reservation<'a>,
+}
+
+impl Deref for ReservedRecord<'_> {
+    type Target = StoredRecord;
+
+    fn deref(&self) -> &StoredRecord {
+        &self.record
+    }
 }
 
 /// The record that holds an offset, or the first one after it.
@@ -63,11 +83,15 @@ pub(crate) fn record_at(
     log: LogId,
     id: PartitionId,
     offset: Offset,
-) -> Result<Option<StoredRecord>, CallError> {
+) -> Result<Option<ReservedRecord<'_>>, CallError> {
     let _fatal = queen_api::panic::fatal();
     let limit = ReadLimit { messages: 1, bytes: 1 };
-    let read = views.reader.qlog().read(log, id, offset, limit);
-    Ok(read.map_err(|error| views.damaged_read(error))?.into_iter().next())
+    let read = views.reader.read((log, id), offset, limit);
+    let (records, reservation) = read.map_err(|error| views.damaged_read(error))?;
+    Ok(records
+        .into_iter()
+        .next()
+        .map(|record| ReservedRecord { record, _reservation: reservation }))
 }
 
 /// Hands the messages of a record that lie in `offsets` to `take`, until it says no; returns the bytes of the buffer that

@@ -108,7 +108,7 @@ fn hash_of(
         };
         let Some(route) = route else { return Ok(None) };
         let log = views.reader.qlog().log_of(route, Some(id));
-        *last = record_at(views, log, id, offset)?.map(|record| (id, record));
+        *last = record_at(views, log, id, offset)?.map(|read| (id, read.record));
     }
     Ok(last.as_ref().and_then(find))
 }

@@ -24,6 +24,7 @@ mod host;
 mod http2;
 mod init;
 mod key_rotation;
+mod large_reads;
 mod large_writes;
 mod library;
 mod locks;

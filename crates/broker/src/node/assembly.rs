@@ -424,6 +424,7 @@ fn new_cycle(shared: &Shared, options: &NodeOptions) -> Result<Cycle, StartError
     let Data { state, reader, clock, .. } = &*shared.data;
     let budgets = shared.node.memory.budgets();
     reader.unpacked().resize(budgets.unpacked);
+    reader.limit_reads(shared.node.memory.share(8));
     let filter = DuplicateFilter::with_table_limit(budgets.filter_table);
     let state = state.read();
     let window_s = options.cycle.hash_window_min_s;
