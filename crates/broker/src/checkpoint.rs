@@ -173,6 +173,9 @@ impl Checkpoints {
         let store_bytes = store.map_bytes().map_or(0, |map| map.used);
         self.handles.progress.store_bytes.store(store_bytes, Ordering::Relaxed);
         let now = self.started.elapsed();
+        if self.handles.account.is_full() || self.handles.account.is_tight() {
+            self.pace.end_rest();
+        }
         if let Some(request) = backup {
             // A backup gets its own checkpoint, which is younger than the request.
             match claim_for_point(&self.handles) {
@@ -183,7 +186,8 @@ impl Checkpoints {
             if let Some(claim) = self.claim_if_changed() {
                 self.cut(claim, load, None);
             } else {
-                self.written(now, &load, 0);
+                self.pace.point_left_out(now, self.started.elapsed(), &load);
+                self.schedule_merge(0);
             }
         } else if self.pace.may_merge(now) {
             self.merge(store)?;
@@ -218,16 +222,16 @@ impl Checkpoints {
         drop(claim);
         let took = self.started.elapsed().saturating_sub(at);
         self.handles.metrics.durable_point_seconds.record(took.as_secs_f64());
-        self.written(at, &load, bytes);
+        self.pace.point_written(at, self.started.elapsed(), &load);
+        self.schedule_merge(bytes);
         match backup {
             Some(request) => self.stager.serve(&self.handles, (&point, term), store, request),
             None => Ok(()),
         }
     }
 
-    /// Tells the pace of a checkpoint, which may have been left out.
-    fn written(&mut self, begun: Duration, load: &ReplayLoad, bytes: u64) {
-        self.pace.point_written(begun, self.started.elapsed(), load);
+    /// `bytes` are those of the last checkpoint.
+    fn schedule_merge(&mut self, bytes: u64) {
         let has_room = || self.handles.account.check(Purpose::Backup, 2 * self.burst_bytes).is_ok();
         self.pace.schedule_merge(bytes, has_room);
     }

@@ -2,10 +2,12 @@
 //!
 //! A point bounds what a start has to do again. It is due when that would take a second or the changed rows are many, and at
 //! the latest when the settings say. But points cost the disk something that the logs share, so the time between two is at
-//! least four times what the last one took. Where that and the settings disagree:
+//! least four times what the shorter of the last two took: one stall of the disk is no reason to rest. Where that and
+//! the settings disagree:
 //!
 //! - the ceiling of log bytes holds always: it is what bounds the replay, and the room that reclaim waits for;
 //! - the ceiling of time gives way: on a disk on which a point takes half a second, one is written every two seconds.
+//!   It does not while the volume is nearly full, because reclaim waits for points.
 //!
 //! Merges put nothing at risk and have no hurry: they take a quarter of the time at most. When writes outrun them
 //! all the same, the store catches up by itself.
@@ -22,7 +24,7 @@ const REPLAY_GOAL: Duration = Duration::from_secs(1);
 const REPLAY_BYTES_PER_S: u64 = 100 << 20;
 /// So many changed rows make a point due: about 64 MiB of stored rows.
 const DIRTY_ROWS_GOAL: u64 = 500_000;
-/// Time between two points, in times of the last one.
+/// Time between two points, in times of the shorter of the last two.
 const REST_TIMES: u32 = 4;
 /// Time between two transactions of a merge, in times of the last one, and at least.
 const MERGE_REST_TIMES: u32 = 3;
@@ -70,6 +72,9 @@ pub(super) struct Pace {
     is_asked: bool,
     /// When the last point began and ended.
     last: (Duration, Duration),
+    /// How long the last point took that was not left out.
+    last_took: Duration,
+    rest: Duration,
     at_last: ReplayLoad,
     /// When the store may merge; `None` until a checkpoint allows it again.
     merge_at: Option<Duration>,
@@ -86,6 +91,8 @@ impl Pace {
             goals,
             is_asked: false,
             last,
+            last_took: Duration::ZERO,
+            rest: Duration::ZERO,
             at_last,
             merge_at: Some(Duration::ZERO),
             burst_bytes: 0,
@@ -97,9 +104,14 @@ impl Pace {
         self.is_asked = true;
     }
 
+    /// Reclaim needs the next point to free space.
+    pub(super) fn end_rest(&mut self) {
+        self.rest = Duration::ZERO;
+    }
+
     /// How long there is nothing to look at.
     pub(super) fn wait(&self, now: Duration) -> Duration {
-        let look = self.latest().min(now + LOOK).max(self.earliest());
+        let look = self.latest().max(self.earliest()).min(now + LOOK);
         let next = self.merge_at.map_or(look, |merge_at| merge_at.min(look));
         next.saturating_sub(now)
     }
@@ -114,7 +126,14 @@ impl Pace {
 
     /// `load` is that of its begin: what came meanwhile is new.
     pub(super) fn point_written(&mut self, begun: Duration, ended: Duration, load: &ReplayLoad) {
-        self.last = (begun, ended);
+        self.point_left_out(begun, ended, load);
+        let took = ended.saturating_sub(begun);
+        self.rest = std::mem::replace(&mut self.last_took, took).min(took) * REST_TIMES;
+    }
+
+    /// A point that had nothing to write, or no room, says nothing about the disk.
+    pub(super) fn point_left_out(&mut self, begun: Duration, ended: Duration, load: &ReplayLoad) {
+        (self.last, self.rest) = ((begun, ended), Duration::ZERO);
         self.at_last = *load;
         self.is_asked = false;
     }
@@ -135,8 +154,7 @@ impl Pace {
 
     /// No point before.
     fn earliest(&self) -> Duration {
-        let (begun, ended) = self.last;
-        ended + ended.saturating_sub(begun) * REST_TIMES
+        self.last.1 + self.rest
     }
 
     /// A point then, unless it is too early.
@@ -165,6 +183,7 @@ mod tests {
     fn pace(every_ms: u64, point: (u64, u64)) -> Pace {
         let mut pace = Pace::new(Goals::new(ms(every_ms), None));
         pace.merged(ms(0), ms(0), false);
+        pace.point_written(ms(0), ms(point.1 - point.0), &IDLE);
         pace.point_written(ms(point.0), ms(point.1), &IDLE);
         pace.merged(ms(point.1), ms(point.1), false);
         pace
@@ -179,9 +198,26 @@ mod tests {
     }
 
     #[test]
+    fn one_stall_is_not_followed_by_a_long_rest() {
+        let mut pace = pace(1000, (5000, 5010));
+        pace.point_written(ms(6000), ms(18_000), &IDLE);
+        assert!(!pace.is_due(ms(18_039), &IDLE) && pace.is_due(ms(18_040), &IDLE));
+    }
+
+    #[test]
+    fn a_rest_ends_when_reclaim_needs_a_point() {
+        let mut pace = pace(1000, (20_000, 32_000));
+        assert_eq!((pace.is_due(ms(33_000), &IDLE), pace.wait(ms(33_000))), (false, LOOK));
+        pace.end_rest();
+        assert!(pace.is_due(ms(33_000), &IDLE));
+    }
+
+    #[test]
     fn a_slow_point_is_followed_by_four_times_its_time() {
-        let mut pace = pace(1000, (5000, 5600));
-        assert_eq!(pace.wait(ms(5600)), ms(2400));
+        let mut pace = pace(1000, (2000, 2600));
+        pace.point_left_out(ms(4000), ms(4000), &IDLE);
+        pace.point_written(ms(5000), ms(5600), &IDLE);
+        assert_eq!(pace.wait(ms(7400)), ms(600));
         assert!(!pace.is_due(ms(7999), &IDLE));
         assert!(!pace.is_due(ms(7999), &ReplayLoad { dirty_rows: 1 << 40, ..IDLE }));
         assert!(pace.is_due(ms(8000), &IDLE));
