@@ -22,7 +22,7 @@ from nodes import Cluster, Node, until
 from sites import LOSSES, Sites, data, queen
 from wire import Client, Transactional, batch, errors, one, partitions
 
-FENCED = 90
+FENCED, NOT_COORDINATOR, UNKNOWN_MEMBER = 90, 16, 25
 
 
 @pytest.fixture
@@ -196,3 +196,21 @@ def test_java_producers_that_list_both_clusters_reach_the_primary(trios):
     trios.wait_until_copied()
     run([*java("Clients", profile=""), trios.bootstrap, topic, "both"], trios.switch)
     assert len(read_all(trios.primary.bootstrap, topic)) == 20
+
+
+def test_a_member_is_told_to_retry_during_a_switchover(sites):
+    def answers(cluster, member):
+        with Client(cluster.leader().port) as client:
+            return [client.call("Heartbeat", **member)["error"], *errors(client.call("OffsetCommit", **member, topics=one(topic, offset=0)))]
+
+    with connect(sites) as client:
+        topic, member = client.create("orders", 1), client.join("billing")
+    sites.wait_until_copied()
+    assert answers(sites.standby, member) == [NOT_COORDINATOR] * 2
+    queen("standby", "demote", "--yes", "--url", sites.primary.leader().url)
+    assert answers(sites.primary, member) == [NOT_COORDINATOR] * 2
+    assert answers(sites.primary, member | {"member": "stranger"}) == [UNKNOWN_MEMBER] * 2
+    queen("standby", "promote", "--yes", "--url", sites.primary.leader().url)
+    assert answers(sites.primary, member) == [0, 0]
+    sites.switch()
+    assert (answers(sites.standby, member), answers(sites.primary, member)) == ([NOT_COORDINATOR] * 2, [0, 0])

@@ -22,6 +22,12 @@ impl Snapshot {
     pub fn is_empty(&self) -> bool {
         self.members.is_empty()
     }
+
+    /// Whether the group has a member with this ID.
+    #[doc(hidden)]
+    pub fn has_member(&self, id: &str) -> bool {
+        self.members.iter().any(|member| member.id == id)
+    }
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -3,9 +3,9 @@
 //! A small group is in its header row. A large one is written to one of two sets of chunks, and the header then switches to
 //! that set. Every write is conditional on the header's version.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, RandomState};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use parking_lot::Mutex;
@@ -29,6 +29,10 @@ const CHUNKS_PER_WRITE: usize = 32;
 const EMPTY_SECONDS: i64 = 7 * 86_400;
 const PAGE_ROWS: usize = 1000;
 const LOCKS: usize = 64;
+/// How long a standby tells a member of the primary to retry. After that it may join the standby's
+/// own group. It is shorter than the clients' default session.
+const SWITCHOVER_WAIT: Duration = Duration::from_secs(30);
+const SENT_AWAY_MAX: usize = 65_536;
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -45,16 +49,19 @@ pub(crate) struct GroupStore {
     /// Each orders the writes of the groups that hash to it.
     writing: [tokio::sync::Mutex<()>; LOCKS],
     hasher: RandomState,
+    /// When a standby first told each member of the primary to retry.
+    sent_away: Mutex<BTreeMap<(Key, String), Instant>>,
 }
 
 impl Default for GroupStore {
     fn default() -> Self {
-        let (loaded, loading, hasher) = Default::default();
+        let (loaded, loading, hasher, sent_away) = Default::default();
         Self {
             loaded,
             loading,
             writing: std::array::from_fn(|_| tokio::sync::Mutex::new(())),
             hasher,
+            sent_away,
         }
     }
 }
@@ -236,6 +243,32 @@ impl Lead {
         self.check_term()?;
         self.store.loaded.lock().insert(tenant);
         Ok(())
+    }
+
+    /// The code for a member's request that the groups in memory have refused with `code`.
+    ///
+    /// They lack a stored member while the cluster changes its role. A client that is told that it
+    /// is unknown gives up its generation, and cannot commit what it has processed.
+    pub(crate) fn refusal(&self, key: &Key, member_id: &str, code: Code) -> Code {
+        if code != Code::UnknownMemberId {
+            return code;
+        }
+        if !self.is_current() {
+            return Code::NotCoordinator;
+        }
+        let is_loaded = self.store.loaded.lock().contains(&key.0);
+        if is_loaded
+            || !self.rows(key.0).snapshot(&key.1).is_some_and(|it| it.has_member(member_id))
+        {
+            return code;
+        }
+        let mut sent_away = self.store.sent_away.lock();
+        if sent_away.len() >= SENT_AWAY_MAX {
+            sent_away.clear();
+        }
+        let since =
+            sent_away.entry((key.clone(), member_id.to_owned())).or_insert_with(Instant::now);
+        if since.elapsed() < SWITCHOVER_WAIT { Code::NotCoordinator } else { code }
     }
 
     /// A group can be deleted over HTTP, which removes its rows. It is then forgotten, or stored again if it has members.

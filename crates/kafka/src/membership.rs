@@ -144,7 +144,9 @@ pub(crate) async fn heartbeat(call: &Call<'_>, member: &Member) -> HeartbeatResp
         let (mut groups, key) = (lead.groups.lock(), call.key(&member.group));
         let id = &member.identity.member_id;
         call.check_members((Access::Consume, &key.1), groups.get(&key), id)?;
-        groups.heartbeat(&key, member, Instant::now())
+        let result = groups.heartbeat(&key, member, Instant::now());
+        drop(groups);
+        result.map_err(|code| lead.refusal(&key, id, code))
     });
     HeartbeatResponse::default().with_error_code(number(&result))
 }

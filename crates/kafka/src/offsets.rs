@@ -175,7 +175,8 @@ pub(crate) async fn commit(
             // An expired member must not return with the next leader, and commit over this.
             lead.save_group(&key).await?;
         }
-        lead.groups.lock().check_commit(&key, &member, false, Instant::now())?;
+        let is_member = lead.groups.lock().check_commit(&key, &member, false, Instant::now());
+        is_member.map_err(|code| lead.refusal(&key, &member.identity.member_id, code))?;
         let positions = positions(&checked);
         if !positions.is_empty() {
             write(call, positions).await?;

@@ -103,7 +103,10 @@ impl Unstable {
     ) -> Result<(), Code> {
         let group = (self.id.0, member.group.clone());
         let mut groups = lead.groups.lock();
-        groups.check_commit(&group, member, true, Instant::now())?;
+        if let Err(code) = groups.check_commit(&group, member, true, Instant::now()) {
+            drop(groups);
+            return Err(lead.refusal(&group, &member.identity.member_id, code));
+        }
         let added = offsets
             .iter()
             .map(|(index, it)| (group.clone(), it.queue.clone(), *index, self.id.1.clone()));
