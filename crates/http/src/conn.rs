@@ -156,6 +156,10 @@ struct Linger {
 }
 
 impl TimedStream {
+    pub(crate) fn socket(&self) -> &TcpStream {
+        &self.stream
+    }
+
     pub(crate) fn new(stream: TcpStream, activity: Arc<Activity>, deadlines: Deadlines) -> Self {
         let at = Instant::now() + deadlines.head;
         let timer = Box::pin(tokio::time::sleep_until(at));

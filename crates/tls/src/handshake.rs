@@ -3,6 +3,7 @@
 //! rustls buffers at most 64 KiB of a handshake. The caller bounds its time and the number of connections.
 
 use std::io;
+use std::os::fd::AsFd;
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -51,6 +52,22 @@ pub async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
     clients: Option<&ServerTls>,
     peers: Option<&PeerTls>,
 ) -> io::Result<Handshake<S>> {
+    accept_on_socket(stream, |_| None, clients, peers).await
+}
+
+/// Like [`accept`], but does not sign for a client that has already closed the stream's `socket`.
+///
+/// An RSA signature takes milliseconds, so clients that give up and return would keep the node busy.
+///
+/// # Errors
+/// The handshake failed. `UnexpectedEof` means that the client has left.
+#[doc(hidden)]
+pub async fn accept_on_socket<S: AsyncRead + AsyncWrite + Unpin>(
+    stream: S,
+    socket: fn(&S) -> Option<&TcpStream>,
+    clients: Option<&ServerTls>,
+    peers: Option<&PeerTls>,
+) -> io::Result<Handshake<S>> {
     let failures = match (clients, peers) {
         (Some(clients), _) => &clients.failures,
         (None, Some(peers)) => &peers.failures,
@@ -58,6 +75,9 @@ pub async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
     };
     let handshake = async {
         let start = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
+        if socket(&start.io).is_some_and(is_closed) {
+            return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the client has left"));
+        }
         let is_node = (start.client_hello().alpn())
             .is_some_and(|mut names| names.any(|name| name == peer::PROTOCOL.as_bytes()));
         Ok(match (peers.filter(|_| is_node), clients) {
@@ -73,6 +93,16 @@ pub async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
         })
     };
     failures.count(handshake).await
+}
+
+/// Asks the kernel, because the runtime's readiness is out of date while its thread signs.
+fn is_closed(socket: &TcpStream) -> bool {
+    // Without a free descriptor, the handshake finds out by itself.
+    let Ok(copy) = socket.as_fd().try_clone_to_owned() else { return false };
+    match std::net::TcpStream::from(copy).peek(&mut [0]) {
+        Ok(count) => count == 0,
+        Err(error) => error.kind() == io::ErrorKind::ConnectionReset,
+    }
 }
 
 pub(crate) async fn finish<S: AsyncRead + AsyncWrite + Unpin>(

@@ -23,6 +23,8 @@ pub mod testing;
 #[cfg(test)]
 mod tests;
 
+#[doc(hidden)]
+pub use handshake::accept_on_socket;
 pub use handshake::{Handshake, accept, starts_with_handshake};
 pub use peer::{PeerMode, PeerOptions, PeerTls};
 pub use pem::{KeyPairFiles, PemFile, TlsError};

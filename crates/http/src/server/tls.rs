@@ -81,7 +81,12 @@ impl HttpTls {
             return Ok(Opened { transport: Either::Left(stream), may_forward });
         }
         let stream = BufReader::with_capacity(READ_BUFFER_BYTES, stream);
-        let handshake = queen_tls::accept(stream, self.clients.as_deref(), self.peers.as_deref());
+        let handshake = queen_tls::accept_on_socket(
+            stream,
+            |it| Some(it.get_ref().socket()),
+            self.clients.as_deref(),
+            self.peers.as_deref(),
+        );
         let (mut stream, may_forward) = match handshake.await? {
             Handshake::Client(stream) => (stream, may_forward),
             Handshake::Peer(stream) => (stream, true),

@@ -199,3 +199,15 @@ fn a_response_that_is_cut_off_under_tls_gives_its_lease_back() {
     assert_eq!(popped.matches(r#""deliveryAttempt":1,"#).count(), 7);
     assert!(secured.get(POP).starts_with("HTTP/1.1 204"));
 }
+
+#[test]
+fn a_client_that_has_left_gets_no_handshake() {
+    let secured = Secured::start(&[]);
+    secured.node.pause();
+    let mut client = secured.connect();
+    client.conn.write_tls(&mut client.sock).unwrap();
+    client.sock.shutdown(std::net::Shutdown::Write).unwrap();
+    secured.node.signal(rustix::process::Signal::CONT);
+    assert_eq!(until_closed(client.sock).len(), 0);
+    assert!(secured.get("/health").starts_with("HTTP/1.1 200"));
+}
