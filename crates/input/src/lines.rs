@@ -70,16 +70,28 @@ impl<R: Read> LineReader<R> {
 
     pub fn next(&mut self) -> Result<Option<Line>, InputError> {
         self.number += 1;
-        let mut bytes = Vec::new();
+        // A long line is collected in pieces. One growing buffer would take twice the limit.
+        let (mut pieces, mut bytes) = (Vec::new(), Vec::new());
         let mut end = None;
         while end.is_none() && !self.fill()?.is_empty() {
-            end = self.find_end();
-            let buffer = self.input.buffer();
-            let part = end.and_then(|end| buffer.get(..=end)).unwrap_or(buffer);
+            if bytes.len() == BUFFER_BYTES {
+                pieces.push(std::mem::replace(&mut bytes, Vec::with_capacity(BUFFER_BYTES)));
+            }
+            let (room, buffer) = (BUFFER_BYTES - bytes.len(), self.input.buffer());
+            end = self.find_end().filter(|end| *end < room);
+            let part = buffer.get(..end.map_or(room, |end| end + 1)).unwrap_or(buffer);
             bytes.extend_from_slice(part);
             self.input.consume(part.len());
-            if bytes.len() > self.bytes_max + "\r\n".len() {
+            if pieces.len() * BUFFER_BYTES + bytes.len() > self.bytes_max + "\r\n".len() {
                 return Err(InputError::longer_than(self.number, self.bytes_max));
+            }
+        }
+        if !pieces.is_empty() {
+            pieces.push(bytes);
+            // With room for the line feed that may follow.
+            bytes = Vec::with_capacity(pieces.iter().map(Vec::len).sum::<usize>() + 1);
+            for piece in pieces {
+                bytes.extend_from_slice(&piece);
             }
         }
         if bytes.is_empty() {

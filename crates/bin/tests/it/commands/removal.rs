@@ -367,3 +367,43 @@ fn an_import_refuses_a_line_that_is_too_large_and_names_the_limit() {
     // A slow machine also prints progress.
     assert!(done.code == Some(1) && done.said.contains("268435456 bytes"), "{done:?}");
 }
+
+#[test]
+fn an_erasure_removes_the_timer_id_that_an_idempotency_key_has_kept() {
+    const MARKER: &str = "Zq7Marker";
+    let mut rig = Fresh::new(&[]);
+    let commit = |rig: &Fresh, customer: &str| {
+        let item = json!({"queue": "q", "partition": customer, "payload": 1});
+        let body = json!({"idempotencyKey": customer, "operations": [{"type": "push", "items": [item]}],
+            "timers": [{"op": "cancel", "queue": "q", "timerKey": customer}]});
+        rig.node.post("/api/v1/transaction", &body)
+    };
+    let first = [MARKER, "kept"].map(|customer| {
+        let timer = json!({"op": "schedule", "queue": "q", "timerKey": customer, "partition": customer,
+            "delayMs": 3_600_000, "txn": format!("remind-{customer}"), "payload": "MQ=="});
+        rig.node.post("/api/v1/transaction", &json!({"timers": [timer]}));
+        let response = commit(&rig, customer);
+        assert!(response.to_string().contains(&format!("remind-{customer}")), "{response}");
+        assert_eq!(commit(&rig, customer)["results"], response["results"]);
+        response
+    });
+    rig.cli(&format!("erase q --partition {MARKER} --wait --yes")).warned("");
+    assert_eq!(files_with(MARKER, &rig.node.data_dir()), [""; 0].map(PathBuf::from));
+    rig.node = rig.node.restarted(&[]);
+    assert_eq!(commit(&rig, "kept")["results"], first[1]["results"]);
+    assert_eq!(commit(&rig, MARKER)["transactionId"], first[0]["transactionId"]);
+    assert_eq!(rig.node.get("/api/v1/resources/queues/q")["totals"]["total"], 1);
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn an_import_refuses_an_endless_line_with_512_mib() {
+    let script = r#"ulimit -d 524288; head -c 629145600 /dev/zero | "$0" import -"#;
+    let mut shell = std::process::Command::new("sh");
+    let output = shell.args(["-c", script, env!("CARGO_BIN_EXE_queen")]).output().unwrap();
+    let said = crate::text(&output.stderr);
+    assert!(
+        output.status.code() == Some(1) && said.contains("more than 268435456 bytes"),
+        "{output:?}"
+    );
+}
