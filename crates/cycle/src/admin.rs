@@ -100,7 +100,7 @@ pub(super) fn resubscribe(
     command: ResubscribeCommand,
 ) {
     let ResubscribeCommand { tenant, group, time, reply } = command;
-    let plan = cx.plans.current();
+    let (plan, time) = (cx.plans.current(), state.timestamp_of_date(time));
     let queues: Vec<String> = state.queues(tenant).map(|queue| queue.name.to_string()).collect();
     let mut changed = 0;
     for queue in queues {

@@ -38,7 +38,11 @@ fn plan(
         return Ok(None);
     }
     let is_new = !exists(cx, state, *tenant, queue, group);
-    let terms = GroupTerms { start: start_of(start), since: draft.now(), conflation: *conflation };
+    let start = match start {
+        Subscribe::At(date) => start_of(&Subscribe::At(state.timestamp_of_date(*date))),
+        other => start_of(other),
+    };
+    let terms = GroupTerms { start, since: draft.now(), conflation: *conflation };
     if let Some(wanted) = filter {
         require_filter(cx, state, draft, ((*tenant, queue), group), wanted, Some(terms))?;
     } else {

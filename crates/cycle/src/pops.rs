@@ -280,6 +280,9 @@ impl Pops {
         {
             request.subscribe = Subscribe::All;
         }
+        if let Subscribe::At(date) = &mut request.subscribe {
+            *date = state.timestamp_of_date(*date);
+        }
         let before = draft.is_empty();
         let since = draft.now();
         let grants = filter.as_deref();

@@ -70,6 +70,10 @@ fn places(
         return Ok(None);
     }
     let route = queue_id(tenant, name);
+    let to = match to {
+        SeekTo::Time(date) => SeekTo::Time(data.state.read().timestamp_of_date(date)),
+        SeekTo::End => to,
+    };
     let place = |(id, created, last_created, end): (PartitionId, Micros, Micros, Offset)| {
         let place = match to {
             SeekTo::End => Place::End,

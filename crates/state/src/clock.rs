@@ -22,6 +22,8 @@ const DOUBT: &str = "doubt";
 const STEPS: &str = "steps";
 /// Bounds the work of a conversion. Older steps are forgotten.
 const STEPS_MAX: usize = 64;
+/// How long a single node doubts its clock.
+const DOUBT_S: i64 = 600;
 
 /// The times above `after` and up to `until` were too early by `by_us`.
 ///
@@ -80,6 +82,24 @@ impl State {
             let earlier = Micros(time.0.saturating_sub(step.by_us));
             if earlier > step.until { time } else { earlier.max(step.after).min(time) }
         })
+    }
+
+    /// The timestamp from which on messages were, or will be, pushed at `date` or later, for a date
+    /// that a client names.
+    ///
+    /// A date that can be a message's timestamp stays as it is. While a clock is doubted, a date by
+    /// that clock is converted too: if the clock was wrong, a group gets more messages, never fewer.
+    #[doc(hidden)]
+    pub fn timestamp_of_date(&self, date: Micros) -> Micros {
+        let convert = |date: Micros, step: Step, stamps_end: Micros| {
+            let earlier = Micros(date.0.saturating_sub(step.by_us));
+            if date <= stamps_end || earlier > step.until { date } else { earlier.max(step.after) }
+        };
+        let date = self.clock_row(DOUBT).next().map_or(date, |[after, by_us]| {
+            let until = self.last_time().plus_seconds(DOUBT_S);
+            convert(date, Step { after: Micros(after), until, by_us }, self.last_time())
+        });
+        self.clock_steps().rfold(date, |date, step| convert(date, step, step.until))
     }
 
     /// The cursors that have a retry time, with their queues and groups. Visits every partition.

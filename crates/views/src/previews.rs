@@ -48,6 +48,7 @@ pub fn consumed_in(
     };
     let target = target.focused(Focus::One(group.into()));
     let now = views.clock.now();
+    let from = from.map(|date| views.state.read().timestamp_of_date(date));
     let (mut sum, mut unsure) = (0, Vec::new());
     backlog::selected(views, &target, (None, &selection.partitions), |backlogs| {
         let At { state, queue, id, row } = backlogs.at;

@@ -2,12 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use queen_broker::api::{Ack, AckStatus, Acks, Api, Reads};
+use queen_broker::api::{Ack, AckStatus, Acks, Api, PopRequest, Reads, SeekTo, Subscribe};
 use queen_broker::cycle::CycleLimits;
 use queen_model::OptionChanges;
 
 use super::{HOUR_US, put};
-use crate::support::{DEADLINE, REQUEST, Rig, T, entry, fetch, ids, statuses, timer};
+use crate::support::{DEADLINE, REQUEST, Rig, T, entry, fetch, ids, pop, seek, statuses, timer};
 
 const LIFETIME_S: u16 = 4 * 3600;
 /// The queues of a sample whose message waits for the lifetime.
@@ -101,4 +101,30 @@ async fn only_data_from_the_doubted_period_moves_and_only_once() {
         rig.advance_seconds(32);
         assert_ended(&rig, "new", true).await;
     }
+}
+
+#[tokio::test]
+async fn a_start_by_the_corrected_clock_gets_what_was_pushed_while_that_was_doubted() {
+    let rig = Rig::new();
+    let corrected = rig.clock_now().plus_seconds(8 * 3600 + 90);
+    let from = |group, date| PopRequest { subscribe: Subscribe::At(date), ..pop("q", group, 9) };
+    rig.push("q", "p", &["old"]).await;
+    rig.clock.step_wall_us(8 * HOUR_US);
+    for id in ["early", "1", "2", "3"] {
+        rig.settle().await;
+        rig.advance_seconds(60);
+        rig.push("q", "p", &[id]).await;
+    }
+    assert_eq!(ids(&rig.consume(from("meanwhile", corrected)).await), ["1", "2", "3"]);
+    rig.advance_seconds(600);
+    rig.settle().await;
+    rig.push("q", "p", &["4"]).await;
+    let later = rig.consume(from("later", corrected)).await;
+    assert_eq!(ids(&later), ["1", "2", "3", "4"]);
+
+    let timestamp = later.claims[0].messages[2].created;
+    assert_eq!(ids(&rig.consume(from("by timestamp", timestamp)).await), ["3", "4"]);
+    assert!(rig.consume(from("g", rig.clock_now().plus_seconds(1))).await.claims.is_empty());
+    rig.api().seek(seek(None, SeekTo::Time(corrected)), DEADLINE).await.unwrap();
+    assert_eq!(ids(&rig.pop("q", "g", 9).await), ["1", "2", "3", "4"]);
 }
