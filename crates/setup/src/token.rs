@@ -10,11 +10,27 @@ use serde_json::{Map, Value};
 
 pub(crate) type Claims = Map<String, Value>;
 
+/// `{"` in Base64.
+const HEADER_START: &str = "eyJ";
+const HEADER_TRIES_MAX: usize = 16;
+
 /// The tokens in a text, whatever names, quotes or spaces surround them.
 pub(crate) fn find(text: &str) -> impl Iterator<Item = &str> {
-    text.split(|c: char| !c.is_ascii_alphanumeric() && !"._-".contains(c))
-        .map(|word| word.trim_matches('.'))
-        .filter(|word| queen_auth::token_revocation(word).is_some())
+    text.split(|c: char| !c.is_ascii_alphanumeric() && !"._-".contains(c)).flat_map(in_word)
+}
+
+/// A word can have more than a token, such as the end of `Bearer%20` or `\n`, or a file's extension.
+fn in_word(word: &str) -> Vec<&str> {
+    let dots = word.match_indices('.').map(|(position, _)| position);
+    let ends: Vec<usize> = dots.chain([word.len()]).collect();
+    let starts = [0].into_iter().chain(ends.iter().map(|end| end + 1));
+    let token = |(start, ends): (usize, &[usize])| {
+        let (header, text) = (word.get(start..*ends.first()?)?, word.get(start..*ends.last()?)?);
+        let offsets = [0].into_iter().chain(header.rmatch_indices(HEADER_START).map(|(at, _)| at));
+        let mut candidates = offsets.take(HEADER_TRIES_MAX).filter_map(|offset| text.get(offset..));
+        candidates.find(|candidate| queen_auth::token_revocation(candidate).is_some())
+    };
+    starts.zip(ends.windows(3)).filter_map(token).collect()
 }
 
 /// The tokens in the file of `--revoke`.
@@ -28,6 +44,8 @@ pub(crate) fn read_all(path: &Path) -> Result<Vec<String>> {
     } else {
         queen_config::read_text(path).with_context(|| format!("cannot read {}", path.display()))?
     };
+    // Some programs also encode the dots of a URL.
+    let text = text.replace("%2E", ".").replace("%2e", ".");
     let tokens: Vec<_> = find(&text).map(str::to_owned).collect();
     ensure!(
         !tokens.is_empty(),

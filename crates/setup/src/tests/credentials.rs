@@ -133,3 +133,20 @@ fn prometheus_may_read_only_the_metrics() {
     run(&out, "--renew", 0).unwrap();
     assert_eq!(rights(&out, HOLDERS[2]), json!({"sub": "prometheus", "may": grant, "org": "*"}));
 }
+
+#[test]
+fn every_token_in_a_log_is_revoked_whatever_is_beside_it() {
+    for form in
+        ["?auth=Bearer%20T&x", r"\nT\n", "token_T.json", "\u{1b}[0mT", "a.b.T", "eyJT", "%2E"]
+    {
+        let out = installation("a,b,c");
+        let tokens = ["app.env", "operator.env"].map(|name| token_in(&out, name));
+        let second = match form {
+            "%2E" => tokens[1].replace('.', form),
+            _ => form.replace('T', &tokens[1]),
+        };
+        fs::write(out.path().join("log"), format!("Bearer {}\n{second}\n", tokens[0])).unwrap();
+        run(&out, &revoke(&out, "log"), 0).unwrap();
+        assert_eq!(tokens.map(|token| accepting(&out, &token)), [0; 2], "{form}");
+    }
+}
