@@ -44,7 +44,7 @@ checksum() {
   fi
 }
 # `queen deploy --force` applies to all hosts, so it overrides fewer checks.
-is_forced_here() { $force && ! is_among "$action" '--reload --restart'; }
+is_forced_here() { $force && ! is_among "$action" '--check --reload --restart'; }
 recorded() { if [ -e "$record/$1" ]; then cat "$record/$1"; fi; }
 same() { [ "$(checksum "$1")" = "$(checksum "$2")" ]; }
 setting() { sed -n "s/^$1  *\([^ ]*\).*/\1/p" "$work/settings"; }
@@ -254,11 +254,24 @@ own() {
   chmod 700 "$1"
 }
 
+# The same for the backups. Another program's files keep their owners, and it keeps its access.
+own_backups() {
+  mkdir -p "$backup_dir"
+  set -- -name 'queen-[0-9]*Z' -o -name 'queen-unverified*' -o -name queen-damaged -o -name '.queen-*'
+  if [ -z "$(find "$backup_dir/" -mindepth 1 -maxdepth 1 ! -name lost+found ! \( "$@" \))" ]; then
+    own "$backup_dir"
+    return
+  fi
+  say "warning: $backup_dir has another program's files, which the node's user can now rename or delete"
+  find "$backup_dir/" -mindepth 1 -maxdepth 1 \( "$@" \) -exec chown -hR "$uid:$gid" {} + &&
+    chgrp "$gid" "$backup_dir" && chmod g+rwx "$backup_dir"
+}
+
 make_backup_directory() {
   # Network storage often denies root, so the node's user tries first.
   mkdir -p "$(dirname "$backup_dir")"
   { as_node mkdir -p -m 700 "$backup_dir" && as_node test -w "$backup_dir"; } 2>/dev/null ||
-    { own "$backup_dir" && as_node test -w "$backup_dir"; } ||
+    { own_backups && as_node test -w "$backup_dir"; } ||
     fail "user ID $uid cannot write to $backup_dir: create it with that owner, below directories that it may enter"
 }
 
@@ -383,6 +396,14 @@ roll_back() {
   fail "the node starts neither with the new settings nor with the previous ones, which are back in place"
 }
 
+# `queen deploy` makes this check for all hosts together.
+check_lost_data() {
+  if [ "$action" = alone ] && ! $force && [ "$(setting QUEEN_RAFT_REPLICATOR)" = local ] && ! has_files "$data_dir" &&
+    [ -n "$(as_node find "$backup_dir/" -maxdepth 1 -name 'queen-*Z' 2>/dev/null)" ]; then
+    fail "$data_dir is empty, but $backup_dir has backups: see \"Restore a cluster\" in docs/service.md, or start empty with --force"
+  fi
+}
+
 apply() {
   begin_change
   # These come first, because a cluster with expired certificates cannot become healthy.
@@ -397,6 +418,7 @@ apply() {
     return
   elif ! is_running; then
     check_start
+    check_lost_data
     install_files $names
     if ! start_node "$wanted"; then
       # The supervisor repeats the start with the same files.
@@ -500,7 +522,7 @@ for argument; do
   case $action,$argument in
     *,--force) force=true ;;
     alone,--status | alone,--plan | alone,--credentials | alone,--prepare) action=$argument ;;
-    alone,--reload | alone,--restart | alone,--put-back | alone,--confirm) action=$argument ;;
+    alone,--check | alone,--reload | alone,--restart | alone,--put-back | alone,--confirm) action=$argument ;;
     *) fail "usage: sudo sh $0 [--force]" ;;
   esac
 done
@@ -537,6 +559,8 @@ case $action in
   --credentials) install_credentials ;;
   # Creates the user, the image and the directories for a restore, and starts nothing.
   --prepare) check_folder ;;
+  # The same, with the checks of --restart.
+  --check) check_folder; check_start ;;
   --put-back)
     put_back "${KEEP_PROGRAM:+$program}" || fail "the node does not start with the previous settings either"
     end_change ;;

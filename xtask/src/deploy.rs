@@ -3,13 +3,13 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, ensure};
-use queen_deployment::{PROGRAMS, Rig, SCENARIOS};
+use queen_deployment::{HOST_PROGRAMS, PROGRAMS, Rig, SCENARIOS};
 
 use crate::test::Tally;
 use crate::{baseline, node, shell};
 
-/// The scenario `year` tests what the files of 0.5.0 cannot do before their upgrade.
-const YEAR_RELEASE: &str = "cf84d292";
+/// The scenario `year` also tests what the files of 0.5.0 cannot do before their upgrade.
+const OLDEST_RELEASE: &str = "cf84d292";
 
 /// Run the deployment guide on systemd and Compose hosts, and test the units and the proxies
 #[derive(clap::Args)]
@@ -34,21 +34,36 @@ pub(crate) fn deploy(args: Args) -> Result<()> {
 
 pub(crate) fn run(binary: &Path, only: &str, units: Option<&Path>) -> Result<Tally> {
     ensure!(rustix::process::geteuid().is_root(), "the containers need root");
-    shell::need(&PROGRAMS)?;
-    let released = baseline::binary_in(YEAR_RELEASE.parse()?, "dev", None)?;
-    let images = shell::lock("deployment")?;
-    let rig =
-        Rig::prepare(&shell::root(), &shell::target()?.join("deployment"))?.with_release(&released);
-    // Scenarios only read the images, so several runs can share them.
-    drop(images);
     let mut tally = Tally { passed: 0, failed: 0 };
     for scenario in SCENARIOS.into_iter().filter(|name| name.contains(only)) {
-        if let Err(error) = rig.run(scenario, binary, units) {
-            println!("{scenario}: {error:#}");
-            tally.failed += 1;
-        } else {
-            tally.passed += 1;
+        shell::need(&HOST_PROGRAMS)?;
+        if scenario != "mishaps" {
+            shell::need(&PROGRAMS)?;
+        }
+        let releases: &[Option<&str>] = match scenario {
+            "year" => &[Some(OLDEST_RELEASE), Some(baseline::LAST.commit)],
+            "restore" => &[Some(baseline::LAST.commit)],
+            _ => &[None],
+        };
+        for release in releases {
+            if let Err(error) = rig(*release)?.run(scenario, binary, units) {
+                println!("{scenario}: {error:#}");
+                tally.failed += 1;
+            } else {
+                tally.passed += 1;
+            }
         }
     }
     Ok(tally)
+}
+
+fn rig(release: Option<&str>) -> Result<Rig> {
+    let released = release.map(|commit| baseline::binary_in(commit.parse()?, "dev", None));
+    // Scenarios only read the images, so several runs can share them.
+    let _images = shell::lock("deployment")?;
+    let rig = Rig::prepare(&shell::root(), &shell::target()?.join("deployment"))?;
+    Ok(match released.transpose()? {
+        Some(program) => rig.with_release(&program),
+        None => rig,
+    })
 }

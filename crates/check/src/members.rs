@@ -277,6 +277,9 @@ fn backup(observed: &Observed, members: &Members, report: &mut Report) {
 }
 
 fn cluster(observed: &Observed, members: &Members, report: &mut Report) {
+    let voters = || members.members.iter().filter(|member| member.voter);
+    let has_majority =
+        2 * voters().filter(|it| it.unreachable != Some(true)).count() > voters().count();
     for member in &members.members {
         let Some(error) = &member.error else { continue };
         if member.voter && member.unreachable == Some(true) {
@@ -286,7 +289,12 @@ fn cluster(observed: &Observed, members: &Members, report: &mut Report) {
                     "members",
                     format!("node {}: a voter is down: {error}", member.node_id),
                 )
-                .fix("start it, or replace it if its data is lost (docs/cluster-membership.md)")
+                .fix(if has_majority {
+                    "start it, or replace it if its data is lost (docs/cluster-membership.md)"
+                } else {
+                    "bring it back with its disk, because a majority is down; a forced recovery is \
+                     only for disks that are lost for good (docs/cluster-recovery.md)"
+                })
                 .run(observed.command("cluster status"));
             continue;
         }

@@ -28,26 +28,29 @@ pub(crate) struct Installer<'a> {
     /// Empty if the folder has no program.
     program_sum: String,
     force: bool,
+    /// Whether its `install.sh` has `--check`, which that of 0.6.0 lacks.
+    has_check: bool,
     timeout: Duration,
 }
 
-/// Fails if the folder's `install.sh` lacks the modes of this command.
-fn check_script(site: &Site, host: &SiteHost) -> Result<()> {
+/// The folder's `install.sh`. Fails if that lacks the modes of this command.
+fn read_script(site: &Site, host: &SiteHost) -> Result<String> {
     let path = host.folder.join("install.sh");
     let script = fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
+    let script = String::from_utf8_lossy(&script).into_owned();
     ensure!(
-        String::from_utf8_lossy(&script).contains("--put-back"),
+        script.contains("--put-back"),
         "{} is older than this command: run `queen init --out {} --upgrade`, which also upgrades \
          the program. If you have edited the script, move it out of the folder first",
         path.display(),
         quoted(&site.root.to_string_lossy()),
     );
-    Ok(())
+    Ok(script)
 }
 
 impl<'a> Installer<'a> {
     pub(crate) fn new(site: &Site, host: &'a SiteHost, args: &Deploy) -> Result<Self> {
-        check_script(site, host)?;
+        let has_check = read_script(site, host)?.contains("alone,--check");
         let mut program_sum = String::new();
         if site.image.is_none() {
             let path = host.folder.join("queen");
@@ -60,6 +63,7 @@ impl<'a> Installer<'a> {
             keeps_token: false,
             program_sum,
             force: args.force,
+            has_check,
             timeout: *args.timeout,
         })
     }
@@ -87,6 +91,18 @@ impl<'a> Installer<'a> {
 
     pub(crate) fn install_credentials(&self) -> Result<()> {
         self.without_program("", "--credentials")?.shown().run(&self.host.name).map(drop)
+    }
+
+    /// Runs every check of an installation, with the program.
+    pub(crate) fn check(&self) -> Result<()> {
+        let mode = match (self.has_check, self.force) {
+            (true, _) => "--check",
+            (false, false) => "--prepare",
+            // With `--force`, that mode would accept a missing volume for good.
+            (false, true) => return Ok(()),
+        };
+        let script = Script::in_folder(&self.host.folder, &self.command("", mode))?;
+        script.timeout(self.timeout).run(&self.host.name).map(drop)
     }
 
     /// The host keeps `before` and its previous files until [`Self::confirm`] or [`Self::put_back`].

@@ -4,6 +4,7 @@
 //! decides the order of the hosts, which node may stop, and what is put back.
 
 mod installer;
+mod losses;
 mod restore;
 mod rollout;
 mod rules;
@@ -14,8 +15,8 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::Result;
-use queen_setup::Site;
+use anyhow::{Result, ensure};
+use queen_setup::{Site, SiteHost};
 
 const EXAMPLES: &str = "\
 It runs `ssh HOST`, so users, ports and keys come from ~/.ssh/config. The user must be root, or
@@ -38,6 +39,9 @@ pub struct Deploy {
     /// Overwrite files that were edited on a host, and accept data that a new host already has.
     #[arg(long, conflicts_with = "restore")]
     force: bool,
+    /// Start hosts without data, although there are backups or the cluster lacks its majority.
+    #[arg(long, conflicts_with = "restore")]
+    start_empty: bool,
     /// How long a host may take to install its folder, and then to become healthy.
     #[arg(long, value_name = "DURATION", default_value = "5m", conflicts_with = "restore")]
     timeout: humantime::Duration,
@@ -58,6 +62,25 @@ impl Deploy {
         restore::require_finished(&site)?;
         rollout::run(&site, self)
     }
+}
+
+/// Fails if one of the folder's files that would be installed has expired.
+fn require_unexpired(
+    site: &Site,
+    host: &SiteHost,
+    is_installed: impl Fn(&str) -> bool,
+) -> Result<()> {
+    let mut expired = host.expired_files();
+    expired.retain(|name| is_installed(name));
+    ensure!(
+        expired.is_empty(),
+        "the folder of {} has expired credentials ({}), with which no client could connect: use \
+         the newest copy of the directory, or run `queen init --out {} --renew`",
+        host.name,
+        expired.join(", "),
+        ssh::quoted(&site.root.to_string_lossy()),
+    );
+    Ok(())
 }
 
 /// Prints a line of progress.

@@ -18,8 +18,10 @@ use anyhow::{Context, Result, bail, ensure};
 use queen_setup::{Site, SiteHost};
 
 use crate::say;
+use crate::ssh::Change;
 use catalog::{Backup, Catalog, History};
 use host::Host;
+pub(crate) use host::inspect;
 use rules::{Course, Journal, Room};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -52,8 +54,10 @@ pub(crate) fn run(site: &Site, args: &Args, is_dry_run: bool) -> Result<()> {
         restore.hosts.iter().filter_map(|host| host.survey.restore.clone()).collect();
     match rules::course(last.as_ref(), &on_hosts, args.again.as_deref()) {
         Course::Begin => {
+            let mut tokens = files::token_checksums(site)?;
+            tokens.extend(last.iter().flat_map(|it| it.former_tokens.clone()));
             let known = last.into_iter().flat_map(|it| it.replaces.into_iter().chain([it.id]));
-            restore.begin(known.chain(on_hosts).collect())
+            restore.begin(known.chain(on_hosts).collect(), tokens)
         }
         Course::Continue(journal) => restore.resume(journal.clone()),
         Course::Finished(id) => {
@@ -94,6 +98,8 @@ struct Restore<'a> {
     is_dry_run: bool,
     hosts: Vec<Host<'a>>,
     unreachable: Vec<&'a SiteHost>,
+    /// The Raft token that the folders get, unless an earlier run has given them one.
+    token: String,
 }
 
 impl<'a> Restore<'a> {
@@ -107,10 +113,10 @@ impl<'a> Restore<'a> {
             }
         }
         ensure!(!hosts.is_empty(), "no host can be reached");
-        Ok(Self { site, args, is_dry_run, hosts, unreachable })
+        Ok(Self { site, args, is_dry_run, hosts, unreachable, token: Site::new_raft_token() })
     }
 
-    fn begin(&self, replaces: BTreeSet<String>) -> Result<()> {
+    fn begin(&self, replaces: BTreeSet<String>, former_tokens: BTreeSet<String>) -> Result<()> {
         let Backup { name, reader, .. } = self.choose_backup()?;
         let first = self.host(&reader)?;
         let unusable = format!(
@@ -124,6 +130,7 @@ impl<'a> Restore<'a> {
             backup: name,
             first: reader,
             has_token: false,
+            former_tokens,
             waiting: self.site.hosts.iter().map(|host| host.name.clone()).collect(),
         };
         say(&format!("{} will start from {}", journal.first, journal.backup));
@@ -213,7 +220,8 @@ impl<'a> Restore<'a> {
         );
         let catalog = Catalog::new(backups);
         say(&catalog.lines(SystemTime::now()).join("\n"));
-        match (&self.args.backup, catalog.obvious(SystemTime::now())) {
+        let planned: Vec<_> = self.site.hosts.iter().map(|host| &*host.name).collect();
+        match (&self.args.backup, catalog.obvious(SystemTime::now(), &planned)) {
             (Some(name), _) => catalog.named(name).cloned(),
             (None, Ok(newest)) => Ok(newest.clone()),
             (None, Err(reason)) => {
@@ -224,12 +232,21 @@ impl<'a> Restore<'a> {
         }
     }
 
+    /// How the host's folder will differ when it is installed.
+    fn changes(&self, journal: &Journal, host: &Host<'_>) -> Result<Vec<Change>> {
+        if !self.site.is_cluster || journal.has_token {
+            return Ok(Vec::new());
+        }
+        files::changes(host.plan, &self.token)
+    }
+
     /// Changes nothing. The host `with_copy` needs no further space.
     fn check(&self, journal: &Journal, with_copy: Option<&str>) -> Result<()> {
         files::check(self.site, &self.revocations())?;
         for host in self.untouched(journal) {
             let name = host.name();
-            match rules::room(&host.check(&journal.contents)?, &journal.contents) {
+            let volume = host.check(journal, &self.changes(journal, host)?)?;
+            match rules::room(&volume, &journal.contents) {
                 _ if with_copy == Some(name) => {}
                 Room::Enough => {}
                 Room::AboveLimit => say(&format!(
@@ -285,7 +302,8 @@ impl<'a> Restore<'a> {
 
     fn prepare(&self, journal: &Journal) -> Result<()> {
         files::keep_revocations(self.site, &self.revocations())?;
-        self.untouched(journal).into_iter().try_for_each(Host::prepare)
+        let mut hosts = self.untouched(journal).into_iter();
+        hosts.try_for_each(|host| host.prepare(journal, &self.changes(journal, host)?))
     }
 
     fn finish(&self, mut journal: Journal) -> Result<()> {
@@ -305,7 +323,7 @@ impl<'a> Restore<'a> {
     fn rebuild(&self, journal: &mut Journal) -> Result<()> {
         if self.site.is_cluster && !journal.has_token {
             files::forbid_founding(self.site)?;
-            self.site.issue_raft_token()?;
+            self.site.put_raft_token(&self.token)?;
             journal.has_token = true;
             files::save_journal(self.site, journal)?;
         }

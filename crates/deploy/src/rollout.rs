@@ -11,7 +11,7 @@ use crate::installer::{Installer, Step};
 use crate::rules::{self, GRACE, STEADY, Verdict};
 use crate::ssh::Unreachable;
 use crate::status::{Baseline, Changes, Condition, Status};
-use crate::{Deploy, pause, say};
+use crate::{Deploy, losses, pause, require_unexpired, say};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -75,6 +75,11 @@ struct Rollout<'a> {
 pub(crate) fn run(site: &Site, args: &Deploy) -> Result<()> {
     let mut rollout = Rollout::survey(site, args)?;
     rollout.targets.iter().for_each(Target::show);
+    if !args.start_empty
+        && let Err(error) = losses::check_empty_hosts(site, &rollout.found())
+    {
+        rollout.refuse(&error);
+    }
     if args.dry_run {
         rollout.show_blocked_restarts();
     } else {
@@ -86,6 +91,7 @@ pub(crate) fn run(site: &Site, args: &Deploy) -> Result<()> {
         }
         rollout.confirm_credentials();
     }
+    rollout.report_cluster();
     if let Some((last, others)) = rollout.failures.split_last() {
         for failure in others {
             say(failure);
@@ -130,6 +136,9 @@ impl<'a> Rollout<'a> {
                              them equal, or overwrite it with --force"
                         ));
                     }
+                    if let Err(error) = require_unexpired(site, host, |it| changes.has_any(&[it])) {
+                        rollout.refuse(&error);
+                    }
                     rollout.targets.push(Target { installer, found, changes });
                 }
                 Err(error) => {
@@ -145,6 +154,42 @@ impl<'a> Rollout<'a> {
         }
         rollout.targets.sort_by_key(|target| rules::order(&target.found));
         Ok(rollout)
+    }
+
+    fn refuse(&mut self, error: &anyhow::Error) {
+        self.is_refused = true;
+        self.failures.push(format!("{error:#}"));
+    }
+
+    /// The status of every host at the start of this run.
+    fn found(&self) -> Vec<Status> {
+        self.targets.iter().map(|target| target.found.clone()).chain(self.absent.clone()).collect()
+    }
+
+    /// Reports members that the plan lacks, and a lost majority.
+    fn report_cluster(&mut self) {
+        let all = self.statuses();
+        let revoked = all.iter().map(|host| host.revoked.len()).max().unwrap_or(0);
+        let has_new_secret = self.targets.iter().any(|it| it.changes.has_any(&["jwt.secret"]));
+        for member in losses::unplanned_members(&all) {
+            let text = format!(
+                "node {} ({}) is a member of the cluster, but is not in authority/plan.toml, so it \
+                 has received nothing",
+                member.node_id,
+                member.http.as_deref().unwrap_or("no address")
+            );
+            if has_new_secret || member.revocations.unwrap_or(0) < revoked {
+                self.failures.push(format!(
+                    "{text}, and may accept revoked tokens: deploy the newest copy of the \
+                     directory, or stop and remove that member"
+                ));
+            } else {
+                say(&format!("warning: {text}"));
+            }
+        }
+        if let Some(advice) = losses::majority_advice(&all) {
+            self.failures.push(advice.to_owned());
+        }
     }
 
     /// The status of every host, with the targets first and in their order.
@@ -216,6 +261,11 @@ impl<'a> Rollout<'a> {
             if is_running && is_due && !target.found.has_restarted {
                 self.change(target, Step::Reload)?;
             }
+        }
+        let starting = || self.targets.iter().filter(|target| target.needs_start());
+        // The first host is checked by its own installation.
+        for target in starting().skip(1) {
+            target.installer.check().context("no node was stopped or started")?;
         }
         let mut patience = GRACE;
         for target in &self.targets {

@@ -17,7 +17,8 @@ pub(crate) const QUERY_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Separates a script's output from whatever the login prints, and proves that sudo has agreed.
 const STARTED: &str = "queen-deploy: started\n";
-const AS_ROOT: &str = r#"[ "$(id -u)" = 0 ] && exec sh -ec "$0"; exec sudo -n sh -ec "$0""#;
+/// Its argument is from [`for_any_shell`].
+const AS_ROOT: &str = r#"text=$(printf "$0"); [ "$(id -u)" = 0 ] && exec sh -ec "$text"; exec sudo -n sh -ec "$text""#;
 const SSH_FAILED: i32 = 255;
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -41,6 +42,9 @@ pub(crate) struct Script {
     is_shown: bool,
 }
 
+/// The name and the text of a file.
+pub(crate) type Change = (&'static str, String);
+
 enum Line {
     Output(String),
     Error(String),
@@ -53,13 +57,18 @@ impl Script {
 
     /// A script that runs in a private copy of `folder`, which is removed afterwards.
     pub(crate) fn in_folder(folder: &Path, text: &str) -> Result<Self> {
+        Self::in_changed_folder(folder, &[], text)
+    }
+
+    /// As [`Self::in_folder`], with other contents for some files.
+    pub(crate) fn in_changed_folder(folder: &Path, changes: &[Change], text: &str) -> Result<Self> {
         // /tmp, /var and /run often forbid running programs.
-        Ok(Self::unpacking("/usr/local", text).input(archive(folder, |_| true)?))
+        Ok(Self::unpacking("/usr/local", text).input(archive(folder, changes, |_| true)?))
     }
 
     /// As [`Self::in_folder`], but without the program, and without writing to a disk.
     pub(crate) fn in_text_files(folder: &Path, text: &str) -> Result<Self> {
-        Ok(Self::unpacking("/run", text).input(archive(folder, |name| name != "queen")?))
+        Ok(Self::unpacking("/run", text).input(archive(folder, &[], |name| name != "queen")?))
     }
 
     fn unpacking(parent: &str, text: &str) -> Self {
@@ -86,7 +95,7 @@ impl Script {
     pub(crate) fn run(self, host: &str) -> Result<String> {
         let text = format!("echo {}; {}", STARTED.trim_end(), self.text);
         let mut ssh = Command::new("ssh");
-        ssh.args(["-T", "--", host, &format!("sh -c {} {}", quoted(AS_ROOT), quoted(&text))]);
+        ssh.args(["-T", "--", host, &format!("sh -c '{AS_ROOT}' '{}'", for_any_shell(&text))]);
         self.run_with(ssh, host)
     }
 
@@ -132,6 +141,11 @@ impl Script {
             bail!(Unreachable(format!("cannot reach {host}: {reason}")));
         }
         let Some((_, output)) = output.split_once(STARTED) else {
+            ensure!(
+                reason.contains("sudo"),
+                "the login on {host} has not run the command ({reason}): check that `ssh {host} \
+                 sh -c true` works"
+            );
             bail!(
                 "cannot become root on {host} ({reason}): allow sudo without a password, set \
                  `User root` in ~/.ssh/config, or see \"Without queen deploy\" in docs/service.md"
@@ -158,7 +172,7 @@ fn forward(
 }
 
 /// The files of `folder` as a tar archive, for root alone.
-fn archive(folder: &Path, is_wanted: fn(&str) -> bool) -> Result<Vec<u8>> {
+fn archive(folder: &Path, changes: &[Change], is_wanted: fn(&str) -> bool) -> Result<Vec<u8>> {
     let unreadable = |path: &Path| format!("cannot read {}", path.display());
     let mut archive = tar::Builder::new(Vec::new());
     for entry in fs::read_dir(folder).with_context(|| unreadable(folder))? {
@@ -168,7 +182,10 @@ fn archive(folder: &Path, is_wanted: fn(&str) -> bool) -> Result<Vec<u8>> {
         if name.starts_with('.') || !is_wanted(&name) {
             continue;
         }
-        let content = fs::read(entry.path()).with_context(|| unreadable(&entry.path()))?;
+        let content = match changes.iter().find(|(changed, _)| *changed == name) {
+            Some((_, text)) => text.clone().into_bytes(),
+            None => fs::read(entry.path()).with_context(|| unreadable(&entry.path()))?,
+        };
         let mut header = tar::Header::new_gnu();
         header.set_size(content.len() as u64);
         header.set_mode(if name == "queen" { 0o700 } else { 0o600 });
@@ -179,7 +196,17 @@ fn archive(folder: &Path, is_wanted: fn(&str) -> bool) -> Result<Vec<u8>> {
     Ok(archive.into_inner()?)
 }
 
-/// Quotes a word for a shell.
+/// A format for `printf` that every login shell leaves unchanged between single quotes. There, csh
+/// refuses a line break and expands `!`, and fish interprets a backslash before another or a quote.
+fn for_any_shell(text: &str) -> String {
+    let escape = |byte: u8| match byte {
+        b' '..=b'~' if !br"'\!%".contains(&byte) => char::from(byte).to_string(),
+        _ => format!("\\{byte:03o}"),
+    };
+    text.bytes().map(escape).collect()
+}
+
+/// Quotes a word for `sh`.
 pub(crate) fn quoted(word: &str) -> String {
     format!("'{}'", word.replace('\'', r"'\''"))
 }
@@ -203,6 +230,14 @@ mod tests {
     }
 
     #[test]
+    fn a_script_has_nothing_that_a_login_shell_would_change() {
+        let text = "echo 'it'\\''s' 100%s !$ \\n ü\n\t1";
+        let format = for_any_shell(text);
+        assert!(!format.contains(['\'', '!', '\n']) && !format.contains(r"\\"), "{format}");
+        assert_eq!(shell(&format!("printf '{format}'")).output().unwrap().stdout, text.as_bytes());
+    }
+
+    #[test]
     fn a_host_that_is_down_or_hangs_is_unreachable() {
         for line in ["exit 255", "exec sleep 60"] {
             let script = Script::new("").timeout(Duration::from_millis(100));
@@ -216,5 +251,7 @@ mod tests {
         let error = Script::new("").run_with(ssh, "a").unwrap_err();
         assert!(!error.is::<Unreachable>());
         assert!(error.to_string().contains("allow sudo without a password"), "{error}");
+        let ssh = shell("echo This account is currently not available. >&2; exit 1");
+        assert!(!Script::new("").run_with(ssh, "a").unwrap_err().to_string().contains("sudo"));
     }
 }

@@ -70,6 +70,7 @@ pub(crate) struct Baseline {
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct Member {
     pub(crate) node_id: u32,
+    pub(crate) http: Option<String>,
     pub(crate) voter: bool,
     pub(crate) serving: bool,
     pub(crate) revocations: Option<usize>,
@@ -105,6 +106,8 @@ pub(crate) struct Status {
     pub(crate) condition: Condition,
     /// The highest cluster version that the running program supports.
     pub(crate) supported_version: Option<u64>,
+    /// Whether the running node has been part of a working cluster.
+    pub(crate) has_committed: bool,
     /// The members as this node sees them. Empty if it cannot be asked.
     pub(crate) members: Vec<Member>,
     /// Whether the node accepts the token in the folder's `backup.env`.
@@ -141,6 +144,7 @@ impl Status {
             is_installed: last("installed").is_some(),
             condition: Condition::Stopped,
             supported_version: health.pointer("/raft/kinds").and_then(Value::as_u64),
+            has_committed: health.pointer("/raft/commit").and_then(Value::as_u64) > Some(0),
             members,
             accepts_token: last("accepts-token").is_some(),
             revoked: values(report, "revoked").map(str::to_owned).collect(),

@@ -6,6 +6,7 @@
 mod authority;
 mod callers;
 mod certificates;
+mod compat;
 mod directory;
 mod edits;
 mod host;

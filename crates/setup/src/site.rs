@@ -1,12 +1,15 @@
 //! What the commands that contact the hosts need to know about a directory of `queen init`.
 
 use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
 
 use anyhow::{Result, ensure};
+use queen_tls::PemFile;
 
 use crate::directory::Directory;
 use crate::plan::{Host, Plan, Supervisor};
 use crate::secrets::SECRET;
+use crate::token;
 
 /// An installation. While it is open, no other command can change or deploy its directory.
 #[derive(Debug)]
@@ -95,14 +98,39 @@ impl Site {
         })
     }
 
-    /// Writes a new `raft.token` into every folder. After an interruption, call it again.
+    /// The text of a new `raft.token`.
+    pub fn new_raft_token() -> String {
+        crate::authority::secret() + "\n"
+    }
+
+    /// Writes `raft.token` into every folder. After an interruption, call it again.
     ///
     /// # Errors
     /// A file cannot be written.
-    pub fn issue_raft_token(&self) -> Result<()> {
-        let token = crate::authority::secret() + "\n";
+    pub fn put_raft_token(&self, text: &str) -> Result<()> {
         self.hosts.iter().try_for_each(|host| {
-            self.directory.write(&format!("hosts/{}/raft.token", host.name), &token)
+            self.directory.write(&format!("hosts/{}/raft.token", host.name), text)
         })
+    }
+}
+
+impl SiteHost {
+    /// The files of its folder whose certificates or token have expired. One that cannot be read is
+    /// not among them, because `install.sh` reports it.
+    #[doc(hidden)]
+    pub fn expired_files(&self) -> Vec<&'static str> {
+        let now_s = UNIX_EPOCH.elapsed().map_or(0, |time| time.as_secs());
+        let ends =
+            |name| PemFile::new(name, self.folder.join(name)).expiry_times_s().unwrap_or_default();
+        let env = queen_config::read_text(&self.folder.join("backup.env")).unwrap_or_default();
+        let token = env.lines().rfind(|line| line.starts_with("QUEEN_TOKEN="));
+        let claims = token.and_then(|line| token::claims(token::find(line).next()?));
+        let ends_s = [
+            ("node.pem", ends("node.pem").first().copied()),
+            ("ca.crt", ends("ca.crt").into_iter().max()),
+            ("backup.env", claims.and_then(|claims| claims.get("exp")?.as_u64())),
+        ];
+        let expired = ends_s.into_iter().filter(|(_, end_s)| end_s.is_some_and(|it| it <= now_s));
+        expired.map(|(name, _)| name).collect()
     }
 }

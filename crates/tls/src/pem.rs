@@ -13,6 +13,7 @@ use tokio_rustls::rustls::sign::CertifiedKey;
 use tokio_rustls::rustls::{self, RootCertStore};
 
 use crate::ec_key;
+use crate::material::Validity;
 
 /// Several times the size of an operating system's CA bundle.
 const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -59,6 +60,15 @@ impl PemFile {
             })?;
         }
         Ok(certificates)
+    }
+
+    /// When each certificate expires, in seconds since the Unix epoch.
+    ///
+    /// # Errors
+    /// As [`PemFile::certificates`].
+    #[doc(hidden)]
+    pub fn expiry_times_s(&self) -> Result<Vec<u64>, TlsError> {
+        Ok(self.certificates()?.iter().map(|it| Validity::of([it]).until_s).collect())
     }
 
     /// Makes trust anchors of this file's certificates.

@@ -131,6 +131,7 @@ pub(super) fn table(is_slow: bool) -> Result<Vec<Check>> {
     let (one, three) = if is_slow { (120, 180) } else { (30, 60) };
     let options = |run: &Run, seconds| ChaosOptions { seconds, seed: run.seed, ..ChaosOptions::default() };
     row!(Faults, "cache flushes", Deadlines(60), [BROKER, ROOT], |run| faults::run_flush(&run.binary));
+    row!(Faults, "deployment, mishaps", Deadlines(70), [BROKER, ROOT], |run| crate::deploy::run(&run.binary, "mishaps", None));
     row!(Faults, "wrong clocks", Deadlines(30), [BROKER], |run| faults::run_clocks(&run.binary));
     row!(Faults, "chaos", Deadlines(80), [BROKER, ROOT], move |run| chaos::run(&run.binary, &options(run, one)));
     row!(Faults, "chaos, three nodes", Deadlines(90), [BROKER, ROOT, NETWORK], move |run| {

@@ -85,14 +85,21 @@ impl Catalog {
     }
 
     /// The newest backup, or the reason why the user must choose.
-    pub(super) fn obvious(&self, now: SystemTime) -> Result<&Backup, &'static str> {
+    pub(super) fn obvious(&self, now: SystemTime, hosts: &[&str]) -> Result<&Backup, &'static str> {
         let (newest, older) = self.0.split_first().ok_or("there is no backup")?;
+        let is_ours = |backup: &Backup| {
+            backup.history == newest.history
+                && backup.name.split_once('/').is_some_and(|(host, _)| hosts.contains(&host))
+        };
         match newest.history {
             _ if newest.taken > now + CLOCK_TOLERANCE => Err("a backup is dated in the future"),
             History::Unreadable => Err("the newest backup cannot be read"),
             History::WithoutId if !older.is_empty() => Err("the backups' histories are unknown"),
-            own if older.iter().all(|backup| backup.history == own) => Ok(newest),
-            _ => Err("the backups may belong to several histories"),
+            own if older.iter().any(|backup| backup.history != own) => {
+                Err("the backups may belong to several histories")
+            }
+            _ if self.0.iter().any(is_ours) => Ok(newest),
+            _ => Err("no host of the plan has a backup, so these may be another installation's"),
         }
     }
 
@@ -132,7 +139,7 @@ mod tests {
 
     #[test]
     fn the_newest_backup_of_any_host_is_taken() {
-        assert_eq!(catalog(FIRST, FIRST).obvious(time_of(NEW).unwrap()).unwrap().name, NEW);
+        assert_eq!(catalog(FIRST, FIRST).obvious(time_of(NEW).unwrap(), &["a"]).unwrap().name, NEW);
     }
 
     #[test]
@@ -140,15 +147,20 @@ mod tests {
         let unknown = [("none", "none"), ("none", FIRST), (FIRST, "unreadable"), ("", FIRST)];
         for (old, new) in unknown.into_iter().chain([(FIRST, SECOND)]) {
             let catalog = catalog(old, new);
-            assert!(catalog.obvious(time_of(NEW).unwrap()).is_err(), "{old} {new}");
+            assert!(catalog.obvious(time_of(NEW).unwrap(), &["a"]).is_err(), "{old} {new}");
             assert_eq!(catalog.named(OLD).unwrap().name, OLD);
             assert!(catalog.named("a").is_err());
         }
     }
 
     #[test]
+    fn the_user_chooses_if_only_other_hosts_have_the_history() {
+        assert!(catalog(FIRST, FIRST).obvious(time_of(NEW).unwrap(), &["c"]).is_err());
+    }
+
+    #[test]
     fn a_wrong_clock_does_not_make_a_backup_the_newest() {
-        assert!(catalog(FIRST, FIRST).obvious(time_of(OLD).unwrap()).is_err());
+        assert!(catalog(FIRST, FIRST).obvious(time_of(OLD).unwrap(), &["a"]).is_err());
     }
 
     #[test]

@@ -7,10 +7,11 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use anyhow::{Context, Result, anyhow, ensure};
-use queen_setup::Site;
+use queen_setup::{Site, SiteHost};
 use toml_edit::{DocumentMut, TomlError, value};
 
 use super::rules::{self, Journal};
+use crate::ssh::Change;
 
 const JOURNAL: &str = "authority/restore.json";
 
@@ -61,6 +62,20 @@ pub(super) fn keep_revocations(site: &Site, revocations: &BTreeSet<String>) -> R
         }
     }
     Ok(())
+}
+
+/// The checksums of the folders' Raft tokens, as `install.sh` records them.
+pub(super) fn token_checksums(site: &Site) -> Result<BTreeSet<String>> {
+    let checksum = |host: &SiteHost| {
+        Ok(rules::checksum(&read(&host.folder.join("raft.token"))?.replace("\r\n", "\n")))
+    };
+    site.hosts.iter().filter(|_| site.is_cluster).map(checksum).collect()
+}
+
+/// What [`forbid_founding`] and a new Raft token will change in a host's folder.
+pub(super) fn changes(host: &SiteHost, token: &str) -> Result<Vec<Change>> {
+    let settings = joining(&read(&host.folder.join("queen.toml"))?)?;
+    Ok(vec![("queen.toml", settings), ("raft.token", token.to_owned())])
 }
 
 /// Empty members whose peers do not include the restored host would found a second cluster.

@@ -5,8 +5,9 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use queen_setup::{Site, SiteHost};
 
-use super::rules::{Contents, Survey, Volume};
-use crate::ssh::{QUERY_TIMEOUT, Script, Unreachable, quoted};
+use super::rules::{Contents, Journal, Survey, Volume};
+use crate::require_unexpired;
+use crate::ssh::{Change, QUERY_TIMEOUT, Script, Unreachable, quoted};
 
 /// The limit for a step whose time depends on the amount of data.
 const COPY_TIMEOUT: Duration = Duration::from_hours(24);
@@ -57,10 +58,14 @@ impl<'a> Host<'a> {
         Ok(Contents { bytes, store_bytes, groups, fingerprint: fingerprint.to_owned() })
     }
 
-    /// Checks the settings and the key.
-    pub(super) fn check(&self, contents: &Contents) -> Result<Volume> {
-        let words = ["check", &contents.fingerprint, &contents.groups.to_string()];
-        let [used, free, limit_percent] = numbers(&self.step_in_folder(&words)?.run(self.name())?)?;
+    /// Checks the settings, the key and the identity, with the folder's coming `changes`.
+    pub(super) fn check(&self, journal: &Journal, changes: &[Change]) -> Result<Volume> {
+        let Contents { fingerprint, groups, .. } = &journal.contents;
+        let words = ["check", fingerprint, &groups.to_string(), &former_tokens(journal)];
+        let output = self.step_in_changed_folder(changes, &words)?.run(self.name())?;
+        let (volume, kept) = output.split_once('\n').unwrap_or((&output, ""));
+        require_unexpired(self.site, self.plan, |name| kept.lines().all(|line| line != name))?;
+        let [used, free, limit_percent] = numbers(volume)?;
         Ok(Volume { used, free, limit_percent })
     }
 
@@ -68,8 +73,8 @@ impl<'a> Host<'a> {
         self.finish(self.step_in_folder(&["examine", &self.path(backup)])?.shown())
     }
 
-    pub(super) fn prepare(&self) -> Result<()> {
-        self.finish(self.step_in_folder(&["prepare"])?)
+    pub(super) fn prepare(&self, journal: &Journal, changes: &[Change]) -> Result<()> {
+        self.finish(self.step_in_changed_folder(changes, &["prepare", &former_tokens(journal)])?)
     }
 
     /// Restores and verifies the backup beside the data directory, while the node may still run.
@@ -99,7 +104,7 @@ impl<'a> Host<'a> {
     }
 
     pub(super) fn install(&self) -> Result<()> {
-        self.finish(Script::in_folder(&self.plan.folder, "sh install.sh")?.timeout(COPY_TIMEOUT))
+        self.finish(self.step_in_folder(&["install_node"])?)
     }
 
     pub(super) fn is_healthy(&self) -> bool {
@@ -127,12 +132,35 @@ impl<'a> Host<'a> {
     }
 
     fn step_in_folder(&self, words: &[&str]) -> Result<Script> {
-        Ok(Script::in_folder(&self.plan.folder, &script(self.site, words))?.timeout(COPY_TIMEOUT))
+        self.step_in_changed_folder(&[], words)
+    }
+
+    fn step_in_changed_folder(&self, changes: &[Change], words: &[&str]) -> Result<Script> {
+        let text = script(self.site, words);
+        Ok(Script::in_changed_folder(&self.plan.folder, changes, &text)?.timeout(COPY_TIMEOUT))
     }
 
     fn finish(&self, step: Script) -> Result<()> {
         step.run(self.name()).map(drop)
     }
+}
+
+/// What a host has stored.
+pub(crate) struct Disk {
+    /// Whether its data directory is.
+    pub(crate) is_empty: bool,
+    /// Whether its own directory of the backup storage has any.
+    pub(crate) has_backups: bool,
+}
+
+pub(crate) fn inspect(site: &Site, host: &SiteHost) -> Result<Disk> {
+    let output = Script::new(script(site, &["inspect", &host.backup_dir])).run(&host.name)?;
+    let has = |word| output.lines().any(|line| line == word);
+    Ok(Disk { is_empty: has("empty"), has_backups: has("backups") })
+}
+
+fn former_tokens(journal: &Journal) -> String {
+    journal.former_tokens.iter().map(String::as_str).collect::<Vec<_>>().join(" ")
 }
 
 fn addresses(member: &SiteHost) -> [&str; 4] {

@@ -1,5 +1,6 @@
 # The steps of a restore on one host. `host.rs` sets data_dir, backup_root, is_compose and image,
-# and appends the call of one step. Every step can be repeated.
+# and appends the call of one step. Every step can be repeated. The folder's install.sh may be that
+# of an earlier release.
 # shellcheck shell=sh disable=SC2016,SC2154
 export LC_ALL=C
 etc=/etc/queen
@@ -58,6 +59,18 @@ unmounted() {
     fi
     path=$(dirname "$path")
   done
+}
+
+# Whether the volume of $1 is missing, by /etc/fstab or by the record $2 of install.sh.
+lacks_volume() {
+  recorded=$(content "$etc/.installed/$2")
+  [ -n "$(unmounted "$1")" ] || { [ -n "$recorded" ] && ! mountpoint -q "$recorded"; }
+}
+
+# Prints `empty` if the host has no data, and `backups` if the directory $1 has any.
+inspect() {
+  if ! lacks_volume "$data" .data-volume && { [ ! -d "$data" ] || [ -z "$(entries "$data")" ]; }; then echo empty; fi
+  if [ -d "$1" ] && [ -n "$(as_owner "$1" find "$1/" -maxdepth 1 -name 'queen-*Z' -print -quit)" ]; then echo backups; fi
 }
 
 survey() {
@@ -125,9 +138,37 @@ describe() {
   case $sums in *' ENCRYPTION'*) as_owner "${1%/*}" cat "$1/ENCRYPTION" ;; esac
 }
 
-# Checks that this host can run a backup with the fingerprint $1 and $2 groups. Prints the used and
-# the free bytes of its volume, and the percentage at which a node refuses pushes.
+# install.sh accepts a folder that shares the CA, the JWT secret or the Raft token with the host. After
+# the loss of the directory, only the token is shared, and a restore replaces it. So this puts the
+# host's token into the copy of the folder, if its checksum is among $1.
+use_former_token() {
+  recorded=$(content $etc/.installed/raft.token)
+  for file in $etc/raft.token $etc/raft.token.before-restore-*; do
+    [ -e "$file" ] || continue
+    sum=$(checksum <"$file")
+    [ "$file" = $etc/raft.token ] || [ "$sum" = "$recorded" ] || continue
+    case " $1 " in *" $sum "* | *" ${recorded:-none} "*) cp "$file" raft.token; return ;; esac
+  done
+}
+
+# `stop` moves the host's token and settings aside, so install.sh must not take them for edits.
+as_after_stop() {
+  use_former_token "$1"
+  sum=$(content $etc/queen.toml | checksum)
+  if [ "$sum" != "$(content $etc/.installed/queen.toml)" ] && [ "$sum" = "$(settings_without_join | checksum)" ]; then
+    cp $etc/queen.toml queen.toml
+  fi
+}
+
+settings_without_join() { plain_text queen.toml | sed '/^raft_join = true$/d'; }
+
+# Checks that this host accepts the folder, and can run a backup with the fingerprint $1 and $2 groups.
+# $3 has the former tokens. Prints the used and the free bytes of its volume, and the percentage at
+# which a node refuses pushes. Then prints the credentials that the host keeps, because it has its own.
 check() {
+  if $is_compose && lacks_volume "$backup_root" .backup-volume; then
+    fail "the containers cannot be created without the backup storage: mount it first"
+  fi
   volume=$(unmounted "$data")
   [ -z "$volume" ] || fail "$volume is in /etc/fstab, but is not mounted: mount it first"
   ! findmnt --list --noheadings --output TARGET | awk -v dir="$data/" 'index($0, dir) == 1' | grep . >&2 ||
@@ -135,7 +176,7 @@ check() {
   if [ -e $etc/queen.toml ]; then
     case $(checksum <$etc/queen.toml) in
       "$(content $etc/.installed/queen.toml)" | "$(plain_text queen.toml | checksum)") ;;
-      "$(plain_text queen.toml | sed '/^raft_join = true$/d' | checksum)") ;;
+      "$(settings_without_join | checksum)") ;;
       *) fail "$etc/queen.toml was changed on this machine, and a restore installs the folder's: make them equal" ;;
     esac
   fi
@@ -155,6 +196,16 @@ check() {
   while [ ! -e "$path" ]; do path=$(dirname "$path"); done
   df -B1 --output=used,avail "$path" | awk -v reused="$(bytes_in "$staged")" -v limit="$(setting QUEEN_RAFT_DISK_HIGH_PCT)" \
     'NR == 2 { printf "%.0f %.0f %d\n", ($1 > reused ? $1 - reused : 0), $2 + reused, limit }'
+  for name in ca.crt node.pem backup.env; do
+    [ "$(plain_text ".etc/$name" | checksum)" = "$(plain_text "$name" | checksum)" ] || echo "$name"
+  done
+  # `prepare` finds the same, but is not part of a dry run.
+  if [ -e $etc/.installed/.identity ] && command -v curl >/dev/null && grep -q -e --plan install.sh; then
+    as_after_stop "$3"
+    sh install.sh --plan >.plan
+    edited=$(sed -n 's/^conflict //p' .plan | xargs)
+    [ -z "$edited" ] || fail "these files were changed on this machine, and differ from the folder's: $edited. Make them equal"
+  fi
 }
 
 # Reads every byte of the backup $1, and writes nothing.
@@ -165,6 +216,7 @@ examine() {
 
 prepare() {
   grep -q -e --prepare install.sh || fail "this install.sh cannot prepare a restore: refresh it with \`queen init --out DIR --upgrade\`"
+  as_after_stop "$1"
   # A new system may have the old data volume, whose content is moved aside before a node starts.
   if [ -e $etc/.installed/.identity ]; then sh install.sh --prepare; else sh install.sh --prepare --force; fi
 }
@@ -235,6 +287,18 @@ replace_data() {
   fi
   mark "$1" ready
   if [ -d "$aside" ]; then echo "$aside"; fi
+}
+
+# `prepare` has shown that the host belongs to the folder. Once it has the folder's JWT secret,
+# install.sh sees that without the former token.
+install_node() {
+  if [ -e $etc/.installed/jwt.secret ] && [ "$(plain_text jwt.secret | checksum)" != "$(cat $etc/.installed/jwt.secret)" ]; then
+    cp raft.token .token
+    use_former_token "$(content $etc/.installed/raft.token)"
+    sh install.sh --credentials
+    mv .token raft.token
+  fi
+  sh install.sh
 }
 
 # Runs `queen cluster` against this host's node.

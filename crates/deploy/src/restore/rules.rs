@@ -39,9 +39,11 @@ pub(super) fn revocations<'a>(lines: impl Iterator<Item = &'a str>) -> BTreeSet<
 }
 
 pub(super) fn is_retired(secret: &str, revocations: &BTreeSet<String>) -> bool {
-    let hash = Sha256::digest(secret.trim_end_matches(['\r', '\n']));
-    let digits: Vec<_> = hash.iter().map(|byte| format!("{byte:02x}")).collect();
-    revocations.contains(&format!("secret {}", digits.concat()))
+    revocations.contains(&format!("secret {}", checksum(secret.trim_end_matches(['\r', '\n']))))
+}
+
+pub(super) fn checksum(text: &str) -> String {
+    Sha256::digest(text).iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().concat()
 }
 
 /// What a backup requires of a host.
@@ -66,6 +68,9 @@ pub(super) struct Journal {
     pub(super) first: String,
     /// Whether the folders have the new Raft token.
     pub(super) has_token: bool,
+    /// The checksums of the Raft tokens that the folders had before. A host that has one is ours.
+    #[serde(default)]
+    pub(super) former_tokens: BTreeSet<String>,
     /// The hosts that are not yet members of the restored cluster.
     pub(super) waiting: BTreeSet<String>,
 }

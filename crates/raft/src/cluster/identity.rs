@@ -494,7 +494,7 @@ impl Identity {
             "the cluster expects data directory {meant} for node {node}, but this one is {disk}: it lacks the \
              data that node {node} acknowledged, so the node does not serve requests. Remove the node through a \
              healthy one (DELETE /api/v1/system/raft/membership/members/{node}), then add it again (POST \
-             .../learners, POST .../promote)"
+             .../learners, POST .../promote). {WITHOUT_MAJORITY}"
         )
     }
 }
@@ -523,11 +523,16 @@ fn note(seen: &mut BTreeMap<DiskId, Sighting>, disk: DiskId, now: Sighting) -> N
     Noted::Start
 }
 
+const WITHOUT_MAJORITY: &str = "\
+    If no node is healthy, bring the others back with their disks first. Only if a majority of the \
+    disks is lost for good, see \"Forced recovery\" in docs/cluster-recovery.md";
+
 fn emptied(node: u64) -> String {
     format!(
         "node {node} has an empty data directory that this cluster does not know, so its requests are rejected. \
          If it was a member, remove it through a healthy node first (DELETE \
-         /api/v1/system/raft/membership/members/{node}); then add it (POST .../learners, POST .../promote)"
+         /api/v1/system/raft/membership/members/{node}); then add it (POST .../learners, POST .../promote). \
+         {WITHOUT_MAJORITY}"
     )
 }
 
@@ -536,7 +541,7 @@ fn older(node: u64) -> String {
         "the data directory of node {node} is an older copy: it lacks data that the node had earlier. The node \
          does not serve requests or vote. Remove the node through a healthy one (DELETE \
          /api/v1/system/raft/membership/members/{node}), start it empty, and add it again (POST .../learners, \
-         POST .../promote)"
+         POST .../promote). {WITHOUT_MAJORITY}"
     )
 }
 

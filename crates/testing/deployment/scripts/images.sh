@@ -11,5 +11,5 @@ bootstrap() {
     --customize-hook='rm -f "$1"/etc/apt/sources.list "$1"/etc/apt/sources.list.d/*' "$suite" "$1" $sources
 }
 
-bootstrap "$1/root" systemd,systemd-sysv,dbus,procps,iproute2,sudo,podman,podman-compose,crun,netavark
+bootstrap "$1/root" systemd,systemd-sysv,dbus,procps,iproute2,sudo,tcsh,podman,podman-compose,crun,netavark
 bootstrap "$1/image.tar" sed

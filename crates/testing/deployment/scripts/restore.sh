@@ -1,4 +1,5 @@
-# Restores with the command and by hand. The cluster has an encryption key and two Raft groups.
+# Restores with the command and by hand, from the folders that a release wrote. The cluster has an
+# encryption key and two Raft groups.
 
 # On b and d, the data directory is a mount point, and the user `queen` has another ID.
 empty_host() {
@@ -27,7 +28,7 @@ interrupted() {
   cat >failing/ssh <<SSH
 #!/bin/bash
 $home/bin/ssh "\$@" || exit
-[[ \$3 != $1 || \$(tail -n 1 <<<"\$4") != *$2* ]] || exit 255
+[[ \$3 != $1 || \${4##*'\\012'} != *$2* ]] || exit 255
 SSH
   chmod +x failing/ssh
   PATH=$home/failing:$PATH refused 'the same command continues it' restore "${@:3}"
@@ -35,7 +36,8 @@ SSH
 
 step 'a single node'
 empty_host d
-queen init --hosts d --out single
+strip -o released "$RELEASED"
+./released init --hosts d --out single
 queen deploy single
 use single
 refused 'no reachable host has a backup' queen deploy single --restore
@@ -50,7 +52,7 @@ on d 'queen doctor /var/lib/queen/raft/before-restore-*'
 destroy_host d
 
 step 'a cluster with backups of different ages'
-queen init --hosts a,b,c --out prod
+./released init --hosts a,b,c --out prod
 openssl rand -hex 32 | tee prod/hosts/{a,b,c}/data.key >data.key
 sed -i '1a encryption_key_file = "data.key"\nraft_groups = 2' prod/hosts/*/queen.toml
 for host in a b c; do empty_host $host; done

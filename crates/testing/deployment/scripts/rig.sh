@@ -57,7 +57,7 @@ on() {
   )
 }
 
-# The program `ssh` of the scenarios. It logs in as an ordinary user who may use sudo.
+# The program `ssh` of the scenarios. It logs in as an ordinary user who may use sudo, with that user's shell.
 ssh_stand_in() {
   local host='' line
   while [[ ${1:-} == -* || -z $host ]]; do
@@ -74,7 +74,7 @@ ssh_stand_in() {
     return 255
   fi
   line=$*
-  on "$host" "cd ~admin; HOME=\$PWD exec setpriv --reuid admin --regid admin --init-groups sh -c '${line//\'/\'\\\'\'}'"
+  on "$host" "cd ~admin; HOME=\$PWD exec setpriv --reuid admin --regid admin --init-groups \"\$(getent passwd admin | cut -d: -f7)\" -c '${line//\'/\'\\\'\'}'"
 }
 scp() {
   [[ $1 == -r && $3 == *: ]] && tar -C "$(dirname "$2")" -c "$(basename "$2")" | ssh "${3%:}" tar -x

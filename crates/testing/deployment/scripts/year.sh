@@ -1,4 +1,4 @@
-# An installation of 0.5.0 is upgraded, ends a token and its secret, and loses its hosts.
+# An installation of a release is upgraded, ends a token and its secret, and loses its hosts.
 
 with() ( set -a; . "./$1"; "${@:2}" )
 operate() { with prod/operator.env queen "$@"; }
@@ -56,9 +56,9 @@ install_alone() {
   scp -r "$1/hosts/$2" "$2:" && ssh "$2" sudo sh "$2/install.sh" "${@:3}"
 }
 
-step '0.5.0 installs three hosts'
-members='a b c'
 strip -o released "$RELEASED"
+step "$(./released --version) installs three hosts"
+members='a b c'
 ./released init --hosts a,b,c --out prod
 for host in $members; do empty_host $host; install_alone prod $host; done
 operate cluster wait --healthy-for 1s
@@ -109,8 +109,12 @@ answers 403 "$(cat prod/prometheus/token)" 'api/v1/messages?queue=orders'
 step 'older copies of the directory'
 refused 'is retired' queen deploy upgraded
 refused 'is retired' install_alone upgraded b --force
-refused --upgrade queen deploy first
-refused 'is installed' install_alone first b
+if prints ' 0.5.' ./released --version; then
+  refused --upgrade queen deploy first
+  refused 'is installed' install_alone first b
+else
+  refused 'is retired' queen deploy first
+fi
 only_new_tokens_work
 equal "$(node_pids)" "$pids"
 rm steady

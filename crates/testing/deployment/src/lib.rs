@@ -20,14 +20,19 @@ use queen_testkit::scratch::Scratch;
 use crate::cgroup::Cgroup;
 
 /// The names of the scenarios.
-pub const SCENARIOS: [&str; 7] =
-    ["units", "installer", "systemd", "compose", "proxies", "restore", "year"];
+pub const SCENARIOS: [&str; 8] =
+    ["units", "installer", "systemd", "compose", "proxies", "restore", "year", "mishaps"];
 
-/// The programs that this machine needs, each with its Debian package.
-pub const PROGRAMS: [(&str, &str); 10] = [
+/// The programs that every scenario needs, each with its Debian package.
+pub const HOST_PROGRAMS: [(&str, &str); 4] = [
     ("mmdebstrap", "mmdebstrap"),
     ("systemd-nspawn", "systemd-container"),
     ("ip", "iproute2"),
+    ("faketime", "faketime"),
+];
+
+/// The further programs of the scenarios other than `mishaps`.
+pub const PROGRAMS: [(&str, &str); 7] = [
     ("nginx", "nginx-light"),
     ("haproxy", "haproxy"),
     ("prometheus", "prometheus"),
@@ -64,7 +69,7 @@ impl Rig {
         Ok(Self { repository: repository.into(), images: images.into(), released: None })
     }
 
-    /// Names the program of 0.5.0, which the scenario `year` needs.
+    /// Names the program of a release, which the scenarios `year` and `restore` need.
     #[must_use]
     pub fn with_release(self, program: &Path) -> Self {
         Self { released: Some(program.into()), ..self }
