@@ -100,6 +100,7 @@ impl Member {
 }
 
 #[derive(Clone, Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct Status {
     pub(crate) id: u32,
     pub(crate) is_installed: bool,

@@ -36,7 +36,7 @@ fn reads_keep_only_what_they_deliver_and_share_a_budget() {
                 json!({"queue": "q", "partition": partition.to_string(), "offset": JOBS - 1});
             let (node, request) = (&node, json!({"entries": [entry], "maxWaitMs": 1000}));
             scope.spawn(move || {
-                assert!(node.post("/api/v1/fetch", &request).to_string().contains("xxx"))
+                assert!(node.post("/api/v1/fetch", &request).to_string().contains("xxx"));
             });
         }
     });

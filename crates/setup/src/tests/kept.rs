@@ -127,7 +127,7 @@ fn further_names_and_the_raft_port_reach_later_hosts() {
     edit(&out, "hosts/a/queen.toml", ":7500", ":7600");
     let (site, token) = (Site::open(out.path()).unwrap(), read(&out, "hosts/a/raft.token"));
     assert_eq!(site.hosts[3].raft_address, "d:7600");
-    site.issue_raft_token().unwrap();
+    site.put_raft_token(&Site::new_raft_token()).unwrap();
     assert_ne!(read(&out, "hosts/a/raft.token"), token);
     assert_eq!(read(&out, "hosts/a/raft.token"), read(&out, "hosts/d/raft.token"));
 }
