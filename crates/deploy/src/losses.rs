@@ -13,6 +13,8 @@ const MAJORITY_LOST: &str = "\
     their disks, and change nothing else. Only if those disks are lost for good, see \"Forced \
     recovery\" in docs/cluster-recovery.md, or restore a backup with --restore";
 
+pub(crate) const UNPLANNED: &str = "see \"The plan lacks a member\" in docs/service.md";
+
 /// Fails if the empty hosts would start a new broker, or could not join the old one.
 pub(crate) fn check_empty_hosts(site: &Site, all: &[Status]) -> Result<()> {
     if all.iter().any(|host| host.condition.serves()) {
@@ -67,6 +69,15 @@ pub(crate) fn unplanned_members(all: &[Status]) -> Vec<&Member> {
     let is_own =
         |member: &Member| view.and_then(Status::own).is_some_and(|it| it.node_id == member.node_id);
     members.filter(|it| !is_own(it) && all.iter().all(|host| host.id != it.node_id)).collect()
+}
+
+/// Names one of [`unplanned_members`].
+pub(crate) fn describe(member: &Member) -> String {
+    let address = member.http.as_deref().unwrap_or("no address");
+    format!(
+        "node {} ({address}) is a member of the cluster, but is not in authority/plan.toml",
+        member.node_id
+    )
 }
 
 #[cfg(test)]

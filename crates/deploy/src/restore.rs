@@ -17,8 +17,9 @@ use std::time::{Duration, SystemTime};
 use anyhow::{Context, Result, bail, ensure};
 use queen_setup::{Site, SiteHost};
 
-use crate::say;
 use crate::ssh::Change;
+use crate::status::Status;
+use crate::{losses, say};
 use catalog::{Backup, Catalog, History};
 use host::Host;
 pub(crate) use host::inspect;
@@ -135,6 +136,7 @@ impl<'a> Restore<'a> {
         };
         say(&format!("{} will start from {}", journal.first, journal.backup));
         self.check(&journal, None)?;
+        self.check_members()?;
         self.confirm(&journal)?;
         if self.is_dry_run {
             first.examine(&journal.backup).context(unusable)?;
@@ -260,6 +262,25 @@ impl<'a> Restore<'a> {
                 ),
             }
             say(&format!("{name}: can be restored; any old data will be moved aside"));
+        }
+        Ok(())
+    }
+
+    /// Refuses to leave a running member of the old cluster behind.
+    fn check_members(&self) -> Result<()> {
+        let unknown = |host: &SiteHost| Status::unknown(host.id, String::new());
+        let mut all: Vec<_> = self.unreachable.iter().copied().map(unknown).collect();
+        for host in &self.hosts {
+            all.push(if host.survey.is_running { host.status()? } else { unknown(host.plan) });
+        }
+        for member in losses::unplanned_members(&all) {
+            let text = losses::describe(member);
+            ensure!(
+                member.unreachable == Some(true),
+                "{text}, and would keep running on the old data: stop it for good, or {}",
+                losses::UNPLANNED
+            );
+            say(&format!("warning: {text}, so the restored cluster will lack it"));
         }
         Ok(())
     }

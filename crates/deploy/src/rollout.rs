@@ -172,17 +172,11 @@ impl<'a> Rollout<'a> {
         let revoked = all.iter().map(|host| host.revoked.len()).max().unwrap_or(0);
         let has_new_secret = self.targets.iter().any(|it| it.changes.has_any(&["jwt.secret"]));
         for member in losses::unplanned_members(&all) {
-            let text = format!(
-                "node {} ({}) is a member of the cluster, but is not in authority/plan.toml, so it \
-                 has received nothing",
-                member.node_id,
-                member.http.as_deref().unwrap_or("no address")
-            );
-            if has_new_secret || member.revocations.unwrap_or(0) < revoked {
-                self.failures.push(format!(
-                    "{text}, and may accept revoked tokens: deploy the newest copy of the \
-                     directory, or stop and remove that member"
-                ));
+            let text = format!("{}, so it has received nothing", losses::describe(member));
+            let refuses_token = member.error.is_some() && member.unreachable != Some(true);
+            if has_new_secret || refuses_token || member.revocations.unwrap_or(0) < revoked {
+                self.failures
+                    .push(format!("{text}, and may accept revoked tokens: {}", losses::UNPLANNED));
             } else {
                 say(&format!("warning: {text}"));
             }
@@ -262,14 +256,18 @@ impl<'a> Rollout<'a> {
                 self.change(target, Step::Reload)?;
             }
         }
-        let starting = || self.targets.iter().filter(|target| target.needs_start());
-        // The first host is checked by its own installation.
-        for target in starting().skip(1) {
-            target.installer.check().context("no node was stopped or started")?;
-        }
-        let mut patience = GRACE;
-        for target in &self.targets {
+        let (mut patience, mut is_checked) = (GRACE, false);
+        for (position, target) in self.targets.iter().enumerate() {
             if target.needs_start() {
+                // A broken host must not keep a stopped node from restoring the majority.
+                if target.found.condition != Condition::Stopped && !is_checked {
+                    is_checked = true;
+                    // This host is checked by its own installation.
+                    let later = self.targets.iter().skip(position + 1);
+                    for other in later.filter(|other| other.needs_start()) {
+                        other.installer.check().context("no node was stopped")?;
+                    }
+                }
                 self.await_safe_stop(target, patience)?;
                 self.change(target, Step::Restart)?;
                 if target.found.is_installed {

@@ -71,6 +71,9 @@ pub(crate) struct Baseline {
 pub(crate) struct Member {
     pub(crate) node_id: u32,
     pub(crate) http: Option<String>,
+    /// Why it has not reported.
+    pub(crate) error: Option<String>,
+    pub(crate) unreachable: Option<bool>,
     pub(crate) voter: bool,
     pub(crate) serving: bool,
     pub(crate) revocations: Option<usize>,

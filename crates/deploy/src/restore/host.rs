@@ -8,6 +8,7 @@ use queen_setup::{Site, SiteHost};
 use super::rules::{Contents, Journal, Survey, Volume};
 use crate::require_unexpired;
 use crate::ssh::{Change, QUERY_TIMEOUT, Script, Unreachable, quoted};
+use crate::status::Status;
 
 /// The limit for a step whose time depends on the amount of data.
 const COPY_TIMEOUT: Duration = Duration::from_hours(24);
@@ -41,6 +42,11 @@ impl<'a> Host<'a> {
         let paths = self.step(&["list_backups"]).timeout(QUERY_TIMEOUT).run(self.name())?;
         let root = self.path("");
         Ok(paths.lines().filter_map(|path| path.strip_prefix(&root)).map(str::to_owned).collect())
+    }
+
+    pub(super) fn status(&self) -> Result<Status> {
+        let script = Script::in_text_files(&self.plan.folder, "sh install.sh --status")?;
+        Ok(Status::parse(self.plan.id, &script.run(self.name())?))
     }
 
     /// A line for each backup.

@@ -80,11 +80,21 @@ init a,b,c prod
 queen deploy prod
 use prod
 cp -a prod older
-sed -zi 's/\[\[hosts\]\]\nid = 3\nname = "c"\n//' older/authority/plan.toml
-queen init --out older --revoke prod/app.env
-refused 'node 3 (c:6632) is a member of the cluster' queen deploy older
+sed -zi 's/\[\[hosts\]\]\nid = 3\nname = "c"\n//; s/last_id = 3/last_id = 2/' older/authority/plan.toml
+rm -r older/hosts/c
+cp prod/app.env leaked.env
+on b systemctl start queen-backup
+refused 'node 3 (c:6632) is a member of the cluster' queen deploy older --restore --stop-running
+queen init --out older --rotate-secret
+for _ in 1 2; do refused 'node 3 (c:6632) is a member of the cluster' queen deploy older; done
+queen init --out older --revoke leaked.env
+refused 'The plan lacks a member' queen deploy older
+rm -r prod
+mv older prod
+queen init --out prod --add-host c
 queen deploy prod
-(. prod/app.env; refused revoked queen queues --url https://c:6632)
+use prod
+(. ./leaked.env; refused revoked queen queues --url https://c:6632)
 
 step 'settings that only the last host refuses'
 before=$(state a b c)
@@ -92,7 +102,12 @@ sed -i '1a raft_slow_command_ms = 4321' prod/hosts/*/queen.toml
 sed -i '1a no_such_key = 1' prod/hosts/c/queen.toml
 refused 'no node was stopped' queen deploy prod
 equal "$(state a b c)" "$before"
-sed -i '/^raft_slow_command_ms/d; /^no_such_key/d' prod/hosts/*/queen.toml
+sed -i '/^raft_slow_command_ms/d' prod/hosts/*/queen.toml
+for host in b c; do on $host systemctl stop queen; done
+refused 'c: the program does not run here' queen deploy prod
+on b systemctl is-active queen
+sed -i '/^no_such_key/d' prod/hosts/c/queen.toml
+queen deploy prod
 
 step "another installation's folders"
 queen push orders 1
