@@ -39,7 +39,7 @@ const RESPONSE_BYTES_MAX: usize = 8 << 20;
 routes! {
     findings().await {
         access: ReadOnly, scope: Granted, effect: Reads, retry: Safe, locality: LeaderIfAny, load: Light,
-        election_wait: Duration::from_secs(ELECTION_S),
+        timeout: Some(|_| Ok(Duration::from_secs(ELECTION_S))),
     }
     of_node() {
         access: ReadOnly, scope: Granted, effect: Reads, retry: Safe, locality: ThisNode, load: Light,

@@ -451,7 +451,8 @@ impl<A: Api> App<A> {
 
     /// What the leader answers to a question that this node can answer too; nothing when it does not answer it now.
     pub(crate) async fn look(&self, parts: &Parts, route: &Route, group: usize) -> Option<Answer> {
-        let until = tokio::time::Instant::now() + route.rules.election_wait;
+        let election = route.rules.timeout.map(|_| Self::leader_wait(parts, route));
+        let until = tokio::time::Instant::now() + election.unwrap_or_default();
         loop {
             let wait = until - tokio::time::Instant::now();
             let leader = self.leader(parts, (route, group), wait).await.ok().flatten()?;

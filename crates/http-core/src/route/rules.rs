@@ -31,10 +31,9 @@ pub struct Rules {
     /// Whether a response can carry a lease, which is given back if the response is not delivered.
     pub leases: bool,
     pub long_poll: Option<LongPoll>,
-    /// Reads the request's own timeout, which also limits the wait for a leader.
+    /// Reads the request's own timeout, which also limits the wait for a leader. Without one,
+    /// [`Locality::LeaderIfAny`] does not wait for an election.
     pub timeout: Option<FromQuery<Duration>>,
-    /// With [`Locality::LeaderIfAny`], how long it waits for an election.
-    pub election_wait: Duration,
     /// Whether undocumented query parameters are left to the handler, instead of causing a warning or an error.
     pub any_query: bool,
 }
@@ -187,7 +186,6 @@ impl Rules {
             leases: false,
             long_poll: None,
             timeout: None,
-            election_wait: Duration::ZERO,
             any_query: false,
         }
     }
