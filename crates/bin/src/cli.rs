@@ -12,7 +12,7 @@ use queen_config::{Environment, Flags, NodeSettings, show};
 use queen_offline::{examine, export, mark_restored, promote, relayout, restore};
 use queen_telemetry::logging;
 
-use crate::{help, node, start, token};
+use crate::{help, mistyped, node, start, token};
 
 /// A message broker with partitioned queues, consumer groups, leases and dead letters, served over HTTP.
 #[derive(Debug, Parser)]
@@ -141,7 +141,8 @@ enum Command {
 
 /// Does what the command line says; an error is the text of the FATAL line.
 pub(crate) fn run() -> anyhow::Result<ExitCode> {
-    let Cli { command, config, port, data_dir } = Cli::parse();
+    let Cli { command, config, port, data_dir } =
+        Cli::try_parse().unwrap_or_else(|error| mistyped::with_safe_suggestions(error).exit());
     let flags = Flags { config, port, data_dir };
     if let Some(reason) = unused_flags(command.as_ref(), &flags) {
         Cli::command().error(clap::error::ErrorKind::ArgumentConflict, reason).exit();

@@ -9,6 +9,7 @@ mod dev;
 mod help;
 mod kafka;
 mod listen;
+mod mistyped;
 mod node;
 mod runtime;
 mod service;

@@ -26,7 +26,7 @@ const DECLARATIONS_VERSION: u64 = 11;
 The file is TOML:
 
   [queues.orders]
-  options = { preset = "jobs", leaseTime = 30 }
+  options = { preset = "jobs", retryLimit = 5 }
   limits.perKey.maxInFlight = 4
   groups.billing.start = "all"
   groups.audit.where = "data.amount > 100"

@@ -61,6 +61,8 @@ impl Scope {
     }
 }
 
+const DEFAULT_PARTITION: &str = "Default";
+
 /// The arguments of `queen cancel`.
 #[derive(Debug, clap::Args)]
 pub struct Cancel {
@@ -68,7 +70,7 @@ pub struct Cancel {
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     queue: String,
     /// The message's partition.
-    #[arg(long, default_value = "Default", value_parser = NonEmptyStringValueParser::new())]
+    #[arg(long, default_value = DEFAULT_PARTITION, value_parser = NonEmptyStringValueParser::new())]
     partition: String,
     /// The message's transactionId.
     #[arg(long, value_parser = NonEmptyStringValueParser::new())]
@@ -167,7 +169,18 @@ fn cancel(
         &json!({"queue": queue, "partition": partition, "transactionId": id}),
     )?
     .repeatable();
-    let done: Cancelled = node.call(&call).map_err(CallError::into_write_failure)?.read()?;
+    let failure = |error: CallError| {
+        let is_elsewhere =
+            error.code.as_deref() == Some("message_not_found") && partition == DEFAULT_PARTITION;
+        match error.into_write_failure() {
+            Failure::Said(text) if is_elsewhere => Failure::said(format!(
+                "{text}. Only the partition {DEFAULT_PARTITION} was searched: name another with \
+                 --partition. `queen job` shows the partition of an ID"
+            )),
+            other => other,
+        }
+    };
+    let done: Cancelled = node.call(&call).map_err(failure)?.read()?;
     let groups = [("already completed by", done.completed_by), ("being handled by", done.held_by)];
     let groups = groups
         .iter()

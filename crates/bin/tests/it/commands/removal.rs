@@ -407,3 +407,34 @@ fn an_import_refuses_an_endless_line_with_512_mib() {
         "{output:?}"
     );
 }
+
+#[test]
+fn a_cancel_without_a_partition_names_the_flag() {
+    let rig = Fresh::new(&[]);
+    rig.push_ids("acme", &["1"]);
+    let refused = rig.cli("cancel q --id 1 --yes");
+    assert!(refused.failed().contains("--partition"), "{refused:?}");
+    assert!(!rig.cli("cancel q --id 2 --partition acme --yes").failed().contains("--partition"));
+    rig.cli("cancel q --id 1 --partition acme --yes").warned("");
+}
+
+#[test]
+fn a_mistyped_command_gets_no_suggestion_that_removes_or_pauses() {
+    let tip = |line: &str| {
+        let output = crate::queen(&line.split(' ').collect::<Vec<_>>(), &[]);
+        assert_eq!(output.status.code(), Some(2), "{line}");
+        crate::text(&output.stderr).lines().filter(|it| it.contains("tip:")).collect::<String>()
+    };
+    assert!(tip("serve").ends_with("`queen dev` one for this machine"));
+    assert!(tip("psuh").contains("'push'"));
+    for (line, command) in [
+        ("serve", "erase"),
+        ("pase", "'pause'"),
+        ("prge", "purge"),
+        ("queue delet", "delete"),
+        ("cluster remov", "remove"),
+        ("help erse", "erase"),
+    ] {
+        assert!(!tip(line).contains(command), "{line}");
+    }
+}
