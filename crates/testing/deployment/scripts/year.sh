@@ -91,7 +91,7 @@ await_requests
 answers 200 "$(token_in leaked.env)"
 queen deploy prod
 answers 401 "$(token_in leaked.env)"
-answers 401 "$(token_in first/hosts/c/backup.env)"
+answers 401 "$(token_in first/hosts/a/backup.env)"
 install_alone upgraded b
 on b cat /etc/queen/jwt.secret.revoked | sort | cmp - <(sort prod/authority/jwt.secret.revoked)
 
