@@ -131,6 +131,8 @@ step 'three empty hosts'
 for host in a b c; do cluster_host $host; done
 step 'the guide'
 install_cluster
+# Debian's Prometheus stores its data there, and an earlier run's targets would still count.
+if [ -d /var/lib/prometheus ]; then mount -t tmpfs tmpfs /var/lib/prometheus; fi
 guide 'Install 4' >prometheus.log 2>&1 &
 eventually all_targets_are_up
 refused 401 curl -fsS --cacert prod/ca.crt https://a:6632/api/v1/resources/queues
