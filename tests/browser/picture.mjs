@@ -16,6 +16,18 @@ const scenes = {
     const order = (partition) => ({ queue: "orders", partition, payload: {} });
     await push([order("acme"), order("acme")]);
     await ack("billing", (await pop("orders", "billing")).messages[0], "failed", "card declined");
+    // As with a real worker, a poll is always open, so the limit alone keeps globex back.
+    const drain = async () => {
+      for (;;) {
+        const found = await api("GET", "api/v1/pop/queue/orders/partition/globex?consumerGroup=billing&wait=true&timeout=1000");
+        if (found?.messages.length) await ack("billing", found.messages.at(-1), "completed");
+        if (page.isClosed()) return;
+      }
+    };
+    drain().catch((error) => {
+      console.error(error);
+      process.exitCode = 1;
+    });
     for (let second = 0; second < LOAD_SECONDS; second += 1) {
       const tick = sleep(1000);
       const length = Math.round(150 + 50 * Math.sin(second / 6));
@@ -27,12 +39,12 @@ const scenes = {
       }
       await tick;
     }
-    await page.getByRole("link", { name: /Key acme/ }).waitFor();
+    await page.getByRole("link", { name: /"acme" .* is held/ }).waitFor();
   },
 
   /** Step 5 of the tutorial. */
   async "stuck-key"({ page }) {
-    await page.getByRole("link", { name: /Key initech/ }).click();
+    await page.getByRole("link", { name: /"initech" .* is held/ }).click();
     await page.getByRole("button", { name: "Retry all" }).waitFor();
     await page.getByText("card declined").first().waitFor();
   },
