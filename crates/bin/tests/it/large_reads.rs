@@ -22,7 +22,9 @@ fn reads_keep_only_what_they_deliver_and_share_a_budget() {
         let position = json!({"queue": "q", "partition": partition.to_string(), "consumerGroup": "g", "offset": JOBS - 1});
         node.post("/api/v1/transaction", &json!({"positions": [position]}));
     }
-    let node = node.restarted(&[("QUEEN_MEMORY_LIMIT_BYTES", "128MiB")]);
+    // The allocator's delay would add freed pages to the peak, by an amount that depends on scheduling.
+    let node =
+        node.restarted(&[("QUEEN_MEMORY_LIMIT_BYTES", "128MiB"), ("MIMALLOC_PURGE_DELAY", "0")]);
     let before = node.peak_resident_bytes();
     let grown_mib = || (node.peak_resident_bytes() - before) >> 20;
 
@@ -31,7 +33,7 @@ fn reads_keep_only_what_they_deliver_and_share_a_budget() {
     assert!(grown_mib() < 64, "a pop took {} MiB", grown_mib());
 
     std::thread::scope(|scope| {
-        for partition in 0..PARTITIONS {
+        for partition in (0..PARTITIONS).cycle().take(64) {
             let entry =
                 json!({"queue": "q", "partition": partition.to_string(), "offset": JOBS - 1});
             let (node, request) = (&node, json!({"entries": [entry], "maxWaitMs": 1000}));
