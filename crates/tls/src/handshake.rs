@@ -32,7 +32,7 @@ pub async fn starts_with_handshake(stream: &TcpStream) -> io::Result<bool> {
     Ok(first == [HANDSHAKE_RECORD])
 }
 
-/// The result of [`accept`].
+/// The result of [`accept_on_socket`].
 #[derive(Debug)]
 pub enum Handshake<S> {
     /// A client that meets the listener's policy for client certificates.
@@ -45,23 +45,11 @@ pub enum Handshake<S> {
 
 /// Runs a handshake with `peers` if the other side announces itself as a node, and otherwise with `clients`.
 ///
-/// # Errors
-/// The handshake failed.
-pub async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
-    stream: S,
-    clients: Option<&ServerTls>,
-    peers: Option<&PeerTls>,
-) -> io::Result<Handshake<S>> {
-    accept_on_socket(stream, |_| None, clients, peers).await
-}
-
-/// Like [`accept`], but does not sign for a client that has already closed the stream's `socket`.
-///
+/// It does not sign for a client that has already closed the stream's `socket`.
 /// An RSA signature takes milliseconds, so clients that give up and return would keep the node busy.
 ///
 /// # Errors
 /// The handshake failed. `UnexpectedEof` means that the client has left.
-#[doc(hidden)]
 pub async fn accept_on_socket<S: AsyncRead + AsyncWrite + Unpin>(
     stream: S,
     socket: fn(&S) -> Option<&TcpStream>,
