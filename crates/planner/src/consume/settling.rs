@@ -31,7 +31,7 @@ pub(super) use giving_up::{
 };
 pub(super) use overtaken::unsettled_among;
 pub use overtaken::{CursorMove, Unsettled};
-pub(super) use places::is_completed;
+pub(super) use places::completed_ids;
 pub(super) use settlement::{FailureRules, Settlement};
 pub(super) use transaction::Bundle;
 pub use transaction::{BundleStep, BundleVerdict, FILED_FROM_AT_ONCE, GroupAcks};

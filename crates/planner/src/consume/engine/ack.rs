@@ -1,5 +1,6 @@
 //! Acks: of one call, of a transaction, and of a stream processor's batch.
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 
 use queen_model::Feature;
@@ -11,7 +12,7 @@ use super::Engine;
 use crate::ack::Verdict;
 use crate::consume::outcomes::{Filing, check_letters};
 use crate::consume::settling::{
-    AckContext, Acks, Backoff, Bundle, FailureRules, Settlement, Undecided, decide, is_completed,
+    AckContext, Acks, Backoff, Bundle, FailureRules, Settlement, Undecided, completed_ids, decide,
     unsettled_among,
 };
 use crate::consume::throttle::Ended;
@@ -77,12 +78,16 @@ impl Engine {
         let Some((view, parts)) = view.zip(self.load_cursor(state, key, Start::Stored)) else {
             return Vec::new();
         };
-        let items = call.items.iter().zip(results).enumerate().filter(|(_, (item, result))| {
-            item.verdict != Verdict::Completed
-                && !matches!(result, ItemResult::Done { .. })
-                && is_completed(&view, parts, facts, item.hash)
-        });
-        let found = items.map(|(at, _)| at).collect();
+        let mut found = Vec::new();
+        if parts.uses_spans(&view) {
+            let is_completed = LazyCell::new(|| completed_ids(&view, parts, facts));
+            let items = call.items.iter().zip(results).enumerate().filter(|(_, (item, result))| {
+                item.verdict != Verdict::Completed
+                    && !matches!(result, ItemResult::Done { .. })
+                    && is_completed(item.hash)
+            });
+            found.extend(items.map(|(at, _)| at));
+        }
         self.unload_if_idle(view.key);
         found
     }

@@ -99,24 +99,27 @@ pub(super) fn place_in(
     Err(AckQuestion::Offsets { route: part.route, hashes: unknown, from, to })
 }
 
-/// Whether an ID names a job of an unordered partition that has been completed. It knows the jobs
-/// of live leases, and those that the log has been asked for.
-pub(crate) fn is_completed(
+/// Returns a test of whether an ID names a job of an unordered partition that has been completed.
+/// It knows the jobs of live leases, and those that the log has been asked for.
+pub(crate) fn completed_ids(
     view: &View<'_>,
     parts: &CursorParts,
     facts: &AckFacts,
-    id: TxHash,
-) -> bool {
-    let leased = parts.spans().filter_map(|span| {
-        let at = span.keys.as_deref()?.iter().rposition(|hash| *hash == id)?;
-        Some(span.offset_at(span.lease_low, at))
-    });
-    let newest = leased.chain(facts.offsets.get(&id).into_iter().flatten().copied()).max();
-    parts.uses_spans(view)
-        && newest.is_some_and(|job| {
+) -> impl Fn(TxHash) -> bool {
+    let mut leased = Table::<TxHash, Offset>::default();
+    for span in parts.spans() {
+        for (at, id) in span.keys.as_deref().unwrap_or_default().iter().enumerate() {
+            let offset = span.offset_at(span.lease_low, at);
+            leased.entry(*id).and_modify(|newest| *newest = offset.max(*newest)).or_insert(offset);
+        }
+    }
+    move |id| {
+        let logged = facts.offsets.get(&id).into_iter().flatten();
+        logged.chain(leased.get(&id)).max().is_some_and(|&job| {
             !(parts.is_open(job) || view.is_cancelled(job))
                 && parts.pass_reason(view, job).is_none()
         })
+    }
 }
 
 /// Finds each item's job among all parts. Of several jobs with one ID, the leased ones go first.
