@@ -143,8 +143,15 @@ fn status(args: &Args) -> Result<ExitCode, Failure> {
     if report.limited && !args.json {
         note("the token has grants, so findings about other queues, groups and keys are left out");
     }
-    let fires = report.firing_codes.iter().any(|code| !args.ignore.contains(code));
-    Ok(match (fires, is_complete) {
+    let firing: Vec<&str> =
+        report.firing_codes.iter().filter(|it| !args.ignore.contains(it)).map(|it| &**it).collect();
+    // A newer broker may have more codes, so an unknown one is not an error.
+    for code in &args.ignore {
+        if let Some(question) = names::did_you_mean(code, firing.iter().copied()) {
+            note(&format!("--ignore {code} matches no finding: {question}"));
+        }
+    }
+    Ok(match (!firing.is_empty(), is_complete) {
         (true, _) => FIRING.into(),
         (false, false) => INCOMPLETE.into(),
         (false, true) => ExitCode::SUCCESS,

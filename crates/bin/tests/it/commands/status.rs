@@ -58,6 +58,9 @@ fn only_the_key_whose_jobs_all_fail_needs_attention() {
     assert!(status.out.contains(r#"Key "dead" of group "g" of queue "q" is failing."#));
     assert!(status.out.contains("The queue has 4 dead letters."), "{}", status.out);
     assert_eq!(rig.cli("status --ignore cap,failing_key").code, Some(0));
+    let mistyped = rig.cli("status --ignore failing-keys");
+    assert_eq!(mistyped.code, Some(3), "{mistyped:?}");
+    assert!(mistyped.said.contains("did you mean failing_key?"), "{mistyped:?}");
     let series =
         |name: &str| rig.node.metric(&format!(r#"queen_group_{name}{{queue="q",group="g"}}"#));
     let names = [
