@@ -55,7 +55,7 @@ pub(crate) struct EndPollRequest {
 ///
 /// Makes the pop with this ID respond at once, even if it arrives after this request. Read its
 /// response, which can still have messages, and repeat this request until then.
-/// It needs the pop's tenant and grants. See [Ending a long poll](workers.md#ending-a-long-poll).
+/// It needs the pop's tenant and grants. See [Ending a long poll](worker-reference.md#ending-a-long-poll).
 #[utoipa::path(
     post, path = "/api/v1/polls/end", tag = "messages", operation_id = "EndPoll",
     request_body = EndPollRequest,

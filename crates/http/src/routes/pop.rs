@@ -80,7 +80,7 @@ routes! {
 /// - The header `x-queen-consumer` names the consumer, which operators then see among the workers, and as the holder of the lease.
 /// - With the header `x-queen-unordered: true`, any request that pops can take
 ///   [unordered jobs](unordered.md) of a partition in which others are leased.
-/// - The header `Queen-Poll-Id` lets another request [end the poll](workers.md#ending-a-long-poll).
+/// - The header `Queen-Poll-Id` lets another request [end the poll](worker-reference.md#ending-a-long-poll).
 /// - With the header `Queen-Pop-Key`, any request that pops can be
 ///   [released after a lost response](worker-reference.md#lost-responses).
 /// - With the header `Queen-Spare-Leases: true`, a response with messages says whether the worker may take
