@@ -434,6 +434,9 @@ fn a_mistyped_command_gets_no_suggestion_that_removes_or_pauses() {
         ("queue delet", "delete"),
         ("cluster remov", "remove"),
         ("help erse", "erase"),
+        ("stop", "'pop'"),
+        ("rm", "promote-dir"),
+        ("unblock q --group g dlg", "dlq"),
     ] {
         assert!(!tip(line).contains(command), "{line}");
     }
