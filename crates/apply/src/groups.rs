@@ -113,7 +113,11 @@ impl Listing {
             !groups.contains_key(&stored.name) && stored.start().is_some() && !is_unused
         };
         let replaced = self.0.get(queue)?.values().filter(is_replaced);
-        let names: Vec<_> = replaced.take(NAMES_SHOWN).map(|stored| &*stored.name).collect();
+        let names = replaced.take(NAMES_SHOWN).map(|stored| match &*stored.name {
+            QUEUE_MODE => "__QUEUE_MODE__ (the consumers without a group)",
+            name => name,
+        });
+        let names: Vec<_> = names.collect();
         (!names.is_empty()).then(|| {
             format!(
                 "if it replaces {}, which the file lacks, the retained jobs from its start on run \

@@ -278,7 +278,7 @@ impl<'a> Judge<'a> {
             "holds the lease".to_owned()
         };
         let effect = format!(
-            "Its worker {} {contact}.{} {}.",
+            "Its worker {} {contact}.{} {} in the whole group.",
             quoted(&worker.name),
             others.unwrap_or_default(),
             waiting(lag.saturating_sub(running))
