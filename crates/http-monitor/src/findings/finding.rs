@@ -115,13 +115,9 @@ impl Finding {
         Self { command: Some(command.into()), ..self }
     }
 
-    /// The least comes first. A warning that does not fire yet follows those about the work that
-    /// do, except for dead letters, which may be old.
-    pub(super) fn rank(&self) -> impl Ord + use<> {
-        let place = |code: &str| ORDER.iter().position(|it| *it == code).unwrap_or(ORDER.len());
-        let own = place(&self.code);
-        let is_early = self.severity == Severity::Warning && !self.firing;
-        let tier = if is_early { place("lagging") } else { own };
-        (self.severity, tier, is_early, own, Reverse(self.size))
+    /// The least comes first.
+    pub(super) fn rank(&self) -> (Severity, usize, Reverse<u64>) {
+        let place = ORDER.iter().position(|code| *code == self.code);
+        (self.severity, place.unwrap_or(ORDER.len()), Reverse(self.size))
     }
 }

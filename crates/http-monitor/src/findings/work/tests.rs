@@ -97,18 +97,6 @@ fn no_worker_is_missing_where_none_is_expected() {
 }
 
 #[test]
-fn a_wait_that_does_not_fire_yet_ranks_below_failing_jobs() {
-    for (seconds, expected) in [
-        (899, "failing_key Warning!, no_worker Warning"),
-        (900, "no_worker Warning!, failing_key Warning!"),
-    ] {
-        let mut group = backlog(seconds);
-        group.troubled = vec![failing("acme")];
-        assert_eq!(judged(&queue(group), &known()), expected);
-    }
-}
-
-#[test]
 fn a_cause_is_reported_once() {
     let mut group = seen(backlog(0), 0);
     (group.wait_seconds, group.troubled) = (5000, vec![failing("acme")]);
