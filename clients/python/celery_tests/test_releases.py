@@ -45,13 +45,20 @@ def test_a_warm_shutdown_releases_the_tasks_that_will_not_start(new_site):
     assert (site.depth()["pending"], len(site.journal("task"))) == (3, 2)
 
 
-@pytest.mark.skipif(celery.VERSION < (5, 7), reason="this pool runs all its tasks at a shutdown")
-def test_a_thread_pool_releases_the_other_tasks_before_its_last_one_ends(new_site):
+def test_a_thread_pool_releases_the_tasks_that_it_drops_at_a_shutdown(new_site):
     site = new_site()
     worker = start_one_of_four(site, pool="threads")
     until(lambda: site.log().count("] received") == 4)
     worker.terminate()
-    assert attempts_of_the_others(site) == [1, 1, 1]
+    if celery.VERSION >= (5, 7):
+        assert attempts_of_the_others(site) == [1, 1, 1]
+        return
+    # An older pool drops no task, and runs them all before it stops.
+    until(lambda: "Warm shutdown" in site.log())
+    site.open("gate")
+    assert worker.wait(PATIENCE) == 0
+    assert sorted(run["name"] for run in site.journal("task", "end")) == [f"task-{n}" for n in range(4)]
+    assert (site.depth()["processing"], site.depth()["pending"]) == (0, 0)
 
 
 def test_a_busy_solo_worker_releases_the_other_tasks(new_site):
