@@ -31,9 +31,11 @@ const THIRD: Release = Release { commit: "1a8b42e", version: 8 };
 const FOURTH: Release = Release { commit: "22effbb3", version: 9 };
 const FIFTH: Release = Release { commit: "0d7ee4e2", version: 10 };
 const SIXTH: Release = Release { commit: "cf84d292", version: 11 };
-pub(crate) const LAST: Release = Release { commit: "a7c11b46", version: 12 };
+pub(crate) const SEVENTH: Release = Release { commit: "a7c11b46", version: 12 };
+pub(crate) const LAST: Release = Release { commit: "c87b7ede", version: 13 };
 /// Oldest first.
-pub(crate) const RELEASES: [Release; 7] = [FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, LAST];
+pub(crate) const RELEASES: [Release; 8] =
+    [FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH, LAST];
 
 impl std::str::FromStr for Release {
     type Err = anyhow::Error;

@@ -89,7 +89,7 @@ pub(crate) fn need_cluster_tools() -> Result<()> {
 /// Test a rolling upgrade under load from each released commit
 #[derive(clap::Args)]
 pub(crate) struct UpgradeArgs {
-    /// Released commit: a530ce5, 931a046, 1a8b42e, 22effbb3, 0d7ee4e2, cf84d292 or a7c11b46
+    /// Released commit: a530ce5, 931a046, 1a8b42e, 22effbb3, 0d7ee4e2, cf84d292, a7c11b46 or c87b7ede
     #[arg(long, value_name = "COMMIT")]
     release: Option<baseline::Release>,
     /// Use this binary of the release instead of building it

@@ -88,14 +88,14 @@ fn a_forced_recovery_issues_higher_tokens() {
 #[test]
 fn tokens_jump_in_the_backups_of_every_release() {
     let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/fixtures");
-    for release in ["a530ce5", "931a046", "1a8b42e", "22effbb3", "0d7ee4e2", "cf84d292", "a7c11b46"]
-    {
+    for release in std::fs::read_dir(fixtures).unwrap() {
+        let release = release.unwrap().path();
         let home = tempfile::tempdir().unwrap();
-        let (archive, dir) = (fixtures.join(release).join("backup.tar.gz"), home.path().join("d"));
+        let (archive, dir) = (release.join("backup.tar.gz"), home.path().join("d"));
         let mut unpack = Command::new("tar");
         assert!(unpack.arg("-xzf").arg(archive).current_dir(&home).status().unwrap().success());
         succeeds(&["restore", "--from", name(&home.path().join("backup.tar")), "--to", name(&dir)]);
         let node = Program::start(&dir, &[("QUEEN_ENCRYPTION_KEY", FIXTURE_KEY)]).unwrap();
-        assert!(lock(node.address()) > 1 << 32, "{release}");
+        assert!(lock(node.address()) > 1 << 32, "{}", release.display());
     }
 }
