@@ -622,7 +622,7 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: metadata.namespace
-        image: queen-operator:0.7.0
+        image: queen-operator:0.8.0
         livenessProbe:
           httpGet:
             path: /health

@@ -53,7 +53,7 @@ pub use effect_codec::{
     NIL, dead_letter_from_bytes, dead_letter_to_bytes, encode_options, group_from_bytes,
     group_to_bytes, options_from_bytes,
 };
-pub use entry::{CommandSpan, Entry, KINDS_VERSION, Outcome};
+pub use entry::{CommandSpan, Entry, FLOOR_RELEASE, FLOOR_VERSION, KINDS_VERSION, Outcome};
 pub use ephemeral::{
     BatchWindow, EphemeralOptions, EphemeralSet, FullPolicy, ephemeral_from_bytes,
     ephemeral_to_bytes,
