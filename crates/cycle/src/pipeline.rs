@@ -8,10 +8,12 @@
 //!   entry planned with it has committed. A deposed leader therefore cannot answer it from stale state.
 //! - C7: no plan is made while one that erases partitions is in flight, so no command has to expect their removal.
 //!   The same holds for one that records a doubted clock.
+//! - C8: a leader that finds a cluster version below [`FLOOR_VERSION`] first raises it, in an entry
+//!   of its own. It plans nothing else until that entry is applied.
 
 use std::collections::VecDeque;
 
-use queen_model::{Effect, Entry, LinkEffect};
+use queen_model::{Effect, Entry, FLOOR_VERSION, LinkEffect};
 use queen_planner::draft::{Draft, Route, Stamp};
 use queen_record::ids::{Micros, PartitionId};
 use queen_state::State;
@@ -97,18 +99,44 @@ impl Plans {
     }
 
     pub(super) fn cluster_version(&self, state: &State) -> u32 {
-        state.catalogue().max(self.frontier.catalogue).max(state.reads().min(self.others_read))
+        let supported = state.reads().min(self.others_read);
+        self.planned_version(state).max(supported).max(FLOOR_VERSION)
+    }
+
+    /// The cluster version after the entries in flight.
+    fn planned_version(&self, state: &State) -> u32 {
+        state.catalogue().max(self.frontier.catalogue)
+    }
+
+    pub(super) fn is_below_floor(&self, state: &State) -> bool {
+        self.planned_version(state) < FLOOR_VERSION
+    }
+
+    /// Returns whether the draft raises the version to the floor. It must get nothing more (C8).
+    pub(super) fn raise_to_floor(&mut self, state: &State, draft: &mut Draft<'_>) -> bool {
+        let is_due = self.is_below_floor(state);
+        if is_due {
+            draft.add(Effect::CatalogueSet { version: FLOOR_VERSION }, Route::System, 16);
+            self.bar_next();
+        }
+        is_due
     }
 
     /// Once every member reads more than entries may hold, they may hold it; a build that does not must not come back.
     pub(super) fn raise_version(&self, state: &State, draft: &mut Draft<'_>, route: Route) {
         let version = self.cluster_version(state);
-        if version > state.catalogue().max(self.frontier.catalogue) {
+        if version > self.planned_version(state) {
             draft.add(Effect::CatalogueSet { version }, route, 16);
         }
     }
 
-    pub(super) fn new_draft<'a>(&self, state: &State, stamp: Stamp<'a>) -> Draft<'a> {
+    pub(super) fn new_draft<'a>(&self, state: &State, mut stamp: Stamp<'a>) -> Draft<'a> {
+        // The rise to the floor takes no time. The next plan measures the gap since the last entry,
+        // to adopt a doubted clock and to skip the key versions that a restore has lost.
+        let last_time = self.last_time(state);
+        if self.is_below_floor(state) && last_time > Micros(0) {
+            stamp.now = Micros(last_time.0 + 1);
+        }
         let next_partition = state.next_partition().max(PartitionId(self.frontier.next_partition));
         Draft::new(
             stamp,
