@@ -13,7 +13,6 @@ use crate::{MANIFEST, SUMS};
 
 /// Why archives could not be merged.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum MergeError {
     /// An input is incomplete or damaged.
     #[error(transparent)]

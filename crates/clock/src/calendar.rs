@@ -9,7 +9,6 @@ const AHEAD_MIN_US: i64 = 1_000_000;
 
 /// Entry time and trusted time at the same moment.
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
 pub struct Calendar {
     /// Entry time.
     pub now: Micros,

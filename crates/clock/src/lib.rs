@@ -70,7 +70,6 @@ struct Observed {
 
 /// A node's times at one moment.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct Times {
     /// Monotonic time.
     pub monotonic_us: i64,

@@ -19,7 +19,6 @@ pub use evaluate::Subject;
 
 /// The largest filter that is accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Limits {
     /// Bytes as it is written.
     pub bytes: usize,

@@ -6,7 +6,6 @@ use crate::{PassReason, PassedRange};
 
 /// The part of a group's state in a partition that concerns messages above its cursor.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Ahead {
     /// The messages that were settled before earlier ones, ascending. Each has its own range.
     pub settled: Vec<PassedRange>,

@@ -17,7 +17,6 @@ const RUN_LEN: usize = 12;
 
 /// The options that remove messages by key, by size or once they are consumed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct CleanupOptions {
     /// `compaction`.
     pub compaction: bool,
@@ -61,7 +60,6 @@ impl CleanupOptions {
 
 /// How far a partition has been compacted. No offset ever goes back.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct CompactionMarks {
     /// Below it, the partition's retained bytes count neither gaps nor the overhead of appends.
     pub counted: Offset,
@@ -75,7 +73,6 @@ pub struct CompactionMarks {
 
 /// One step of compaction in a partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Compaction {
     /// The partition.
     pub id: PartitionId,

@@ -46,7 +46,6 @@ impl OptionsPatch {
 /// The retry options that a configure request names, in the units of [`RetryOptions`].
 #[deprecated(note = "use `OptionChanges`")]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct RetryPatch {
     /// `retryBackoff`.
     pub backoff: Patch<u32>,

@@ -27,7 +27,6 @@ const KEY_LEN_MIN: usize = 9;
 
 /// A rate, a concurrency and a backlog. What is `None` is not limited.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-#[non_exhaustive]
 pub struct Limit {
     /// Delivered messages per second.
     pub rate_per_second: Option<f64>,
@@ -103,7 +102,6 @@ impl Limit {
 
 /// What applies to one key.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-#[non_exhaustive]
 pub struct KeyLimits {
     /// Replaces the fields of [`DeliveryLimits::per_key`] that it sets.
     pub limit: Limit,
@@ -120,14 +118,12 @@ impl KeyLimits {
     }
 
     /// With the fields that it inherits from [`DeliveryLimits::per_key`].
-    #[doc(hidden)]
     #[must_use]
     pub fn inheriting(self, per_key: Limit) -> Self {
         Self { limit: self.limit.or(per_key), ..self }
     }
 
     /// The part that limits deliveries; `None` if it has only a cap.
-    #[doc(hidden)]
     pub fn without_cap(mut self) -> Option<Self> {
         (self.limit.max_backlog.take().is_none() || self != Self::default()).then_some(self)
     }
@@ -135,7 +131,6 @@ impl KeyLimits {
 
 /// What the keys of one priority share by weight.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Share {
     /// The delivered messages.
     #[default]
@@ -146,7 +141,6 @@ pub enum Share {
 
 /// The limits of one consumer group on one queue.
 #[derive(Clone, Debug, Default, PartialEq)]
-#[non_exhaustive]
 pub struct DeliveryLimits {
     /// For all keys together.
     pub total: Limit,
@@ -180,7 +174,6 @@ impl DeliveryLimits {
     }
 
     /// Names the fields of [`crate::OptionChanges::preset_limits`] that have other values here.
-    #[doc(hidden)]
     pub fn missing_from_preset(&self, preset: &Self) -> Option<String> {
         let separator = preset.separator.as_ref().filter(|_| self.separator != preset.separator);
         let lacks_time = preset.share == Share::Time && self.share != Share::Time;
@@ -244,7 +237,6 @@ impl DeliveryLimits {
     }
 
     /// The part of [`DeliveryLimits::check`] that needs all named keys.
-    #[doc(hidden)]
     pub fn check_key_count(count: usize) -> Result<(), String> {
         if count > KEYS_MAX {
             return Err(format!("keys can have at most {KEYS_MAX} entries"));
@@ -253,7 +245,6 @@ impl DeliveryLimits {
     }
 
     /// The stored form of some named keys. It starts with their number.
-    #[doc(hidden)]
     pub fn chunk_to_bytes(keys: &[(&String, &KeyLimits)]) -> Vec<u8> {
         let mut out = Vec::new();
         put_keys(&mut out, keys.iter().copied(), VERSION_CAPPED);
@@ -261,7 +252,6 @@ impl DeliveryLimits {
     }
 
     /// Reads what [`DeliveryLimits::chunk_to_bytes`] wrote.
-    #[doc(hidden)]
     pub fn chunk_from_bytes(bytes: &[u8]) -> Result<Vec<(String, KeyLimits)>, DecodeError> {
         let mut body = Take::new(bytes);
         let keys = take_keys(&mut body, VERSION_CAPPED)?;

@@ -17,7 +17,6 @@ const VERSION_KEEPING_LIMITS: u8 = 2;
 
 /// What a purge or an erasure removes. A purge removes no dead letters and no timers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Removed {
     /// For a purge, only the partitions that lose messages.
     pub partitions: u64,
@@ -65,7 +64,6 @@ impl Removed {
 
 /// A request to erase partitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Erasure {
     /// The tenant.
     pub tenant: Tenant,

@@ -64,7 +64,6 @@ const PASSED_LEN: usize = 17;
 
 /// An effect that needs cluster version 8, or the [`crate::Feature`] that it names.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ExtensionEffect {
     /// Sets the failures of a cursor. It follows the cursor's `CursorSet`, which clears them.
     CursorFailures {

@@ -9,7 +9,6 @@ const RANGES_MAX: usize = 32;
 
 /// The failures of messages that a group has not completed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Failures {
     /// The `failed` acks of each message.
     pub counts: FailureCounts,
@@ -44,7 +43,6 @@ impl Failures {
 
 /// One failure of one message.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Failure {
     /// The message.
     pub offset: Offset,
@@ -81,7 +79,6 @@ impl Failure {
 
 /// Consecutive messages that have failed equally often.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct FailedRange {
     /// The first of them.
     pub first: Offset,

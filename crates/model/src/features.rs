@@ -4,7 +4,6 @@ use crate::Refusal;
 
 /// Something that members of earlier releases cannot read, or would not obey.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Feature {
     /// Retry options of queues, retry state of cursors, and messages for one group.
     Retries,

@@ -20,7 +20,6 @@ const RUN_LEN: usize = 8;
 
 /// Sets the filter of a group that has a subscription.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct FilterSet {
     /// The tenant.
     pub tenant: Tenant,
@@ -60,7 +59,6 @@ impl FilterSet {
 
 /// Records which messages of a range match the filter of a group. Repeating it changes nothing.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Evaluated {
     /// The partition.
     pub id: PartitionId,

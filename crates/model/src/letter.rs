@@ -6,7 +6,6 @@ use queen_record::ids::{Offset, Uuid};
 
 /// The optional fields of a message, which [`crate::DlqInsert`] does not have.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct MessageMetadata {
     /// The trace ID.
     pub trace_id: Option<Uuid>,
@@ -38,7 +37,6 @@ impl MessageMetadata {
 
 /// Why a cursor is past messages that its group did not complete. The numbers are stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum PassReason {
     /// Some may be completed: ranges were merged, or an import or a position did not tell.
     Unknown = 0,
@@ -71,7 +69,6 @@ impl PassReason {
 
 /// Consecutive messages that a cursor passed for one reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct PassedRange {
     /// The first offset.
     pub first: Offset,
@@ -97,7 +94,6 @@ impl PassedRange {
 
 /// The copy that a replay appended to a dead letter's own partition, for all groups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct SharedCopy {
     /// Its offset.
     pub offset: Offset,

@@ -6,7 +6,6 @@ use crate::{DeliveryLimits, KeyLimits, Limit, Share};
 
 /// The new value of a field. `None` removes the field.
 #[derive(Clone, Copy, Debug, PartialEq)]
-#[non_exhaustive]
 pub enum LimitField {
     /// [`Limit::rate_per_second`].
     Rate(Option<f64>),
@@ -36,7 +35,6 @@ impl LimitField {
 
 /// Sets or removes what it names, and keeps the rest.
 #[derive(Clone, Debug, Default, PartialEq)]
-#[non_exhaustive]
 pub struct LimitsPatch {
     /// For all keys together.
     pub total: Vec<LimitField>,

@@ -31,7 +31,6 @@ pub struct OpenTransactionId(pub u64);
 
 /// A cursor position that takes effect when its transaction commits.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct StagedPosition {
     /// Group name.
     pub group: String,
@@ -57,7 +56,6 @@ impl StagedPosition {
 
 /// A change of an open transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum TransactionEffect {
     /// Opens it.
     Begin {

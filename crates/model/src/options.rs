@@ -14,7 +14,6 @@ use crate::RetryOptions;
 
 /// All options of one queue. The default is that of a queue that `configure` creates.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct StoredOptions {
     /// The options in the `QueueUpsert` effect.
     pub base: QueueOptions,

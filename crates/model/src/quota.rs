@@ -10,7 +10,6 @@ const VERSION: u8 = 1;
 
 /// What a tenant may store. What is `None` is not limited.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Quota {
     /// The retained bytes of its queues, and the payloads of their dead letters.
     pub max_bytes: Option<u64>,

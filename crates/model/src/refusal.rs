@@ -26,7 +26,6 @@ pub enum Refusal {
 
 /// The cause of a [`Refusal`], or of a transaction's rollback.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum RefusalKind {
     /// The names would not fit a store key.
     NameTooLong,
@@ -37,7 +36,6 @@ pub enum RefusalKind {
     /// A member does not support the feature yet.
     ClusterVersion,
     /// A queue or a key has reached its `maxBacklog`.
-    #[non_exhaustive]
     BacklogFull {
         /// How many messages would have fitted, if the refusal says so.
         room: Option<u64>,

@@ -13,7 +13,6 @@ const ONE: u32 = 1000;
 
 /// The stored options of a queue that [`QueueOptions`] does not have. This struct can grow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 #[expect(clippy::struct_excessive_bools, reason = "independent options")]
 pub struct RetryOptions {
     /// Whether `retryDelay` was explicitly set to its default value.
@@ -86,7 +85,6 @@ pub enum DelaySource {
 
 /// The retry policy in effect for a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct RetryPolicy {
     /// The stored options.
     pub options: RetryOptions,
@@ -137,7 +135,6 @@ impl RetryPolicy {
 
 /// What a cursor records about deliveries that did not complete.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct RetryState {
     /// The partition delivers nothing to the group before this time.
     pub not_before: Option<Micros>,
@@ -154,7 +151,6 @@ pub struct RetryState {
     pub delayed: Offset,
     /// Set if a stopped unordered partition has started the job of this span. Needs
     /// [`crate::Feature::Trials`].
-    #[doc(hidden)]
     pub trial: Option<Trial>,
 }
 

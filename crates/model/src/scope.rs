@@ -2,7 +2,6 @@
 
 /// Some partitions of one queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Partitions {
     /// The one with this name.
     One(String),
@@ -12,7 +11,6 @@ pub enum Partitions {
     #[default]
     All,
     /// Those of one key; see [`Partitions::of_key`].
-    #[non_exhaustive]
     Key {
         /// The key, which can also be the whole name of a partition.
         name: String,
@@ -122,7 +120,6 @@ impl Partitions {
 
 /// The part of a queue that a pause covers. The default is all of it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub struct PauseScope {
     /// One group, or all. Never empty.
     pub group: Option<String>,

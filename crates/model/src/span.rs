@@ -22,7 +22,6 @@ const SPAN_LEN_MIN: usize = 29;
 
 /// A range of a partition that a group has claimed and not settled, with a cursor of its own.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Span {
     /// The first offset that its cursor has not passed.
     pub first: Offset,
@@ -46,7 +45,6 @@ pub struct Span {
 
 /// The circuit breaker that keeps a partition whose jobs all fail from starting new ones.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Breaker {
     /// Jobs below this offset have been followed by a success, and do not count.
     pub counted_from: Offset,
@@ -55,9 +53,7 @@ pub struct Breaker {
 }
 
 /// A job that a partition has started although its breaker was open.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Trial {
     /// It may be delivered once more.
     Allowed,
@@ -67,7 +63,6 @@ pub enum Trial {
 
 /// What one entry changes in the spans of a cursor.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct SpanChanges {
     /// The new state of the breaker.
     pub breaker: Breaker,

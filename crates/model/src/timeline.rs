@@ -2,7 +2,6 @@
 
 /// What happened to a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum JobEventKind {
     /// A `failed` ack.
     Failed,

@@ -17,7 +17,6 @@ pub(crate) const RELATIVE: u16 = 0x8152;
 
 /// When a recurring timer fires. Only the leader evaluates it, and writes each due time to the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct TimerSchedule {
     /// A cron expression.
     pub cron: String,
@@ -34,7 +33,6 @@ impl TimerSchedule {
 
 /// The optional parts of a timer. The default has none, and is not stored.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct TimerOptions {
     /// Makes the timer recurring.
     pub schedule: Option<TimerSchedule>,
@@ -92,7 +90,6 @@ impl TimerOptions {
 
 /// A change to a timer that exists.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum TimerEffect {
     /// Sets its options. It follows the timer's `TimerSet`, which clears them.
     Options(TimerOptions),

@@ -24,7 +24,6 @@ pub struct BatchSettled {
 
 /// What to do with the message that blocks a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum UnblockAction {
     /// Deliver it again now.
     Retry,
@@ -34,7 +33,6 @@ pub enum UnblockAction {
 
 /// Why a partition was not unblocked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum NotUnblocked {
     /// The queue, the partition or the group does not exist.
     Missing,
@@ -61,7 +59,6 @@ pub enum QuietStatus {
 
 /// The limit that keeps a partition from being delivered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Throttle {
     /// A consumer has delayed its key until this time.
     KeyDelay(Micros),
@@ -73,7 +70,6 @@ pub enum Throttle {
 
 /// Numbers of messages. Each group counts separately.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Flow {
     /// Delivered, including redeliveries.
     pub delivered: u64,

@@ -68,7 +68,6 @@ pub fn segments_key(topic: &str) -> String {
 
 /// When the newest segment of a partition is closed, so that compaction may reach it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Segments {
     /// `segment.ms`.
     pub millis: i64,

@@ -41,7 +41,6 @@ pub struct TimerOp {
 
 /// An operation with its optional parts. A cancel has none.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct TimerChange {
     /// The operation.
     pub op: TimerOp,

@@ -156,7 +156,6 @@ impl Caps {
     }
 
     /// Like [`State::done_by`], with the start of the group if the log has been asked for it.
-    #[doc(hidden)]
     pub fn done_by(
         &self,
         (state, queue): (&State, &Queue),

@@ -97,7 +97,6 @@ impl<'a> Draft<'a> {
     }
 
     /// Random bits.
-    #[doc(hidden)]
     pub fn random(&mut self) -> u64 {
         (self.stamp.entropy)()
     }

@@ -14,7 +14,6 @@ pub mod ephemeral;
 pub mod filter;
 pub mod kv;
 pub mod limits;
-#[doc(hidden)]
 pub mod names;
 pub mod overlay;
 pub mod push;

@@ -78,7 +78,6 @@ pub fn cut_reason(reason: &str) -> String {
 }
 
 /// A text without its middle, if it is too long. Stack traces name their error in the first line or in the last.
-#[doc(hidden)]
 pub fn shorten(text: &str, bytes_max: usize) -> String {
     if text.len() <= bytes_max {
         return text.to_owned();

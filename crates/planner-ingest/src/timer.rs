@@ -14,7 +14,6 @@ use crate::draft::{Draft, Route};
 
 /// What is known of a timer that is pending.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Pending {
     id: Uuid,
     created: Micros,

@@ -17,7 +17,6 @@ use crate::retention::RetentionContext;
 
 /// A message that compaction wants to remove.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Removal {
     /// The message.
     pub offset: Offset,
@@ -36,7 +35,6 @@ impl Removal {
 
 /// A proposed step of compaction.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct CompactionStep {
     /// The partition.
     pub partition: PartitionId,
@@ -62,7 +60,6 @@ pub struct CompactionStep {
 
 /// The result of a [`CompactionStep`] that took effect.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Compacted {
     /// The first message that supersedes one that had to be kept.
     pub blocked_at: Option<Offset>,
@@ -76,7 +73,6 @@ pub struct Compacted {
 
 /// A proposal to remove the first messages of a partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Trim {
     /// The partition.
     pub partition: PartitionId,

@@ -53,11 +53,8 @@ pub use cursors::{LeaseSet, Place, add_passed};
 pub use engine::{Engine, EngineStats, GroupLoad};
 pub use groups::EngineGroup;
 use groups::{GroupName, GroupSet, Groups, PerGroup};
-#[doc(hidden)]
 pub use holds::Passes;
-pub use outcomes::{DeadMessage, DeliveryEvent, DiskRoom, Exhausted};
-#[doc(hidden)]
-pub use outcomes::{DiskLedger, JobResult};
+pub use outcomes::{DeadMessage, DeliveryEvent, DiskLedger, DiskRoom, Exhausted, JobResult};
 pub use queen_ops::consume::{
     BatchSettled, BatchStep, Flow, NotUnblocked, QuietStatus, Throttle, UnblockAction,
 };
@@ -67,9 +64,9 @@ pub use settling::{
     AckFacts, AckOutcome, AckQuestion, AckResult, BatchDecision, BundleStep, BundleVerdict,
     CursorMove, FILED_FROM_AT_ONCE, GroupAcks, ItemResult, MessageAck, PartitionAcks, Unsettled,
 };
-#[doc(hidden)]
-pub use throttle::{KeyChanges, SchedulerBytes};
-pub use throttle::{KeyDelay, KeyUsage, LimitScan, NextPop, ReachedLimits, WorkerUsage};
+pub use throttle::{
+    KeyChanges, KeyDelay, KeyUsage, LimitScan, NextPop, ReachedLimits, SchedulerBytes, WorkerUsage,
+};
 use view::{LogChanges, View};
 
 type Table<K, V> = HashMap<K, V, FixedState>;

@@ -136,7 +136,6 @@ impl Qlog {
     ///
     /// # Errors
     /// As `read`.
-    #[doc(hidden)]
     pub fn read_admitted(
         &self,
         (log, partition): (LogId, PartitionId),

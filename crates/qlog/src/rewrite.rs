@@ -32,7 +32,6 @@ type Removed<'a> = &'a mut dyn FnMut(&QidxRecord) -> Vec<Range<Offset>>;
 
 /// What a rewrite keeps of a message record.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Keep {
     /// The messages outside these offsets, which ascend and lie within the record.
     Without(Vec<Range<Offset>>),

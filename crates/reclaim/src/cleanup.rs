@@ -28,7 +28,6 @@ const REMOVALS_MAX: usize = 16_384;
 
 /// The key of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Key {
     /// A digest that a producer cannot make collide.
     pub digest: [u8; 16],
@@ -57,7 +56,6 @@ pub enum Task {
 
 /// What compaction has done since the last [`Cleaner::take_progress`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Progress {
     /// The messages removed.
     pub messages: u64,

@@ -39,7 +39,6 @@ pub trait Partitions: Send {
 
 /// How a partition keeps its messages. The times only help to choose the moment of a rewrite; the marks decide what is kept.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Lifetime {
     /// Below this offset, only hashes and IDs are needed.
     pub payloads_start: Offset,

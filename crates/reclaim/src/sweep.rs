@@ -27,7 +27,6 @@ const PAUSE_STEPS_MAX: u32 = 256;
 
 /// Why a [`Sweep`] is not complete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Unswept {
     /// Files are being rewritten.
     Working,

@@ -36,7 +36,6 @@ pub const BODY_MIN: u32 = 19;
 
 /// One message, borrowed from its payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Frame<'a> {
     /// Message id.
     pub id: Uuid,
@@ -70,7 +69,6 @@ pub enum FrameError {
 
 /// Why [`FrameReader`] stopped.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum InvalidFrame {
     /// The frame's own fields are invalid.
     #[error(transparent)]

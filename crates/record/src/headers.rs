@@ -21,7 +21,6 @@ const COUNT_BYTES: usize = 2;
 
 /// Why headers are refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum HeaderError {
     /// The name is invalid. A long one is shortened.
     #[error("the name {0:?} must be 1 to 64 bytes of a-z, 0-9, '.', '_' and '-'")]
@@ -66,7 +65,6 @@ fn check_unreserved(name: &str) -> Result<(), HeaderError> {
 
 /// What a client may put into one message. Stored messages are not checked again, so the limits can be lowered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct HeaderLimits {
     /// The number of headers.
     pub count_max: usize,

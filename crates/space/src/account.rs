@@ -88,7 +88,6 @@ impl Books {
 
 /// One measurement of the volume.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct Usage {
     /// What the file system reports.
     pub space: Space,

@@ -45,7 +45,6 @@ impl Default for Marks {
 
 /// What a job needs space for. It decides how much the job must leave to others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Purpose {
     /// A checkpoint. It may use the reserves, because nothing is reclaimed without it.
     Checkpoint,
@@ -75,7 +74,6 @@ impl Purpose {
 
 /// A refusal of space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 #[error("{} are needed on the data directory's volume, {} are left", Size::at_least(*.wanted), Size::at_most(*.left))]
 pub struct NoRoom {
     /// The free bytes at which the job could run.

@@ -89,7 +89,6 @@ impl State {
     ///
     /// A date that can be a message's timestamp stays as it is. While a clock is doubted, a date by
     /// that clock is converted too: if the clock was wrong, a group gets more messages, never fewer.
-    #[doc(hidden)]
     pub fn timestamp_of_date(&self, date: Micros) -> Micros {
         let convert = |date: Micros, step: Step, stamps_end: Micros| {
             let earlier = Micros(date.0.saturating_sub(step.by_us));

@@ -33,7 +33,6 @@ impl State {
     }
 
     /// When the queue was first consumed, if that has not started its default retention.
-    #[doc(hidden)]
     pub fn first_partial_consumption(&self, queue: &Queue) -> Option<Micros> {
         str::from_utf8(self.consumption(queue)?).ok()?.parse().ok().map(Micros)
     }

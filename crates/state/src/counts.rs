@@ -25,7 +25,6 @@ pub const QUEUE_MODE: &str = "__QUEUE_MODE__";
 
 /// What one group has left in one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct GroupBacklog {
     /// Retained messages that the group has not consumed, including leased ones.
     pub pending: u64,

@@ -110,7 +110,6 @@ impl State {
     }
 
     /// Limits that have only the queue's separator, at a cost that does not grow with its keys.
-    #[doc(hidden)]
     pub fn key_rule(&self, queue: &Queue) -> DeliveryLimits {
         let row = self.kv(INTERNAL_TENANT, LIMITS_NAMESPACE, &limits_row(queue.id, ""));
         let mut rule = DeliveryLimits::default();

@@ -12,7 +12,6 @@ use crate::tables::State;
 
 /// Why a group does not receive an offset, wherever its cursor is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Skip {
     /// Retention has removed it.
     Removed,
@@ -30,7 +29,6 @@ pub enum Skip {
 
 /// Whether a conflating group has got, or will get, a newer message than a given one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Successor {
     /// There is none.
     None,
@@ -76,7 +74,6 @@ impl State {
     }
 
     /// The same, but it does not skip the jobs that are settled between the stored spans.
-    #[doc(hidden)]
     #[inline]
     pub fn log_without_spans<'s>(
         &'s self,
@@ -120,7 +117,6 @@ impl<'s> GroupLog<'s> {
     }
 
     /// For the span with this end, or for the head.
-    #[doc(hidden)]
     #[inline]
     #[must_use]
     pub fn until(self, end: Offset) -> Self {
@@ -128,7 +124,6 @@ impl<'s> GroupLog<'s> {
     }
 
     /// The end of its span, or of the partition.
-    #[doc(hidden)]
     pub fn end(&self) -> Offset {
         self.end.min(self.row.next_offset())
     }
@@ -169,7 +164,6 @@ impl<'s> GroupLog<'s> {
     }
 
     /// Whether an offset lies between the group's spans, so that the group has passed it.
-    #[doc(hidden)]
     pub fn is_between_spans(&self, offset: Offset) -> bool {
         self.spans.is_some_and(|spans| spans.skip(offset).is_some())
     }

@@ -20,7 +20,6 @@ const RUNNING_PER_FAILURE: usize = 2;
 
 /// Why a partition starts no new job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Stop {
     /// Its jobs keep failing. One success ends that.
     Failing,
@@ -48,7 +47,6 @@ pub struct Intake {
 
 /// Finds the trials that are not retried yet, so that an outage uses up the retries of only the
 /// oldest jobs. It must be shown the spans of one cursor in ascending order.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Parking {
     failed: usize,
@@ -70,7 +68,6 @@ impl Parking {
 impl Progress<'_> {
     /// Whether a retained job of a span has failed, is held, or was in a lease that expired. A
     /// delay that its handler has asked for is a failure only if it comes with an error.
-    #[doc(hidden)]
     pub fn is_failing(&self, log_start: Offset, now: Micros) -> bool {
         let first = self.wanted.max(log_start);
         let counts = self.failures.map_or(&[][..], |failures| failures.counts.ranges());
@@ -88,7 +85,6 @@ impl Progress<'_> {
     }
 
     /// Whether a span's next delivery is a retry, and not the start of a job.
-    #[doc(hidden)]
     pub fn is_retry(&self, now: Micros) -> bool {
         self.failures.is_some()
             || self.retry.final_delivery.is_some()
@@ -115,13 +111,11 @@ impl Intake {
     }
 
     /// One of the running spans is a trial.
-    #[doc(hidden)]
     pub fn add_running_trial(&mut self) {
         self.has_running_trial = true;
     }
 
     /// Whether an unordered partition tries new jobs while it is stopped as [`Stop::Failing`].
-    #[doc(hidden)]
     pub fn makes_trials(&self, queue: &Queue, features: Features) -> bool {
         // A failed trial must not be given up. It may have been delivered once in a batch.
         let survives =
@@ -133,7 +127,6 @@ impl Intake {
     }
 
     /// Whether none of its own spans has to end before the next trial.
-    #[doc(hidden)]
     pub fn has_room_for_trial(&self) -> bool {
         !self.has_running_trial && self.spans < SPANS_MAX
     }

@@ -525,7 +525,6 @@ impl State {
     }
 
     /// The tenants that have keys in a namespace.
-    #[doc(hidden)]
     pub fn kv_tenants<'a>(&'a self, namespace: &'a str) -> impl Iterator<Item = Tenant> + 'a {
         let all = self.kv.names.iter();
         all.filter(move |(_, names)| names.contains_key(namespace)).map(|(tenant, _)| *tenant)

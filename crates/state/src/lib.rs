@@ -67,11 +67,9 @@ pub use consumption::CONSUMED_QUEUES_NAMESPACE;
 pub use counts::{GroupBacklog, PartitionCounts, QUEUE_MODE};
 pub use cursor::{Cursor, GroupNumber};
 pub use cut::StoredRow;
-pub use delivery_limits::{KEY_DELAYS_NAMESPACE, LIMITS_NAMESPACE, key_delay_row, limits_row};
-#[doc(hidden)]
 pub use delivery_limits::{
-    LIMIT_CHUNKS_NAMESPACE, decode_limit_chunk, decode_limits, limit_chunk_in, limit_chunk_of,
-    limit_chunk_row,
+    KEY_DELAYS_NAMESPACE, LIMIT_CHUNKS_NAMESPACE, LIMITS_NAMESPACE, decode_limit_chunk,
+    decode_limits, key_delay_row, limit_chunk_in, limit_chunk_of, limit_chunk_row, limits_row,
 };
 pub use describe::{
     Field, FieldValue, describe_ephemeral, describe_kv, describe_letter, describe_row,
@@ -79,7 +77,6 @@ pub use describe::{
 pub use digest::{DIGEST_FORMAT, Digest};
 pub use filters::GroupFilter;
 pub use group_log::{GroupLog, Skip, Successor};
-#[doc(hidden)]
 pub use intake::{Intake, Parking, Stop};
 pub use keyspace::Keyspace;
 pub use kv::{KvTotals, KvView};
@@ -96,7 +93,6 @@ pub use removal::{
 pub use retry::describe_delivery;
 pub use rows::RowError;
 pub use rule::{Next, Progress, Terms, Verdict};
-#[doc(hidden)]
 pub use spans::{NO_END, Spans};
 pub use status::{DeliveryStatus, SkipReason};
 pub use stored::{RowPlace, stored_again};

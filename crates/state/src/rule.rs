@@ -13,7 +13,6 @@ use crate::{Intake, NO_END, Spans};
 
 /// Where a group stands in a partition: as stored, or as planned.
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
 pub struct Progress<'a> {
     /// The offset after its cursor.
     pub wanted: Offset,
@@ -33,7 +32,6 @@ pub struct Progress<'a> {
 
 /// What the rule depends on besides the applied state.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Terms {
     /// The time.
     pub now: Micros,
@@ -64,7 +62,6 @@ impl Terms {
 
 /// The outcome of the rule. The variants are in the order in which they are tested.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Next {
     /// A consumer has the partition until this time.
     Leased(Micros),
@@ -99,7 +96,6 @@ pub enum Next {
 
 /// What a group receives next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Verdict {
     /// The first offset that it has no reason to skip.
     pub first: Offset,
@@ -155,7 +151,6 @@ impl<'s> GroupLog<'s> {
 
     /// What the rule applies to: each stored span, and then the head. An ordered partition has only
     /// the head. The arguments are those of [`GroupLog::progress`].
-    #[doc(hidden)]
     pub fn parts(
         self,
         cursor: Option<&'s Cursor>,
@@ -170,7 +165,6 @@ impl<'s> GroupLog<'s> {
     }
 
     /// The count of the stored spans.
-    #[doc(hidden)]
     pub fn intake(&self, now: Micros) -> Intake {
         let group = self.state.queue_by_number(self.row.queue).and_then(|it| it.group(self.group));
         let spans = self.spans.map_or(&[][..], Spans::open);

@@ -145,7 +145,6 @@ const DISORDER: &str = "the spans of a cursor overlap, or pass its frontier";
 
 impl State {
     /// Whether a group's new claims in a partition become spans.
-    #[doc(hidden)]
     #[inline]
     pub fn is_unordered(&self, group: &str, row: &Partition) -> bool {
         self.queue_by_number(row.queue).is_some_and(|queue| {
@@ -156,13 +155,11 @@ impl State {
     }
 
     /// Whether any cursor may have spans.
-    #[doc(hidden)]
     pub fn has_spans(&self) -> bool {
         !self.spans.is_empty()
     }
 
     /// The spans of a group's cursor.
-    #[doc(hidden)]
     #[inline]
     pub fn spans(&self, id: PartitionId, group: GroupNumber) -> Option<&Spans> {
         if self.spans.is_empty() { None } else { self.spans.get(&(id, group)) }

@@ -9,7 +9,6 @@ use crate::tables::State;
 
 /// The status of a message, for one group or for all.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum DeliveryStatus {
     /// It is waiting to be delivered.
     Pending,
@@ -35,7 +34,6 @@ pub enum DeliveryStatus {
 
 /// Why a message is not delivered to a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum SkipReason {
     /// The group started after it.
     BeforeStart,

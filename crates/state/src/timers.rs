@@ -55,7 +55,6 @@ pub struct TimerView<'a> {
 
 /// A timer with its options.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct StoredTimer<'a> {
     /// The parts that every timer has.
     pub view: TimerView<'a>,

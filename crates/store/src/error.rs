@@ -66,7 +66,6 @@ pub enum StoreError {
 
 /// Why a store was not copied.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum CopyError {
     /// The volume has no room for the copy. The store is unchanged.
     #[error(transparent)]

@@ -121,7 +121,6 @@ impl LmdbStore {
     }
 
     /// For crash tests: `disk` passes each call on to the real file system, or makes it fail.
-    #[doc(hidden)]
     pub fn open_on(
         disk: Arc<dyn Disk>,
         directory: &Path,
@@ -157,7 +156,6 @@ impl LmdbStore {
     }
 
     /// For crash tests: defers and merges a few rows at a time, and calls `on_commit` with the file after each transaction.
-    #[doc(hidden)]
     #[must_use]
     pub fn in_small_steps(
         self,

@@ -7,7 +7,6 @@ macro_rules! choice {
     ($(#[doc = $doc:literal])+ $type:ident { $($(#[$attribute:meta])+ $variant:ident = $name:literal,)+ }) => {
         $(#[doc = $doc])+
         #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-        #[non_exhaustive]
         pub enum $type { $($(#[$attribute])+ $variant,)+ }
 
         impl $type {

@@ -5,7 +5,6 @@ use crate::Refusal;
 
 /// The declaration of a queue option.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct QueueOption {
     /// The name in the API.
     pub name: &'static str,
@@ -35,7 +34,6 @@ pub struct QueueOption {
 
 /// The type of an option.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum OptionKind {
     /// True or false.
     Boolean,
@@ -53,7 +51,6 @@ pub enum OptionKind {
 
 /// The unit of an option that is a duration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum OptionUnit {
     /// Seconds.
     Seconds,
@@ -63,7 +60,6 @@ pub enum OptionUnit {
 
 /// The valid values of an option, and what happens to the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum OptionRange {
     /// Every value of the type.
     Any,
@@ -83,7 +79,6 @@ pub enum OptionRange {
 
 /// The value of an option.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum OptionValue {
     /// Of a [`OptionKind::Boolean`].
     Boolean(bool),

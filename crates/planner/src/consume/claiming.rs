@@ -41,7 +41,6 @@ pub struct ClaimRequest {
 
 /// A [`ClaimRequest`] with its optional parts.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct Claimant<'r> {
     request: &'r ClaimRequest,
     shares_partitions: bool,

@@ -27,9 +27,7 @@ pub(super) use letters::{Filing, Letters, check_letters};
 const RESULTS_KEPT: usize = 1024;
 
 /// How some jobs of one lease have ended in one partition.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct JobResult {
     pub queue: QueueNumber,
     pub group: EngineGroup,

@@ -41,7 +41,6 @@ pub(super) const RECOGNISED_BELOW: u64 = 65_536;
 
 /// The acknowledgment of one message.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct MessageAck {
     /// Hash of the transactionId.
     pub hash: TxHash,
@@ -76,7 +75,6 @@ impl MessageAck {
 
 /// The acknowledgments of one call for one partition and lease.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct PartitionAcks {
     /// The caller's tenant.
     pub tenant: Tenant,

@@ -41,7 +41,6 @@ use usage::IDLE_KEYS_MAX;
 
 /// Which waiting pop of a limited group goes next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum NextPop {
     /// One that takes any partition.
     Any,
@@ -51,7 +50,6 @@ pub enum NextPop {
 
 /// A change of a key's delay, to be stored in the current plan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct KeyDelay {
     /// The group.
     pub group: EngineGroup,

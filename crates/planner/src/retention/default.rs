@@ -13,7 +13,6 @@ use crate::kafka;
 
 /// Why default retention removes nothing from a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum DefaultHold {
     /// Groups have not consumed enough of the queue to start it.
     NotConsumed,

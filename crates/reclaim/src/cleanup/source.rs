@@ -24,7 +24,6 @@ const READ_MESSAGES: u32 = 16_384;
 
 /// Why a partition was not cleaned.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum CleanupError {
     /// The partition was deleted, or retention removed the messages, while they were read.
     #[error("the partition changed while it was read")]

@@ -18,7 +18,6 @@ const LAYOUT: u16 = 0x8000;
 
 /// Why a demoted cluster must not accept writes again: another cluster has taken its place.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Fence {
     /// An operator said so.
     Manual,
@@ -44,7 +43,6 @@ impl Fence {
 
 /// A fact about the link.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum LinkNote {
     /// The demotion in this entry is a fence.
     Fence(Fence),

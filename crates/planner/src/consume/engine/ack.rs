@@ -63,7 +63,6 @@ impl Engine {
 
     /// The indexes of the negative acks that `results` rejects because their unordered jobs have
     /// been completed.
-    #[doc(hidden)]
     #[cold]
     pub fn overtaken_items(
         &mut self,

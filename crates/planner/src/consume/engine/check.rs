@@ -36,7 +36,6 @@ impl Engine {
     ///
     /// # Errors
     /// The first that does not hold.
-    #[doc(hidden)]
     pub fn check(&self, state: &State, overlay: &Overlay) -> Checked {
         let check_list = |group| self.check_list(state, overlay, group);
         (self.cursors.check(state, &self.groups, self.throttles.now()))

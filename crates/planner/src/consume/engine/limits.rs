@@ -19,7 +19,6 @@ impl Engine {
     }
 
     /// The same if it changes only named keys. An empty `group` stands for the queue's limits.
-    #[doc(hidden)]
     pub fn key_limits_change(
         &mut self,
         plan: u64,
@@ -71,25 +70,21 @@ impl Engine {
     }
 
     /// Sets the number of engines that share this node's memory.
-    #[doc(hidden)]
     pub fn set_raft_groups(&mut self, count: usize) {
         self.throttles.set_raft_groups(count);
     }
 
     /// While memory is short, schedulers take no more keys than they need to serve their groups.
-    #[doc(hidden)]
     pub fn set_memory_short(&mut self, is_short: bool) {
         self.throttles.set_memory_short(is_short);
     }
 
     /// For tests: lets so few partitions join their keys in one plan.
-    #[doc(hidden)]
     pub fn set_fill_step(&mut self, partitions: Option<usize>) {
         self.pace.set_fill_step(partitions);
     }
 
     /// The memory of the schedulers, each with its group's ready list.
-    #[doc(hidden)]
     pub fn scheduler_bytes(&self) -> SchedulerBytes {
         self.throttles.bytes(&self.groups, &self.readiness)
     }

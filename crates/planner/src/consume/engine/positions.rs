@@ -29,7 +29,6 @@ impl Engine {
 
     /// Like [`Engine::seek_cursor`], for a consumer's commit. That completes the messages since its
     /// last position, unless they may include some that it never read.
-    #[doc(hidden)]
     pub fn commit_position(
         &mut self,
         state: &State,
@@ -54,7 +53,6 @@ impl Engine {
     }
 
     /// Puts a cursor behind imported messages. An export does not say how they ended.
-    #[doc(hidden)]
     pub fn pass_imported(
         &mut self,
         state: &State,
@@ -83,7 +81,6 @@ impl Engine {
 
     /// Settles messages that this plan imports. The open ones before them become spans. The
     /// partition may be made by this same plan.
-    #[doc(hidden)]
     pub fn settle_imported(
         &mut self,
         state: &State,

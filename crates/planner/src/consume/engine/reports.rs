@@ -73,13 +73,11 @@ impl Engine {
     }
 
     /// The results of jobs since the last call of [`Engine::take_flows`].
-    #[doc(hidden)]
     pub fn job_results(&self) -> &[JobResult] {
         &self.flows.results
     }
 
     /// The leased partitions of each group of a tenant, or of all. One may be repeated.
-    #[doc(hidden)]
     pub fn leased(&self, tenant: Option<Tenant>) -> BTreeMap<EngineGroup, Vec<PartitionId>> {
         let mut groups = BTreeMap::<_, Vec<_>>::new();
         let is_selected =
@@ -138,19 +136,16 @@ impl Engine {
     }
 
     /// The disk space that consumers may use.
-    #[doc(hidden)]
     pub fn disk(&self) -> &DiskLedger {
         &self.disk
     }
 
     /// The same, to change it.
-    #[doc(hidden)]
     pub fn disk_mut(&mut self) -> &mut DiskLedger {
         &mut self.disk
     }
 
     /// The first of the stored messages that a group settles if it passes these offsets.
-    #[doc(hidden)]
     pub fn unsettled_in(
         &mut self,
         state: &State,
@@ -166,7 +161,6 @@ impl Engine {
 
     /// Returns by how much the backlog of each partition would fall, which is that of its slowest
     /// group, and the number of passed messages.
-    #[doc(hidden)]
     pub fn relief_by(
         &self,
         (state, caps): (&State, &Caps),

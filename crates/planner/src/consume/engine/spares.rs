@@ -13,7 +13,6 @@ const DELIVERIES_MIN: u32 = 5;
 
 impl Engine {
     /// Whether the workers of a group that has just claimed may lease jobs before they have a slot.
-    #[doc(hidden)]
     pub fn allows_spare_leases(&self, state: &State, group: EngineGroup) -> bool {
         let queue = self.groups.get(group).queue_in(state);
         self.features.has(Feature::SpareLeases)
@@ -22,7 +21,6 @@ impl Engine {
     }
 
     /// Whether a partition is leased beyond `until`, and no later message waits for that lease.
-    #[doc(hidden)]
     pub fn holds_up_nothing(
         &self,
         state: &State,
@@ -42,7 +40,6 @@ impl Engine {
     }
 
     /// Whether [`Engine::flush`] would add to the entry.
-    #[doc(hidden)]
     pub fn has_rows_to_write(&self) -> bool {
         self.cursors.dirty_count() > 0
     }

@@ -15,7 +15,6 @@ use crate::consume::{AckFacts, DeadMessage, PartitionAcks};
 
 /// What the volumes of a majority had room for at their last measurement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct DiskRoom {
     /// Whether pushes are refused.
     pub is_full: bool,

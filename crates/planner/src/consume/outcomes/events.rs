@@ -27,7 +27,6 @@ const EVENTS_MAX: usize = 16_384;
 
 /// An event that has not been stored yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct DeliveryEvent {
     /// What happened.
     pub kind: Kind,

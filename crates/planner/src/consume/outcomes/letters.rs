@@ -17,7 +17,6 @@ use crate::limits::{cut_reason, shorten};
 
 /// A message that has reached `maxDeliveries` for a group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub struct Exhausted {
     /// The partition.
     pub partition: PartitionId,

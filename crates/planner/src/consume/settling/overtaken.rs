@@ -13,7 +13,6 @@ use crate::consume::{CursorParts, Part, View};
 
 /// How a transaction moves a cursor.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub enum CursorMove<'a> {
     /// By these acknowledgments.
     Acks(&'a PartitionAcks),
@@ -23,7 +22,6 @@ pub enum CursorMove<'a> {
 
 /// What lies between a cursor and the messages of a [`CursorMove`].
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Unsettled<'w, T> {
     /// From the cursor to the last message that is acknowledged, or to the position.
     pub offsets: std::ops::Range<Offset>,

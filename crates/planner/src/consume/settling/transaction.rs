@@ -17,7 +17,6 @@ pub const FILED_FROM_AT_ONCE: usize = 8;
 
 /// One call of a transaction.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct GroupAcks {
     /// The group that settles.
     pub group: EngineGroup,

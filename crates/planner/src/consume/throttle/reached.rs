@@ -12,7 +12,6 @@ const VISITED_MAX: usize = 8192;
 
 /// The limits that one group has reached.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct ReachedLimits {
     /// Its tenant, queue and name.
     pub group: (Tenant, Arc<str>, Arc<str>),
@@ -24,7 +23,6 @@ pub struct ReachedLimits {
 
 /// How much one key has recently used the workers of a group.
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
 pub struct KeyUsage {
     /// The moving average of its leases.
     pub leases: f64,
@@ -34,7 +32,6 @@ pub struct KeyUsage {
 
 /// The usage of some keys of one group.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct WorkerUsage {
     /// Its tenant, queue and name.
     pub group: (Tenant, Arc<str>, Arc<str>),
@@ -48,7 +45,6 @@ pub struct WorkerUsage {
 
 /// A search for reached limits. [`scan_limits`](crate::consume::Engine::scan_limits) takes one step of it.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct LimitScan {
     /// The groups that are left, each by tenant, queue and name.
     pub groups: Vec<(Tenant, Arc<str>, Arc<str>)>,
