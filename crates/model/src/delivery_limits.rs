@@ -237,6 +237,9 @@ impl DeliveryLimits {
     }
 
     /// The part of [`DeliveryLimits::check`] that needs all named keys.
+    ///
+    /// # Errors
+    /// There are too many.
     pub fn check_key_count(count: usize) -> Result<(), String> {
         if count > KEYS_MAX {
             return Err(format!("keys can have at most {KEYS_MAX} entries"));
@@ -252,6 +255,9 @@ impl DeliveryLimits {
     }
 
     /// Reads what [`DeliveryLimits::chunk_to_bytes`] wrote.
+    ///
+    /// # Errors
+    /// The bytes are not such a chunk.
     pub fn chunk_from_bytes(bytes: &[u8]) -> Result<Vec<(String, KeyLimits)>, DecodeError> {
         let mut body = Take::new(bytes);
         let keys = take_keys(&mut body, VERSION_CAPPED)?;

@@ -112,9 +112,8 @@ impl State {
     /// Limits that have only the queue's separator, at a cost that does not grow with its keys.
     pub fn key_rule(&self, queue: &Queue) -> DeliveryLimits {
         let row = self.kv(INTERNAL_TENANT, LIMITS_NAMESPACE, &limits_row(queue.id, ""));
-        let mut rule = DeliveryLimits::default();
-        rule.separator = row.and_then(|it| decode_limits(it.value(), [].into_iter()).1.separator);
-        rule
+        let separator = row.and_then(|it| decode_limits(it.value(), [].into_iter()).1.separator);
+        DeliveryLimits { separator, ..DeliveryLimits::default() }
     }
 
     /// All limits of a queue, each with its group. An empty name stands for every group.

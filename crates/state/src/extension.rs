@@ -64,7 +64,6 @@ impl State {
             ExtensionEffect::ClockDoubt { now, step_us, lead_us } => {
                 self.apply_doubt(*now, *step_us, *lead_us)
             }
-            _ => Err("this build cannot apply the effect".to_owned()),
         }
     }
 }
@@ -151,6 +150,5 @@ pub(crate) fn describe(effect: &ExtensionEffect) -> Vec<Field> {
         ExtensionEffect::ClockDoubt { step_us, lead_us, .. } => {
             vec![("stepUs", number(*step_us)), ("leadUs", number(*lead_us))]
         }
-        _ => Vec::new(),
     }
 }

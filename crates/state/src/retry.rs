@@ -130,11 +130,13 @@ pub(crate) fn take_state(take: &mut TakeRow<'_>) -> Result<Option<Box<RetryState
     if take.is_empty() {
         return Ok(None);
     }
-    let mut state = RetryState::default();
-    state.not_before = Some(Micros(take.signed()?)).filter(|time| time.0 != 0);
-    state.redeliver_until = take.number()?.checked_sub(1).map(Offset);
-    state.final_delivery = take.number()?.checked_sub(1).map(Offset);
-    state.expired_leases = take.narrow("expired leases")?;
+    let state = RetryState {
+        not_before: Some(Micros(take.signed()?)).filter(|time| time.0 != 0),
+        redeliver_until: take.number()?.checked_sub(1).map(Offset),
+        final_delivery: take.number()?.checked_sub(1).map(Offset),
+        expired_leases: take.narrow("expired leases")?,
+        ..RetryState::default()
+    };
     Ok((state != RetryState::default()).then(|| Box::new(state)))
 }
 

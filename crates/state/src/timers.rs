@@ -266,7 +266,6 @@ impl State {
                 let (flags, rest) = row.value.split_first().ok_or("the timer has no flags")?;
                 KvPut { value: [&[flags | RELATIVE], rest].concat().into(), ..row }
             }
-            _ => return Err("this build cannot apply the effect".to_owned()),
         };
         self.put_timer(&row)
     }

@@ -260,7 +260,6 @@ impl State {
                 }
                 Ok(())
             }
-            _ => Err("this build cannot apply the effect".to_owned()),
         }
     }
 

@@ -121,6 +121,9 @@ impl LmdbStore {
     }
 
     /// For crash tests: `disk` passes each call on to the real file system, or makes it fail.
+    ///
+    /// # Errors
+    /// As [`LmdbStore::open`].
     pub fn open_on(
         disk: Arc<dyn Disk>,
         directory: &Path,

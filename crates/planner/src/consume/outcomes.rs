@@ -29,16 +29,21 @@ const RESULTS_KEPT: usize = 1024;
 /// How some jobs of one lease have ended in one partition.
 #[derive(Clone, Copy, Debug)]
 pub struct JobResult {
+    /// The partition's queue.
     pub queue: QueueNumber,
+    /// The group that holds the lease.
     pub group: EngineGroup,
+    /// The partition of the jobs.
     pub partition: PartitionId,
     lease: Option<Uuid>,
+    /// The number of completed jobs.
     pub completed: u64,
     /// Acks with `failed` or `dlq`, and with `retry` and an error. A key delay and a wait for room
     /// are no failures.
     pub failed: u64,
-    /// If the lease has ended: its jobs that have run, and its duration.
+    /// If the lease has ended: the number of its jobs that have run.
     pub timed: u64,
+    /// If the lease has ended: its duration.
     pub lease_us: i64,
 }
 
