@@ -9,7 +9,7 @@ const PER_BYTE: usize = 64;
 
 fuzz_target!(|bytes: &[u8]| {
     queen_fuzz::bounded(PER_BYTE * bytes.len(), || {
-        let Ok((header, request)) = request::read(bytes.to_vec().into()) else { return };
+        let Ok((header, request, _)) = request::read(bytes.to_vec().into()) else { return };
         assert!(header.api.versions.contains(&header.version));
         if let Incoming::JoinGroup(join) = request {
             for (_, metadata) in &join.protocols {

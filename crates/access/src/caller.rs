@@ -8,7 +8,6 @@ use crate::{ALL_TENANTS, GrantSpec, Grants, RoleGrants, tenant_of};
 
 /// How tokens map to grants and tenants.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct AccessOptions {
     /// Grants for roles other than the built-in ones.
     pub role_grants: RoleGrants,

@@ -11,7 +11,6 @@ use crate::InvalidGrant;
 /// What a grant allows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-#[non_exhaustive]
 pub enum Action {
     /// Push messages and set timers.
     Produce,

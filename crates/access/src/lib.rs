@@ -14,8 +14,6 @@
 #![forbid(unsafe_code)]
 
 mod caller;
-#[deprecated(note = "each item names its replacement")]
-pub mod compat;
 mod error;
 mod grant;
 mod grants;

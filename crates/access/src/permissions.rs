@@ -11,7 +11,6 @@ const LEVELS: [Level; 4] = [Level::ReadOnly, Level::WriteOnly, Level::ReadWrite,
 
 /// One thing that a request does. The fields are in the order queue, numbered partition, group.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub enum Need<'a> {
     /// Learn that a queue exists. Any role or grant for it is enough.
     SeeQueue(&'a str),

@@ -54,7 +54,6 @@ pub struct PartitionLagQuery {
 
 /// What the next message of a partition is waiting for. If several reasons apply, the first is reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum LagReason {
     /// A consumer holds the lease until this time.
     Leased(Micros),

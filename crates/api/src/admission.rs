@@ -107,7 +107,7 @@ impl Admissions {
     ///
     /// # Errors
     /// [`CallError::Overloaded`] if no room became free in time, or none is expected to.
-    pub async fn take_for(&self, tenant: Tenant, bytes: usize) -> Result<Admission, CallError> {
+    pub async fn take(&self, tenant: Tenant, bytes: usize) -> Result<Admission, CallError> {
         let Some(room) = &self.room else { return Ok(Admission::unlimited()) };
         let units = self.units_of(bytes);
         let permit = if let Ok(permit) = room.clone().try_acquire_many_owned(units) {
@@ -205,37 +205,37 @@ mod tests {
     #[tokio::test]
     async fn what_does_not_fit_is_refused_and_what_is_given_back_fits_again() {
         let room = room(1000);
-        let first = room.take_for(Tenant::DEFAULT, 600).await.unwrap();
+        let first = room.take(Tenant::DEFAULT, 600).await.unwrap();
         assert_eq!(
-            room.take_for(Tenant::DEFAULT, 600).await.unwrap_err(),
+            room.take(Tenant::DEFAULT, 600).await.unwrap_err(),
             CallError::Overloaded { retry_after_s: 1 }
         );
-        let small = room.take_for(Tenant::DEFAULT, 100).await.unwrap();
+        let small = room.take(Tenant::DEFAULT, 100).await.unwrap();
         drop((first, small));
-        room.take_for(Tenant::DEFAULT, 600).await.unwrap();
+        room.take(Tenant::DEFAULT, 600).await.unwrap();
     }
 
     #[tokio::test]
     async fn an_admission_grows_only_into_free_room() {
         let (room, mut first) = (room(6400), Admission::unlimited());
         assert!(room.try_grow(&mut first, 3200));
-        let second = room.take_for(Tenant::DEFAULT, 1600).await.unwrap();
+        let second = room.take(Tenant::DEFAULT, 1600).await.unwrap();
         assert!(room.try_grow(&mut first, 4800) && room.try_grow(&mut first, 64));
         assert!(!room.try_grow(&mut first, 4801));
         drop(second);
         assert!(room.try_grow(&mut first, 1 << 30));
         drop(first);
-        room.take_for(Tenant::DEFAULT, 6400).await.unwrap();
+        room.take(Tenant::DEFAULT, 6400).await.unwrap();
     }
 
     #[tokio::test]
     async fn a_write_larger_than_all_is_admitted_alone() {
         let room = room(1000);
-        let large = room.take_for(Tenant::DEFAULT, 1 << 30).await.unwrap();
-        assert!(room.take_for(Tenant::DEFAULT, 1).await.is_err());
+        let large = room.take(Tenant::DEFAULT, 1 << 30).await.unwrap();
+        assert!(room.take(Tenant::DEFAULT, 1).await.is_err());
         drop(large);
-        let small = room.take_for(Tenant::DEFAULT, 1).await.unwrap();
-        assert!(room.take_for(Tenant::DEFAULT, 1 << 30).await.is_err());
+        let small = room.take(Tenant::DEFAULT, 1).await.unwrap();
+        assert!(room.take(Tenant::DEFAULT, 1 << 30).await.is_err());
         drop(small);
     }
 
@@ -244,12 +244,12 @@ mod tests {
         let other = Tenant(queen_record::ids::Uuid([7; 16]));
         for quiet in [(other, 6400), (Tenant::DEFAULT, 64)] {
             let room = Arc::new(Admissions { hold: Duration::from_mins(10), ..room(6400) });
-            let all = room.take_for(Tenant::DEFAULT, 6400).await.unwrap();
+            let all = room.take(Tenant::DEFAULT, 6400).await.unwrap();
             let (order, mut writes) = (Arc::new(Mutex::new(Vec::new())), Vec::new());
             for write in [(Tenant::DEFAULT, 6400); 9].into_iter().chain([quiet]) {
                 let (room, order) = (room.clone(), order.clone());
                 writes.push(tokio::spawn(async move {
-                    let _admitted = room.take_for(write.0, write.1).await.unwrap();
+                    let _admitted = room.take(write.0, write.1).await.unwrap();
                     order.lock().unwrap().push(write);
                 }));
                 tokio::task::yield_now().await;
@@ -268,9 +268,9 @@ mod tests {
         let room = Arc::new(Admissions { hold, ..room(6400) });
         let write = |bytes| {
             let room = room.clone();
-            tokio::spawn(async move { room.take_for(Tenant::DEFAULT, bytes).await.map(drop) })
+            tokio::spawn(async move { room.take(Tenant::DEFAULT, bytes).await.map(drop) })
         };
-        let all = room.take_for(Tenant::DEFAULT, 6400).await.unwrap();
+        let all = room.take(Tenant::DEFAULT, 6400).await.unwrap();
         let first = write(6400);
         tokio::time::sleep(hold / 2).await;
         let second = write(6400);
@@ -284,7 +284,7 @@ mod tests {
         drop(all);
         assert!(second.await.unwrap().is_ok() && small.await.unwrap().is_ok());
 
-        let all = room.take_for(Tenant::DEFAULT, 6400).await.unwrap();
+        let all = room.take(Tenant::DEFAULT, 6400).await.unwrap();
         let later = [write(6400), write(6400), write(6400)];
         tokio::time::sleep(hold / 2).await;
         drop(all);
@@ -301,12 +301,12 @@ mod tests {
         let line = room.line(Tenant::DEFAULT, 100);
         line.length_max.store(2, Relaxed);
         for (wait, length_max) in [(hold / 2, 2), (hold / 8, 4)] {
-            let all = room.take_for(Tenant::DEFAULT, 6400).await.unwrap();
+            let all = room.take(Tenant::DEFAULT, 6400).await.unwrap();
             let free = async move {
                 tokio::time::sleep(wait).await;
                 drop(all);
             };
-            tokio::join!(room.take_for(Tenant::DEFAULT, 6400), free).0.unwrap();
+            tokio::join!(room.take(Tenant::DEFAULT, 6400), free).0.unwrap();
             assert_eq!(line.length_max.load(Relaxed), length_max);
         }
     }
@@ -315,8 +315,8 @@ mod tests {
     async fn without_a_limit_everything_is_admitted() {
         let room = room(0);
         let _all = (
-            room.take_for(Tenant::DEFAULT, usize::MAX).await.unwrap(),
-            room.take_for(Tenant::DEFAULT, usize::MAX).await.unwrap(),
+            room.take(Tenant::DEFAULT, usize::MAX).await.unwrap(),
+            room.take(Tenant::DEFAULT, usize::MAX).await.unwrap(),
         );
     }
 }

@@ -16,7 +16,6 @@ pub struct Backup {
 
 /// The backups of other histories that were found in one directory of backups.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ForeignBackups {
     /// Their number.
     pub count: u32,

@@ -43,7 +43,7 @@ pub enum Subscribe {
 }
 
 /// One pop.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "the API has them, each on its own")]
 pub struct PopRequest {
     /// Whose names these are.
@@ -73,15 +73,6 @@ pub struct PopRequest {
     pub conflation: Option<bool>,
     /// Whether the caller takes stored records; the broker may answer with messages all the same.
     pub frames: bool,
-}
-
-/// A pop with its optional parts. [`PopRequest`] cannot grow, so new parameters are fields of this struct.
-#[derive(Clone, Debug)]
-#[non_exhaustive]
-#[expect(clippy::struct_excessive_bools, reason = "independent parameters")]
-pub struct ConsumeRequest {
-    /// The basic parameters.
-    pub pop: PopRequest,
     /// A pop by labels skips the queues that this filter does not allow as a whole. A pop by partition does not subscribe its
     /// group to such a queue.
     pub filter: Option<Arc<dyn PartitionFilter>>,
@@ -107,14 +98,27 @@ pub struct ConsumeRequest {
     /// entry. The caller has a long poll open, which takes any job that appears meanwhile.
     pub may_wait: bool,
     /// Set if the pop gets messages, and its worker may lease jobs before it has slots for them.
-    #[doc(hidden)]
     pub allows_spares: Option<Arc<AtomicBool>>,
 }
 
-impl From<PopRequest> for ConsumeRequest {
-    fn from(pop: PopRequest) -> Self {
+impl PopRequest {
+    /// A pop with the default sizes and lease that does not wait. A new group starts at the oldest
+    /// message.
+    pub fn new(tenant: Tenant, target: PopTarget, group: String, timeout: Duration) -> Self {
         Self {
-            pop,
+            tenant,
+            target,
+            group,
+            batch: None,
+            partitions: None,
+            autopilot: false,
+            wait: false,
+            timeout,
+            lease_seconds: None,
+            commit_on_delivery: false,
+            subscribe: Subscribe::All,
+            conflation: None,
+            frames: false,
             filter: None,
             is_default_start: false,
             holder: None,
@@ -139,7 +143,6 @@ pub const PARTITIONS_DEFAULT: u32 = 1;
 
 /// One delivered message; its texts and its payload are slices of one buffer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct StoredMessage {
     /// Place in the partition.
     pub offset: Offset,
@@ -161,7 +164,6 @@ pub struct StoredMessage {
 
 /// The messages that one pop took from one partition, contiguous and in offset order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ClaimedMessages {
     /// The partition's number.
     pub partition_id: PartitionId,
@@ -207,9 +209,8 @@ pub struct FramedRecord {
 
 /// What a pop took; no claim means nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 #[expect(clippy::struct_excessive_bools, reason = "each is a field of the response")]
-pub struct Consumed {
+pub struct PopAnswer {
     /// `None` with commit at delivery, or when nothing was taken.
     pub lease: Option<Uuid>,
     /// One per partition.
@@ -234,7 +235,6 @@ pub struct Consumed {
 
 /// A new group starts on messages that other groups have completed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct SecondRun {
     /// Queue name.
     pub queue: String,
@@ -268,7 +268,6 @@ pub enum AckStatus {
 
 /// The acknowledgment of one message, as the request gave it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Ack {
     /// Of the popped message.
     pub transaction_id: String,
@@ -344,7 +343,6 @@ impl Ack {
 
 /// The acknowledgments of one request.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Acks {
     /// The caller's tenant.
     pub tenant: Tenant,
@@ -383,7 +381,6 @@ pub struct AckDone {
 
 /// A request to move the expiry of a lease.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct LeaseExtension {
     /// The caller's tenant.
     pub tenant: Tenant,

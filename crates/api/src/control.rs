@@ -12,7 +12,6 @@ use crate::PartitionFilter;
 
 /// A consumer group's place in one partition, by name.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct CursorName {
     /// The tenant.
     pub tenant: Tenant,
@@ -37,7 +36,6 @@ impl CursorName {
 
 /// What is known about the next message of a group in one partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct CursorStatus {
     /// The message that failed last, or else the first that the group has not completed. `None` if it has no cursor yet.
     pub offset: Option<Offset>,
@@ -72,7 +70,6 @@ pub struct CursorStatus {
 
 /// The jobs of an unordered partition that a group has not settled.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct OpenJobs {
     /// Those under a live lease.
     pub running: u64,
@@ -92,7 +89,6 @@ pub struct OpenJobs {
 
 /// A request to end what blocks a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Unblock {
     /// Where.
     pub cursor: CursorName,
@@ -114,7 +110,6 @@ pub type Unblocked = Result<Offset, NotUnblocked>;
 
 /// What [`crate::Api::retry_in`] has ended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Retried {
     /// Partitions that were held or waited for a retry.
     pub partitions: u64,
@@ -124,7 +119,6 @@ pub struct Retried {
 
 /// A request to pause or resume deliveries.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct PauseChange {
     /// The tenant.
     pub tenant: Tenant,
@@ -145,7 +139,6 @@ impl PauseChange {
 
 /// What a [`PauseChange`] found before it took effect.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct PauseChanged {
     /// Whether exactly this scope was paused.
     pub was_paused: bool,
@@ -157,7 +150,6 @@ pub struct PauseChanged {
 
 /// One pause.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Pause {
     /// The tenant.
     pub tenant: Tenant,
@@ -178,7 +170,6 @@ impl Pause {
 
 /// The partitions of one queue that are held for one group.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct HeldGroup {
     /// The tenant.
     pub tenant: Tenant,
@@ -201,7 +192,6 @@ impl HeldGroup {
 
 /// Selects pauses or held partitions. The default selects those of all tenants, and lists none.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct StopQuery {
     /// Only this tenant.
     pub tenant: Option<Tenant>,
@@ -219,7 +209,6 @@ pub struct StopQuery {
 
 /// A request to end a lease without counting its delivery.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct LeaseRelease {
     /// The caller's tenant.
     pub tenant: Tenant,

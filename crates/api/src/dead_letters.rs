@@ -27,7 +27,6 @@ pub struct DeadLetterQuery {
 
 /// One dead letter.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ListedLetter {
     /// Its own id.
     pub id: Uuid,
@@ -61,7 +60,6 @@ pub struct ListedLetter {
 
 /// A page of dead letters.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ListedLetters {
     /// Newest failure first.
     pub rows: Vec<ListedLetter>,

@@ -7,7 +7,6 @@ use queen_record::ids::Tenant;
 
 /// The limits of a queue, or of one of its groups.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct LimitScope {
     /// The tenant.
     pub tenant: Tenant,
@@ -26,7 +25,6 @@ impl LimitScope {
 
 /// Limits that have been set.
 #[derive(Clone, Debug, PartialEq)]
-#[non_exhaustive]
 pub struct StoredLimits {
     /// Where they were set.
     pub scope: LimitScope,
@@ -43,7 +41,6 @@ impl StoredLimits {
 
 /// What a change of limits found before it took effect.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct LimitsChanged {
     /// Whether exactly this scope had limits.
     pub had_limits: bool,
@@ -55,7 +52,6 @@ pub struct LimitsChanged {
 
 /// The result of a patch.
 #[derive(Clone, Debug, Default, PartialEq)]
-#[non_exhaustive]
 pub struct LimitsPatched {
     /// What it found. A patch that only removes creates no queue.
     pub found: LimitsChanged,
@@ -65,7 +61,6 @@ pub struct LimitsPatched {
 
 /// The partitions that the workers of a group could hold at once.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Demand {
     /// Partitions under a live lease.
     pub leased: u64,
@@ -88,7 +83,6 @@ impl Demand {
 
 /// The demand of one group on one queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct GroupDemand {
     /// The tenant.
     pub tenant: Tenant,

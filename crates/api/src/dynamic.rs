@@ -46,7 +46,7 @@ type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 /// Declares `$boxed`, the form of `$name` that can be a trait object, and implements `$name` for [`DynApi`] with it.
 macro_rules! forward {
     (
-        impl $name:ident through $boxed:ident { $($more:tt)* }
+        impl $name:ident through $boxed:ident;
         sync { $(fn $plain:ident($($argument:ident: $kind:ty),*) $(-> $result:ty)?;)* }
         async { $(fn $call:ident $(<$life:lifetime>)? ($($input:ident: $type:ty),*) -> $output:ty;)* }
     ) => {
@@ -66,9 +66,7 @@ macro_rules! forward {
             })*
         }
 
-        #[warn(clippy::missing_trait_methods, reason = "a default would hide the broker's method")]
         impl $name for DynApi {
-            $($more)*
             $(fn $plain(&self, $($argument: $kind),*) $(-> $result)? {
                 self.0.$plain($($argument),*)
             })*
@@ -80,9 +78,7 @@ macro_rules! forward {
 }
 
 forward! {
-    impl Api through BoxedApi {
-        crate::forward_superseded!(Api, "0.5");
-    }
+    impl Api through BoxedApi;
     sync {
         fn cut_off() -> Option<String>;
         fn leader_address() -> Option<String>;
@@ -115,20 +111,20 @@ forward! {
     async {
         fn place(limit: Duration) -> Place;
         fn may_read(limit: Duration) -> bool;
-        fn admit_for(tenant: Tenant, bytes: usize) -> Result<Admission, CallError>;
+        fn admit(tenant: Tenant, bytes: usize) -> Result<Admission, CallError>;
         fn record_backup(deadline: Duration) -> Result<(), CallError>;
         fn assign_history_id(deadline: Duration) -> Result<Uuid, CallError>;
         fn record_foreign_backups(found: ForeignBackups, deadline: Duration) -> Result<(), CallError>;
         fn backup() -> Result<Backup, CallError>;
-        fn produce<'a>(tenant: Tenant, batch: Pushes<'a>, request: RequestId, deadline: Duration)
+        fn push<'a>(tenant: Tenant, batch: Pushes<'a>, request: RequestId, deadline: Duration)
             -> Result<Vec<PushAnswer>, CallError>;
-        fn produce_batches<'a>(
+        fn push_batches<'a>(
             tenant: Tenant, batches: Pushes<'a>, action: BatchAction, deadline: Duration
         ) -> Result<Vec<BatchAnswer>, CallError>;
-        fn commit<'a>(request: CommitRequest<'a>, deadline: Duration)
+        fn transaction<'a>(request: Transaction<'a>, deadline: Duration)
             -> Result<TransactionAnswer, CallError>;
-        fn consume(request: ConsumeRequest) -> Result<Consumed, CallError>;
-        fn acknowledge(request: Acks, deadline: Duration) -> Result<Vec<AckAnswer>, CallError>;
+        fn pop(request: PopRequest) -> Result<PopAnswer, CallError>;
+        fn ack(request: Acks, deadline: Duration) -> Result<Vec<AckAnswer>, CallError>;
         fn pause(request: PauseChange, deadline: Duration)
             -> Result<Option<PauseChanged>, CallError>;
         fn set_limits(scope: LimitScope, limits: Option<DeliveryLimits>, deadline: Duration)
@@ -156,7 +152,7 @@ forward! {
         fn purge(request: PurgeRequest, deadline: Duration) -> Result<Option<Purged>, CallError>;
         fn erase(request: PurgeRequest, deadline: Duration)
             -> Result<ErasureStatus, CallError>;
-        fn export_messages(request: ExportRequest) -> Result<Option<ExportPage>, CallError>;
+        fn export(request: ExportRequest) -> Result<Option<ExportPage>, CallError>;
         fn begin_import(request: ImportStart, deadline: Duration) -> Result<Imported, CallError>;
         fn import(batch: ImportBatch, deadline: Duration) -> Result<Imported, CallError>;
         fn set_quota(tenant: Tenant, quota: queen_model::Quota, deadline: Duration)
@@ -191,7 +187,7 @@ forward! {
         ) -> Result<Vec<TimerResult>, CallError>;
         fn register(tenant: Tenant, registration: Registration, deadline: Duration)
             -> Result<Registered, CallError>;
-        fn commit_query_cycle<'a>(request: CycleCommit<'a>, deadline: Duration)
+        fn commit_cycle<'a>(request: CycleCommit<'a>, deadline: Duration)
             -> Result<CycleAnswer, CallError>;
         fn trace(trace: Trace, request: RequestId, deadline: Duration) -> Result<(), CallError>;
         fn compare_members(limit: Duration) -> Result<Compared, MembersError>;
@@ -205,9 +201,7 @@ forward! {
 }
 
 forward! {
-    impl Reads through BoxedReads {
-        crate::forward_superseded!(Reads, "0.5");
-    }
+    impl Reads through BoxedReads;
     sync {
         fn partition_names(tenant: Tenant, id: PartitionId) -> Option<(String, String)>;
         fn is_consumer(tenant: Tenant, queue: &str, group: &str) -> bool;
@@ -256,19 +250,19 @@ forward! {
         fn keys_in(selection: Selection) -> Result<Limited<Vec<String>>, CallError>;
         fn consumed_in(selection: Selection, group: String, from: Option<Micros>)
             -> Result<Option<u64>, CallError>;
-        fn find_messages(request: SearchRequest) -> Result<Option<SearchHits>, CallError>;
+        fn search_messages(request: SearchRequest) -> Result<Option<SearchHits>, CallError>;
         fn locate_letter(tenant: Tenant, letter: LetterRef)
             -> Result<Option<LetterOrigin>, CallError>;
         fn queue_tallies() -> Result<Vec<QueueTally>, CallError>;
         fn liveness(tenant: Tenant) -> Result<Vec<QueueLiveness>, CallError>;
-        fn browse_dead_letters(request: DeadLetterRequest) -> Result<ListedLetters, CallError>;
+        fn list_dead_letters(request: DeadLetterRequest) -> Result<ListedLetters, CallError>;
         fn find_job(query: JobQuery) -> Result<JobPage, CallError>;
         fn message_report(tenant: Tenant, partition: PartitionRef, transaction_id: String)
             -> Result<Option<MessageReport>, CallError>;
-        fn browse_messages(request: BrowseRequest) -> Result<Limited<MessageList>, CallError>;
+        fn list_messages(request: BrowseRequest) -> Result<Limited<MessageList>, CallError>;
         fn kv_namespaces(tenant: Tenant) -> Result<Vec<KvNamespace>, CallError>;
         fn kv_page(query: KvQuery) -> Result<KvPage, CallError>;
-        fn describe_timer(tenant: Tenant, queue: String, key: String)
+        fn timer(tenant: Tenant, queue: String, key: String)
             -> Result<Option<TimerDetail>, CallError>;
         fn list_timers(query: TimerQuery) -> Result<TimerListing, CallError>;
         fn timer_count(tenant: Tenant, queue: String, prefix: String) -> Result<u64, CallError>;
@@ -285,16 +279,16 @@ forward! {
         fn labels(tenant: Tenant, label: Label) -> Result<Vec<LabelSummary>, CallError>;
         fn overview(tenant: Tenant) -> Result<Overview, CallError>;
         fn groups(tenant: Tenant) -> Result<Vec<GroupSummary>, CallError>;
-        fn lagging_limited(tenant: Tenant, seconds_min: i64, limit: usize)
+        fn lagging(tenant: Tenant, seconds_min: i64, limit: usize)
             -> Result<Limited<Vec<LaggingCursor>>, CallError>;
-        fn group_limited(tenant: Tenant, group: String, cursors_max: usize)
+        fn group(tenant: Tenant, group: String, cursors_max: usize)
             -> Result<Vec<Limited<GroupOnQueue>>, CallError>;
-        fn queue_with_totals(tenant: Tenant, queue: String, partitions_max: usize)
+        fn queue(tenant: Tenant, queue: String, partitions_max: usize)
             -> Result<Option<(QueueDetail, QueueTotals)>, CallError>;
         fn lag_report() -> Result<LagReport, CallError>;
         fn positions(tenant: Tenant, group: String, partitions: Option<Vec<(String, String)>>)
             -> Result<Vec<Position>, CallError>;
-        fn fetch_messages(request: FetchRequest) -> Result<Vec<FetchedMessages>, CallError>;
+        fn fetch(request: FetchRequest) -> Result<Vec<FetchedMessages>, CallError>;
         fn offsets(tenant: Tenant, queries: Vec<OffsetQuery>)
             -> Result<Vec<OffsetFound>, CallError>;
         fn changed(tenant: Tenant, queries: Vec<ChangedQuery>) -> Result<Changed, CallError>;
@@ -302,9 +296,7 @@ forward! {
 }
 
 forward! {
-    impl EphemeralQueues through BoxedEphemeralQueues {
-        crate::forward_superseded!(EphemeralQueues, "0.5");
-    }
+    impl EphemeralQueues through BoxedEphemeralQueues;
     sync {
         fn ephemeral_push(push: EphemeralPush<'_>) -> Result<(), EphemeralError>;
         fn ephemeral_give_back(pop: &Pop, leases: &[Delivered]);
@@ -312,7 +304,7 @@ forward! {
         fn ephemeral_reset(tenant: Tenant, queue: &str) -> Result<u64, EphemeralError>;
     }
     async {
-        fn ephemeral_consume(request: EphemeralPop) -> Result<Vec<Delivered>, EphemeralError>;
+        fn ephemeral_pop(request: EphemeralPop) -> Result<Vec<Delivered>, EphemeralError>;
         fn ephemeral_configure(
             tenant: Tenant, queue: String, given: GivenOptions, deadline: Duration
         ) -> Result<EphemeralOptions, EphemeralError>;
@@ -325,7 +317,7 @@ forward! {
 }
 
 forward! {
-    impl Switches through BoxedSwitches {}
+    impl Switches through BoxedSwitches;
     sync {
         fn flags() -> Flags;
     }

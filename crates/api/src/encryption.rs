@@ -13,7 +13,6 @@ pub fn deleted_key(tenant: Tenant, queue: &str) -> String {
 
 /// Why a queue's new payloads are not encrypted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum EncryptionGap {
     /// The queue has `encryptionEnabled`, and the node has no key.
     #[error(

@@ -63,7 +63,6 @@ pub fn split_headers(payload: &[u8]) -> (&[u8], HeaderBlock<'_>) {
 
 /// A request for messages.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct EphemeralPop {
     /// The messages to take.
     pub pop: Pop,
@@ -113,10 +112,7 @@ pub struct EphemeralList {
 }
 
 /// What the edges call. Names are checked by them.
-#[expect(deprecated, reason = "the defaults serve implementations of earlier releases")]
 pub trait EphemeralQueues: Send + Sync + 'static {
-    crate::compat::superseded_ephemeral!();
-
     /// Adds messages.
     ///
     /// # Errors
@@ -124,22 +120,14 @@ pub trait EphemeralQueues: Send + Sync + 'static {
     fn ephemeral_push(&self, push: EphemeralPush<'_>) -> Result<(), EphemeralError>;
 
     /// Takes messages. If the call is dropped, it has taken none.
-    fn ephemeral_consume(
+    fn ephemeral_pop(
         &self,
-        EphemeralPop { pop, wait, is_confined }: EphemeralPop,
-    ) -> impl Future<Output = Result<Vec<Delivered>, EphemeralError>> + Send {
-        async move {
-            if is_confined {
-                self.ephemeral_pop_confined(pop, wait).await
-            } else {
-                self.ephemeral_pop(pop, wait).await
-            }
-        }
-    }
+        request: EphemeralPop,
+    ) -> impl Future<Output = Result<Vec<Delivered>, EphemeralError>> + Send;
 
     /// Ends the leases of a pop whose response was not delivered, without counting an attempt. `leases` has one message of each
     /// partition.
-    fn ephemeral_give_back(&self, _pop: &Pop, _leases: &[Delivered]) {}
+    fn ephemeral_give_back(&self, pop: &Pop, leases: &[Delivered]);
 
     /// Settles messages; one outcome for each, in order.
     ///

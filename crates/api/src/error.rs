@@ -76,7 +76,6 @@ pub enum CallError {
 
 /// The cause of a [`CallError`], where one variant has several.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum CallErrorKind {
     /// [`CallError::Refused`].
     Refused(RefusalKind),

@@ -65,7 +65,6 @@ pub struct Bounds {
 
 /// What was read of one entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct FetchedMessages {
     /// Consecutive, from the asked offset on.
     pub messages: Vec<StoredMessage>,

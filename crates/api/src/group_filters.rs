@@ -8,7 +8,6 @@ use queen_record::ids::Tenant;
 
 /// The filter that a request asks for.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct WantedFilter {
     /// The conditions.
     pub filter: Arc<Filter>,
@@ -28,7 +27,6 @@ impl WantedFilter {
 
 /// Changes the filter of a group for later pushes. A group that does not exist is created, and starts now.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct FilterChange {
     /// The tenant.
     pub tenant: Tenant,
@@ -49,7 +47,6 @@ impl FilterChange {
 
 /// Why a valid filter is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum FilterConflict {
     /// The group has another filter, or exists without one.
     Mismatch,

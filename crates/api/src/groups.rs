@@ -9,7 +9,6 @@ use crate::{Subscribe, WantedFilter};
 
 /// Creates a group on an existing queue, unless the group exists.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct GroupDeclaration {
     /// The tenant.
     pub tenant: Tenant,

@@ -19,7 +19,6 @@ pub trait ReadFilter: Debug + Send + Sync {
 
 /// One step of a lookup.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct JobQuery {
     /// The tenant.
     pub tenant: Tenant,
@@ -40,7 +39,6 @@ pub struct JobQuery {
 /// A position in a lookup. Queues are in order of name, each with its timers and then its
 /// partitions by age.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct JobCursor {
     /// Queue name.
     pub queue: String,
@@ -60,7 +58,6 @@ pub struct JobCursor {
 
 /// The result of one step.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct JobPage {
     /// The matches, newest first within a partition.
     pub jobs: Vec<JobMatch>,
@@ -74,7 +71,6 @@ pub struct JobPage {
 
 /// A timer, a stored message, or what is left of a removed message.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct JobMatch {
     /// Queue name.
     pub queue: String,
@@ -108,7 +104,6 @@ pub struct JobMatch {
 
 /// The timer of a job.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct JobTimer {
     /// `None` if the caller may not know it.
     pub key: Option<String>,
@@ -122,7 +117,6 @@ pub struct JobTimer {
 
 /// What has the same ID as a timer's message, within the deduplication window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum DuplicateOf {
     /// A message that was pushed at this time.
     Message(Micros),
@@ -134,7 +128,6 @@ pub enum DuplicateOf {
 
 /// A dead letter of a job.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct JobDeadLetter {
     /// Its own ID.
     pub id: Uuid,
@@ -150,7 +143,6 @@ pub struct JobDeadLetter {
 
 /// Why a message is pending for a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct JobWait {
     /// The group's unfinished messages before it in the partition.
     pub ahead: u64,
@@ -164,7 +156,6 @@ pub struct JobWait {
 
 /// A job for which another of the same partition and group waits.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct JobBlocker {
     /// Its ID.
     pub transaction_id: String,

@@ -11,7 +11,6 @@ use crate::{PartitionFilter, PartitionLag};
 
 /// The order of a list of keys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum KeyOrder {
     /// What needs a person first, and what a limit or a pause holds last. Otherwise as
     /// [`KeyOrder::Wait`].
@@ -29,7 +28,6 @@ pub enum KeyOrder {
 
 /// Selects a page of keys. Only queues whose limits have a separator have keys.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct KeyQuery {
     /// The tenant.
     pub tenant: Tenant,
@@ -55,7 +53,6 @@ pub struct KeyQuery {
 
 /// One key of one queue.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct KeyRow {
     /// Queue name.
     pub queue: Arc<str>,
@@ -100,7 +97,6 @@ pub struct KeyRow {
 
 /// A page of keys.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct KeyPage {
     /// The rows.
     pub rows: Vec<KeyRow>,
@@ -116,7 +112,6 @@ pub struct KeyPage {
 
 /// What this node has done for one queue as the leader, since it started.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct QueueCounters {
     /// The tenant.
     pub tenant: Tenant,

@@ -103,7 +103,6 @@ pub struct Seek {
 
 /// A request to replay one dead letter.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct ReplayRequest {
     /// The caller's tenant.
     pub tenant: Tenant,

@@ -7,9 +7,6 @@
 mod activity;
 pub mod admission;
 mod backup;
-mod build;
-#[deprecated(note = "each item names its replacement")]
-pub mod compat;
 mod consume;
 mod control;
 mod dead_letters;
@@ -22,7 +19,6 @@ mod error;
 mod fetch;
 mod filter;
 mod flags;
-mod forward;
 mod group_filters;
 mod groups;
 mod health;
@@ -66,16 +62,10 @@ pub use activity::{
 };
 pub use admission::Admission;
 pub use backup::{Backup, ForeignBackups};
-#[expect(deprecated, reason = "released paths")]
-pub use compat::{
-    AckItem, CheckedFlush, Claim, DeadLetter, DeadLetterPage, Fetched, Message, MessageDetail,
-    MessagePage, MessageRow, PopAnswer, PushBatch, PushItem, SearchMatch, SearchPage, Transaction,
-    TransactionAck,
-};
 pub use consume::{
     Ack, AckAnswer, AckDone, AckStatus, Acks, BATCH_DEFAULT, BATCH_MAX, Chosen, ClaimedMessages,
-    ConsumeRequest, Consumed, Extended, FramedClaim, FramedRecord, LeaseExtension,
-    PARTITIONS_DEFAULT, PopRequest, PopTarget, SecondRun, StoredMessage, Subscribe,
+    Extended, FramedClaim, FramedRecord, LeaseExtension, PARTITIONS_DEFAULT, PopAnswer, PopRequest,
+    PopTarget, SecondRun, StoredMessage, Subscribe,
 };
 pub use control::{
     CursorName, CursorStatus, HeldGroup, LeaseRelease, OpenJobs, Pause, PauseChange, PauseChanged,
@@ -169,12 +159,10 @@ pub use timeline::{JobEvent, JobEventKind};
 pub use timers::{TimerDetail, TimerListing, TimerPage, TimerQuery, TimerRow};
 pub use traces::{Trace, TraceName, TraceNames, TracePage, TraceQuery, TracesOf};
 pub use transaction::{
-    CommitRequest, GroupAck, IdempotencyKey, PositionSet, Rollback, RollbackReason,
-    TransactionAnswer,
+    GroupAck, IdempotencyKey, PositionSet, Rollback, RollbackReason, Transaction, TransactionAnswer,
 };
 pub use transfer::{ExportPage, ExportRequest, ImportBatch, ImportReport, ImportStart, Imported};
 pub use within::{BrowseRequest, BulkReplayRequest, DeadLetterRequest, LagRequest, SearchRequest};
-#[doc(hidden)]
 pub use work::{
     GroupResults, GroupWork, JOB_TIME_BOUNDS_US, LeasedPartitions, QueueWork, ResultCounts,
     ResultLog, TroubledKey, WholeQueue, WorkReport,

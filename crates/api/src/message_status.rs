@@ -7,7 +7,6 @@ use crate::{DescribedMessage, MessageEntries, MessageGroup, MessageStatus};
 
 /// One message with its status for each group.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct MessageReport {
     /// The newest message with the requested transactionId.
     pub detail: DescribedMessage,
@@ -32,7 +31,6 @@ impl MessageReport {
 
 /// What has become of a message for one group.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct GroupReport {
     /// The group and its cursor.
     pub group: MessageGroup,
@@ -50,7 +48,6 @@ pub struct GroupReport {
 
 /// The deliveries of a message that a group has not finished.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Attempts {
     /// Its `failed` acks.
     pub failures: u32,
@@ -75,7 +72,6 @@ impl GroupReport {
 
 /// A page of messages with the status of each.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct MessageList {
     /// The messages.
     pub page: MessageEntries,
@@ -132,7 +128,6 @@ impl From<MessageEntries> for MessageList {
 
 /// Asks whether a message has ended for a group without being completed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct OutcomeQuery {
     /// Queue name.
     pub queue: String,
@@ -155,7 +150,6 @@ impl OutcomeQuery {
 
 /// Why a group will not complete a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Uncompleted {
     /// It has failed for good. The error is known while it has a dead letter.
     Failed(Option<String>),

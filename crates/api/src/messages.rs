@@ -46,7 +46,6 @@ pub struct MessageGroup {
 
 /// One message with everything around it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct DescribedMessage {
     /// The message.
     pub message: StoredMessage,
@@ -120,7 +119,6 @@ pub struct MessageQuery {
 
 /// One listed message.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct MessageEntry {
     /// The message.
     pub message: StoredMessage,
@@ -182,7 +180,6 @@ pub struct DamagedMessages {
 
 /// A page of messages.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct MessageEntries {
     /// Newest first; fewer than asked for when their payloads are large.
     pub rows: Vec<MessageEntry>,

@@ -7,9 +7,8 @@ use queen_record::ids::Micros;
 
 use crate::Bounds;
 
-/// What a [`CommitRequest`](crate::CommitRequest) does to an open transaction. A step that does not apply rolls the request back.
+/// What a [`Transaction`](crate::Transaction) does to an open transaction. A step that does not apply rolls the request back.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum TransactionStep {
     /// Opens it under a name for operators. The leader aborts it after the timeout.
     Begin(String, Duration),
@@ -23,7 +22,6 @@ pub enum TransactionStep {
 
 /// Selects open transactions, and the places that are listed for each.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub enum OpenTransactionQuery<'a> {
     /// One transaction, with the first offset of each partition that it has written.
     Id(OpenTransactionId),
@@ -35,7 +33,6 @@ pub enum OpenTransactionQuery<'a> {
 
 /// An open transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct OpenTransactionView {
     /// The name that its client gave.
     pub owner: String,
@@ -54,7 +51,6 @@ impl OpenTransactionView {
 
 /// What a reader without a group finds from some offset on in a partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Readable {
     /// The retained offsets, gaps and uncommitted messages included.
     pub bounds: Bounds,
@@ -86,7 +82,6 @@ impl Readable {
 
 /// The events that invalidate what clients and the Kafka listener remember.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct History {
     /// When confirmed writes may have been lost, the oldest first. Every later append has a later time.
     pub truncations: Vec<Micros>,

@@ -8,7 +8,6 @@ use queen_record::ids::{Offset, Uuid};
 
 /// One message of a push, borrowed from the request.
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
 pub struct NewMessage<'a> {
     /// Queue name, not empty.
     pub queue: &'a str,
@@ -32,7 +31,6 @@ pub struct NewMessage<'a> {
 
 /// Names a stored message that is to be copied.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Link {
     /// Its queue and partition; `None` if they no longer exist.
     pub source: Option<(String, String)>,
@@ -118,9 +116,8 @@ impl Pushes<'_> {
     }
 }
 
-/// What [`Api::produce_batches`](crate::Api::produce_batches) does with the batches that fit.
+/// What [`Api::push_batches`](crate::Api::push_batches) does with the batches that fit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum BatchAction {
     /// Stores them.
     Store,

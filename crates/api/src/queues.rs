@@ -159,7 +159,6 @@ pub struct Configured {
 
 /// A request to create a queue or change its options.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct QueueChange {
     /// The caller's tenant.
     pub tenant: Tenant,
@@ -180,7 +179,6 @@ impl QueueChange {
 
 /// The identity and the options of a queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct QueueDefinition {
     /// A queue that is deleted and created again has another one.
     pub id: Uuid,

@@ -9,7 +9,6 @@ use crate::Extended;
 
 /// Some partitions of one queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Selection {
     /// The tenant.
     pub tenant: Tenant,
@@ -28,7 +27,6 @@ impl Selection {
 
 /// Cancels every retained message of a partition that has a transactionId.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct CancelRequest {
     /// The tenant.
     pub tenant: Tenant,
@@ -49,7 +47,6 @@ impl CancelRequest {
 
 /// The result of a [`CancelRequest`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Cancelled {
     /// The messages, ascending.
     pub offsets: Vec<Offset>,
@@ -61,7 +58,6 @@ pub struct Cancelled {
 
 /// The result of a lease extension, with the messages that the holder should stop working on.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Renewed {
     /// The extension.
     pub extended: Extended,
@@ -79,7 +75,6 @@ impl From<Extended> for Renewed {
 
 /// Removes the messages that were pushed before the request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct PurgeRequest {
     /// From where.
     pub selection: Selection,
@@ -100,7 +95,6 @@ impl PurgeRequest {
 
 /// The result of a [`PurgeRequest`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Purged {
     /// Includes what earlier requests with the idempotency key have reported.
     pub counts: Removed,
@@ -110,7 +104,6 @@ pub struct Purged {
 
 /// An erasure and its progress.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ErasureStatus {
     /// `None` for a dry run.
     pub id: Option<Uuid>,
@@ -129,7 +122,6 @@ impl ErasureStatus {
 
 /// A tenant's quota, and what counts against it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct QuotaUse {
     /// Without limits if none is set.
     pub quota: Quota,

@@ -24,7 +24,6 @@ const SAMPLE_BYTES: usize = 256 << 10;
 
 /// What decides the memory that a write needs.
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
 pub struct WriteSize {
     /// Its size without compression.
     pub plain_bytes: usize,
@@ -74,7 +73,6 @@ fn count_partitions(json: &[u8]) -> usize {
 
 /// The memory that a node has for one write.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct RequestMemory {
     /// The memory limit of the process.
     pub limit_bytes: usize,

@@ -42,7 +42,6 @@ pub struct SearchCursor {
 
 /// A message that matches.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct SearchHit {
     /// Queue name.
     pub queue: Arc<str>,
@@ -56,7 +55,6 @@ pub struct SearchHit {
 
 /// The result of one step.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct SearchHits {
     /// The matches.
     pub matches: Vec<SearchHit>,

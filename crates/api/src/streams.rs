@@ -20,7 +20,6 @@ pub struct QueryCycle {
 
 /// A request to commit a cycle. A cycle without a lease is called a flush.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct CycleCommit<'a> {
     /// The tenant.
     pub tenant: Tenant,

@@ -6,7 +6,6 @@ use queen_record::ids::{Micros, Offset};
 
 /// One entry of a timeline.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct JobEvent {
     /// What happened.
     pub kind: JobEventKind,

@@ -55,7 +55,6 @@ pub struct TimerPage {
 
 /// A timer with its options.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct TimerDetail {
     /// The parts that every timer has. For a recurring timer, they describe the next occurrence.
     pub row: TimerRow,
@@ -78,7 +77,6 @@ impl From<TimerRow> for TimerDetail {
 
 /// A page of timers with their options, in the order of their keys' bytes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct TimerListing {
     /// The timers.
     pub timers: Vec<TimerDetail>,

@@ -8,10 +8,9 @@ use super::{
     TimerChange, TimerResult,
 };
 
-/// One transaction. A new part needs a rule in `queen_access::Scoped::commit`.
+/// One transaction. A new part needs a rule in `queen_access::Scoped::transaction`.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
-pub struct CommitRequest<'a> {
+pub struct Transaction<'a> {
     /// The caller's tenant.
     pub tenant: Tenant,
     /// Decided first, in order.
@@ -26,7 +25,7 @@ pub struct CommitRequest<'a> {
     pub timers: Vec<TimerChange>,
     /// The request's identity.
     pub request: RequestId,
-    /// Makes a repetition return the first outcome. `queen_access::Scoped::commit` trusts its owner.
+    /// Makes a repetition return the first outcome. `queen_access::Scoped::transaction` trusts its owner.
     pub idempotency_key: Option<IdempotencyKey>,
     /// Makes the request a step of a transaction that stays open over several requests.
     pub step: Option<(queen_model::OpenTransactionId, crate::TransactionStep)>,
@@ -38,7 +37,6 @@ pub struct CommitRequest<'a> {
 
 /// The `idempotencyKey` of a transaction, as digests that a caller cannot make collide.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct IdempotencyKey {
     /// The tenant and the caller. Each owner has its own keys.
     pub owner: [u8; 16],
@@ -70,7 +68,7 @@ impl IdempotencyKey {
     }
 }
 
-impl<'a> CommitRequest<'a> {
+impl<'a> Transaction<'a> {
     /// A transaction that only pushes.
     pub fn new(tenant: Tenant, pushes: Pushes<'a>, request: RequestId) -> Self {
         let (acks, positions, kv, timers) = Default::default();
@@ -92,7 +90,6 @@ impl<'a> CommitRequest<'a> {
 
 /// One acknowledgment of a transaction: each names its own group.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct GroupAck {
     /// Group name; `QUEUE_MODE` when the request names none.
     pub group: String,

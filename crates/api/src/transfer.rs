@@ -10,7 +10,6 @@ use crate::{Selection, WantedFilter};
 
 /// A request for a page of an export.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct ExportRequest {
     /// The partitions to export.
     pub selection: Selection,
@@ -27,7 +26,6 @@ impl ExportRequest {
 
 /// A page of an export.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ExportPage {
     /// JSON Lines. The last one has the cursor of the next page.
     pub lines: Vec<u8>,
@@ -37,7 +35,6 @@ pub struct ExportPage {
 
 /// Prepares a queue for an import, unless the import has begun before.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 #[expect(clippy::struct_excessive_bools, reason = "independent options of a request")]
 pub struct ImportStart {
     /// The queue to import into, and the scope of the export.
@@ -83,7 +80,6 @@ impl ImportStart {
 
 /// Some items of an export. They are stored in one entry together with the importer's position.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct ImportBatch {
     /// The tenant.
     pub tenant: Tenant,
@@ -115,7 +111,6 @@ impl ImportBatch {
 
 /// The result of a step of an import.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Imported {
     /// The import has this position now. It is empty at the start.
     At(String),
@@ -136,7 +131,6 @@ pub enum Imported {
 
 /// What a step of an import has done.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ImportReport {
     /// As in [`Imported::At`].
     pub position: String,

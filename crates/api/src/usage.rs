@@ -6,7 +6,6 @@ use queen_record::ids::Tenant;
 
 /// The usage of one Raft group on one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Usage {
     /// `None` if the volume reports no size.
     pub volume: Option<Volume>,
@@ -26,7 +25,6 @@ pub struct Usage {
 
 /// The volume of the data directory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Volume {
     /// Bytes in use.
     pub used_bytes: u64,
@@ -44,7 +42,6 @@ pub struct Volume {
 
 /// The usage of one queue. The parts are estimates.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct QueueUsage {
     /// Its tenant.
     pub tenant: Tenant,
@@ -64,7 +61,6 @@ pub struct QueueUsage {
 
 /// Disk and memory that one cause holds.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct UsagePart {
     /// The cause.
     pub held_by: HeldBy,
@@ -83,7 +79,6 @@ impl UsagePart {
 
 /// Why data is kept.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum HeldBy {
     /// Consumed messages that no option removes.
     NoRetention,

@@ -16,7 +16,6 @@ macro_rules! requests {
     })*) => {$(
         #[$doc]
         #[derive(Clone, Debug, Default)]
-        #[non_exhaustive]
         pub struct $name {
             /// The conditions and the limit.
             pub $query: $type,

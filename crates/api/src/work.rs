@@ -15,7 +15,6 @@ use crate::{Demand, LastPoll, PartitionFilter};
 
 /// Selects queues and groups. The default selects those of all tenants.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct WorkQuery {
     /// Only this tenant.
     pub tenant: Option<Tenant>,
@@ -29,7 +28,6 @@ pub struct WorkQuery {
 
 /// The workers of the selected groups.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct WorkerReport {
     /// The time of the report.
     pub now: Micros,
@@ -41,7 +39,6 @@ pub struct WorkerReport {
 
 /// The workers of one group on one queue.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct GroupWorkers {
     /// The tenant.
     pub tenant: Tenant,
@@ -72,7 +69,6 @@ impl GroupWorkers {
 
 /// A consumer that has recently polled, or that holds a lease.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Worker {
     /// The name that it gives itself, or else its subject and IP address.
     pub name: String,
@@ -90,7 +86,6 @@ pub struct Worker {
 
 /// A leased batch of one partition.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct RunningJob {
     /// Partition name.
     pub partition: String,
@@ -105,10 +100,9 @@ pub struct RunningJob {
 }
 
 /// The state of the work in the selected queues.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct WorkReport {
+    /// When the report was made.
     pub now: Micros,
     /// See [`WorkerReport::is_known`].
     pub are_workers_known: bool,
@@ -116,46 +110,54 @@ pub struct WorkReport {
     pub observed_seconds: u64,
     /// The age of the oldest backlog figures.
     pub age_seconds: u64,
+    /// The selected queues.
     pub queues: Vec<QueueWork>,
 }
 
-#[doc(hidden)]
+/// The state of the work in one queue.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct QueueWork {
+    /// The tenant that owns the queue.
     pub tenant: Tenant,
+    /// Queue name.
     pub name: Arc<str>,
+    /// The text that ends the key in a partition name, if the queue has keys.
     pub separator: Option<String>,
     /// The figures of the whole queue, unless the caller may not read all of it.
     pub whole: Option<WholeQueue>,
     /// The partitions to which a cap or quota has refused a push in the last minute.
     pub refused: Vec<String>,
+    /// Its consumer groups.
     pub groups: Vec<GroupWork>,
 }
 
-#[doc(hidden)]
+/// The figures of all partitions of a queue.
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
 pub struct WholeQueue {
+    /// The number of pending messages.
     pub pending: u64,
     /// The age of the oldest pending message, if the queue has no consumer group.
     pub unread_seconds: Option<u64>,
+    /// The number of dead letters.
     pub dead_letters: u64,
+    /// The recent rate of pushed messages.
     pub pushed_per_second: f64,
     /// Whether its own cap has refused a push in the last minute.
     pub is_full: bool,
 }
 
-#[doc(hidden)]
+/// The state of the work of one consumer group on a queue.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct GroupWork {
     /// With the group's name. The figures below `troubled` are zero unless it is whole.
     pub workers: GroupWorkers,
+    /// The keys that are failing or delayed.
     pub troubled: Vec<TroubledKey>,
     /// Pending messages, including leased ones.
     pub lag: u64,
+    /// The work that further workers could take.
     pub demand: Demand,
+    /// When the group last polled.
     pub last_poll: LastPoll,
     /// The age of the oldest pending message whose wait is not excused.
     pub wait_seconds: u64,
@@ -163,22 +165,24 @@ pub struct GroupWork {
     pub ready_seconds: u64,
     /// Whether the oldest job that waits for a retry after a failure is as old as `wait_seconds`.
     pub waits_for_retry: bool,
+    /// How its jobs have ended.
     pub results: GroupResults,
     /// The keys that were failing when they were paused or held.
     pub stopped_keys: usize,
 }
 
 /// A key that keeps failing, or that a consumer has delayed. Without a separator, it is a partition.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct TroubledKey {
+    /// The name of the key.
     pub key: String,
     /// The partition that shows it.
     pub partition: String,
     /// False if it is only delayed.
     pub is_failing: bool,
+    /// The end of the key's delay, if it has one.
     pub delayed_until: Option<Micros>,
+    /// Which of its latest attempts have failed.
     pub attempts: RecentAttempts,
     /// The last failure of that partition's pending jobs.
     pub failure: Option<Failure>,
@@ -187,9 +191,7 @@ pub struct TroubledKey {
 }
 
 /// How the jobs of a group have ended on this node.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
 pub struct GroupResults {
     /// Since the node started.
     pub total: ResultCounts,
@@ -197,6 +199,7 @@ pub struct GroupResults {
     pub job_times: [u64; JOB_TIME_BOUNDS_US.len()],
     /// In the last `recent_seconds`.
     pub recent: ResultCounts,
+    /// The length of the period that `recent` covers.
     pub recent_seconds: u64,
     /// The longest lease that has completed a job in the last hour or two of work.
     pub longest_lease: Duration,
@@ -207,7 +210,6 @@ pub struct GroupResults {
 }
 
 /// The upper bounds of the histogram of job times.
-#[doc(hidden)]
 pub const JOB_TIME_BOUNDS_US: [u64; 9] = [
     10_000,
     100_000,
@@ -220,15 +222,16 @@ pub const JOB_TIME_BOUNDS_US: [u64; 9] = [
     3_600_000_000,
 ];
 
-#[doc(hidden)]
+/// The numbers of jobs that have ended, by result.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ResultCounts {
+    /// Completed jobs.
     pub completed: u64,
     /// Acks with `failed` or `dlq`, and with `retry` and an error.
     pub failed: u64,
     /// The jobs of the leases that acks have ended, and the time of those leases.
     pub timed: u64,
+    /// The total time of the leases of the `timed` jobs.
     pub time_us: u64,
 }
 
@@ -253,11 +256,9 @@ pub struct RecentAttempts {
 impl RecentAttempts {
     /// So many failures in a row are no accident: where 2% of all attempts fail at random, one key
     /// in six million shows them.
-    #[doc(hidden)]
     pub const FAILING_STREAK: u32 = 4;
 
     /// Adds the latest attempt.
-    #[doc(hidden)]
     #[inline]
     pub fn add(&mut self, has_failed: bool) {
         self.failures = self.failures << 1 | u32::from(has_failed);
@@ -284,14 +285,14 @@ impl RecentAttempts {
 }
 
 /// The leased partitions of each tenant, queue and group.
-#[doc(hidden)]
 pub type LeasedPartitions = BTreeMap<(Tenant, Arc<str>, Arc<str>), Vec<PartitionId>>;
 
 /// What the leader remembers of pushes and acks.
-#[doc(hidden)]
 pub trait ResultLog: Debug + Send + Sync {
+    /// The results of a group's jobs.
     fn of_group(&self, queue: QueueNumber, group: &str, now: Micros) -> GroupResults;
 
+    /// The latest attempts of one key.
     fn of_key(&self, queue: QueueNumber, group: &str, key: &str) -> RecentAttempts;
 
     /// A partition of each key that is failing, and has failed in the last minutes.

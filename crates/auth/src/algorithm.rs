@@ -16,26 +16,24 @@ pub(super) enum Family {
     P384,
 }
 
-/// What the operator accepts. It cannot name every algorithm: `Authenticator::with_algorithm` narrows `Auto` to the others.
+/// What the operator accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(deprecated, reason = "this enum cannot change; `expect` does not cover derives")]
 pub enum Accepted {
-    /// This one; one of RSA stands for all three of RSA. [`Accepted::only`] reads it, and parsing a name creates it.
-    One(crate::Algorithm),
+    /// This algorithm. An RSA algorithm stands for every hash size of its padding.
+    One(SigningAlgorithm),
     /// Every algorithm that a key is set for.
     Auto,
 }
 
 impl Accepted {
     /// The default, HMAC with SHA-256.
-    #[expect(deprecated, reason = "this enum cannot change")]
-    pub const HS256: Self = Self::One(crate::Algorithm::Hs256);
+    pub const HS256: Self = Self::One(SigningAlgorithm::Hs256);
 
     /// The one algorithm that is named.
     pub fn only(self) -> Option<SigningAlgorithm> {
         match self {
             Self::Auto => None,
-            Self::One(own) => Some(own.into()),
+            Self::One(own) => Some(own),
         }
     }
 }
@@ -63,11 +61,7 @@ impl FromStr for Accepted {
         if text.eq_ignore_ascii_case("auto") {
             return Ok(Self::Auto);
         }
-        match text.parse()? {
-            #[expect(deprecated, reason = "this enum cannot change")]
-            SigningAlgorithm::Basic(algorithm) => Ok(Self::One(algorithm)),
-            _ => Err(UnknownAlgorithm),
-        }
+        text.parse().map(Self::One)
     }
 }
 
@@ -91,13 +85,15 @@ mod tests {
         for rsa in ["RS256", "RS384", "RS512"] {
             check(rsa, &["RS256", "RS384", "RS512"]);
         }
+        check("PS384", &["PS256", "PS384", "PS512"]);
+        check("ES256", &["ES256"]);
         check("EdDSA", &["EdDSA"]);
         check("auto", &SigningAlgorithm::ALL.map(SigningAlgorithm::name));
     }
 
     #[test]
     fn other_names_are_none() {
-        for name in ["", "none", "ES256", "PS256", "HS1", "HS256,RS256"] {
+        for name in ["", "none", "ES512", "HS1", "HS256,RS256"] {
             assert_eq!(name.parse::<Accepted>(), Err(UnknownAlgorithm), "{name}");
         }
         for name in ["hs256", "eddsa", "EDDSA", "none", "auto", ""] {

@@ -12,7 +12,6 @@ use crate::token::Token;
 
 /// What [`Authenticator::reload`](crate::Authenticator::reload) takes.
 #[derive(Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Credentials {
     /// The secret of the HS algorithms.
     pub secret: Option<String>,

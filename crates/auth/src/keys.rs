@@ -6,7 +6,7 @@ use jsonwebtoken::crypto::rust_crypto::DEFAULT_PROVIDER;
 use jsonwebtoken::{AlgorithmFamily, DecodingKey};
 
 use crate::algorithm::Family;
-use crate::options::{AuthError, AuthOptions, NoKeyFor};
+use crate::options::{AuthError, AuthOptions};
 use crate::pem;
 use crate::signing::SigningAlgorithm;
 
@@ -146,17 +146,6 @@ impl Keys {
             return Err(AuthError::NoKey { accepted, names });
         }
         Ok(keys)
-    }
-
-    /// Accepts only `algorithm`.
-    pub(super) fn restrict(&mut self, algorithm: SigningAlgorithm) -> Result<(), NoKeyFor> {
-        let is_other = |key: &Arc<PublicKey>| key.family() != algorithm.family();
-        let has_other = !algorithm.uses_secret() && self.public.as_ref().is_some_and(is_other);
-        if has_other || !self.have(algorithm.family()) {
-            return Err(NoKeyFor(algorithm));
-        }
-        self.only = Some(algorithm);
-        Ok(())
     }
 
     fn have(&self, family: Family) -> bool {

@@ -15,8 +15,6 @@
 
 mod algorithm;
 mod claims;
-#[deprecated(note = "each item names its replacement")]
-pub mod compat;
 mod credentials;
 mod denied;
 mod discovery;
@@ -48,8 +46,6 @@ use tracing::warn;
 
 pub use algorithm::{Accepted, UnknownAlgorithm};
 use claims::Rules;
-#[expect(deprecated, reason = "released paths")]
-pub use compat::{Algorithm, Identity};
 use credentials::Active;
 pub use credentials::{Credentials, InvalidCredentials, secret_revocation, token_revocation};
 pub use denied::Denied;
@@ -57,7 +53,7 @@ pub use discovery::discovery_url;
 use expiring::Expiring;
 use keys::{Keys, PublicKey};
 pub use level::Level;
-pub use options::{AuthError, AuthOptions, JwksOptions, NoKeyFor};
+pub use options::{AuthError, AuthOptions, JwksOptions};
 pub use principal::{Principal, Rejected};
 pub use published::Keeper;
 use published::PublishedKeys;
@@ -161,16 +157,6 @@ impl Authenticator {
         tenant_claim.clone_into(&mut self.rules.tenant_claim);
         self.verified.clear();
         self
-    }
-
-    /// Narrows [`Accepted::Auto`] to one algorithm, including those that [`Accepted`] cannot name.
-    ///
-    /// # Errors
-    /// The options have no key for the algorithm.
-    pub fn with_algorithm(mut self, algorithm: SigningAlgorithm) -> Result<Self, NoKeyFor> {
-        self.keys.restrict(algorithm)?;
-        self.verified.clear();
-        Ok(self)
     }
 
     /// Whether a path needs no token.

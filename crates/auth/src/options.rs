@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use crate::algorithm::Accepted;
 use crate::keys::Keys;
-use crate::signing::SigningAlgorithm;
 use crate::{RoleNames, fetch};
 
 /// The settings of authentication, when it is on.
@@ -86,14 +85,6 @@ impl AuthOptions {
         }
         Keys::new(self).map(drop)
     }
-
-    /// Whether [`Authenticator::with_algorithm`](crate::Authenticator::with_algorithm) can be used with these.
-    ///
-    /// # Errors
-    /// These options have no valid key for the algorithm.
-    pub fn check_algorithm(&self, algorithm: SigningAlgorithm) -> Result<(), NoKeyFor> {
-        Keys::new(self).map_err(|_| NoKeyFor(algorithm))?.restrict(algorithm)
-    }
 }
 
 impl fmt::Debug for AuthOptions {
@@ -109,14 +100,6 @@ impl fmt::Debug for AuthOptions {
             .finish_non_exhaustive()
     }
 }
-
-/// The configured keys do not match an algorithm.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "JWT_ALGORITHM={0} has no matching key: set JWT_PUBLIC_KEY to a key for this algorithm, or set \
-     JWT_JWKS_URL instead"
-)]
-pub struct NoKeyFor(pub(super) SigningAlgorithm);
 
 /// Settings that a node cannot run with; the text names the variable.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -6,7 +6,6 @@ use crate::{Denied, Roles};
 
 /// The holder of a valid token.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Principal {
     /// The token's subject, unless it is absent or empty.
     pub sub: Option<String>,
@@ -22,7 +21,6 @@ pub struct Principal {
 
 /// Why a request was not authenticated.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Rejected {
     /// The token is missing or invalid.
     Denied(Denied),

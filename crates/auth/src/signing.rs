@@ -8,15 +8,23 @@ use serde_json::Value;
 
 use crate::algorithm::{Family, UnknownAlgorithm};
 
-/// A signature algorithm. HMAC, RSASSA-PKCS1-v1_5 and Ed25519 are constants such as [`SigningAlgorithm::Hs256`], which work like
-/// variants.
+/// A signature algorithm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-#[allow(deprecated, reason = "a released variant; `expect` does not cover derives")]
 pub enum SigningAlgorithm {
-    /// The representation of the constants.
-    #[deprecated(note = "use the constants, such as `SigningAlgorithm::Hs256`")]
-    Basic(crate::Algorithm),
+    /// HMAC with SHA-256.
+    Hs256,
+    /// HMAC with SHA-384.
+    Hs384,
+    /// HMAC with SHA-512.
+    Hs512,
+    /// RSASSA-PKCS1-v1_5 with SHA-256.
+    Rs256,
+    /// RSASSA-PKCS1-v1_5 with SHA-384.
+    Rs384,
+    /// RSASSA-PKCS1-v1_5 with SHA-512.
+    Rs512,
+    /// Ed25519.
+    EdDsa,
     /// RSASSA-PSS with SHA-256.
     Ps256,
     /// RSASSA-PSS with SHA-384.
@@ -27,25 +35,6 @@ pub enum SigningAlgorithm {
     Es256,
     /// ECDSA with P-384 and SHA-384.
     Es384,
-}
-
-#[expect(deprecated, reason = "values must stay equal to those that earlier releases built")]
-#[expect(non_upper_case_globals, reason = "named like the variants")]
-impl SigningAlgorithm {
-    /// HMAC with SHA-256.
-    pub const Hs256: Self = Self::Basic(crate::Algorithm::Hs256);
-    /// HMAC with SHA-384.
-    pub const Hs384: Self = Self::Basic(crate::Algorithm::Hs384);
-    /// HMAC with SHA-512.
-    pub const Hs512: Self = Self::Basic(crate::Algorithm::Hs512);
-    /// RSASSA-PKCS1-v1_5 with SHA-256.
-    pub const Rs256: Self = Self::Basic(crate::Algorithm::Rs256);
-    /// RSASSA-PKCS1-v1_5 with SHA-384.
-    pub const Rs384: Self = Self::Basic(crate::Algorithm::Rs384);
-    /// RSASSA-PKCS1-v1_5 with SHA-512.
-    pub const Rs512: Self = Self::Basic(crate::Algorithm::Rs512);
-    /// Ed25519.
-    pub const EdDsa: Self = Self::Basic(crate::Algorithm::EdDsa);
 }
 
 impl SigningAlgorithm {
@@ -155,12 +144,11 @@ impl SignError {
 /// # Errors
 /// The key is invalid or belongs to another algorithm.
 pub fn sign(
-    algorithm: impl Into<SigningAlgorithm>,
+    algorithm: SigningAlgorithm,
     key: &[u8],
     key_id: Option<&str>,
     claims: &Value,
 ) -> Result<String, SignError> {
-    let algorithm = algorithm.into();
     let key = match algorithm.family() {
         Family::Hmac => EncodingKey::from_secret(key),
         Family::Rsa => EncodingKey::from_rsa_pem(key),

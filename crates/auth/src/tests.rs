@@ -59,20 +59,6 @@ fn judge(authenticator: &Authenticator, token: &str) -> Result<Arc<Principal>, R
     block_on(authenticator.authenticate(&bearer(token), UNIX_EPOCH + Duration::from_secs(NOW_S)))
 }
 
-#[test]
-#[expect(deprecated, reason = "the items of earlier releases must keep working")]
-fn superseded_items_work() {
-    let parsed = "HS256".parse::<SigningAlgorithm>().unwrap();
-    assert!(matches!(parsed, SigningAlgorithm::Basic(Algorithm::Hs256)));
-    let options = AuthOptions { algorithm: Accepted::One(Algorithm::Hs256), ..options() };
-    let claims = json!({"sub": "a", "exp": NOW_S});
-    let token = crate::sign(Algorithm::Hs256, SECRET.as_bytes(), None, &claims).unwrap();
-    let (authenticator, now) =
-        (Authenticator::new(options).unwrap().0, UNIX_EPOCH + Duration::from_secs(NOW_S));
-    let Identity { sub, roles } = block_on(authenticator.identify(&bearer(&token), now)).unwrap();
-    assert_eq!((sub.as_deref(), roles), (Some("a"), Roles::default()));
-}
-
 fn check(authenticator: &Authenticator, token: &str, expected: Result<(), Denied>) {
     assert_eq!(judge(authenticator, token).map(drop), expected.map_err(Rejected::from), "{token}");
 }
@@ -280,14 +266,15 @@ fn ecdsa_and_pss_with_a_pem_key() {
     {
         let algorithm: SigningAlgorithm = name.parse().unwrap();
         let signed = crate::sign(algorithm, private.as_bytes(), None, &json!({})).unwrap();
-        let auto = || with("auto", Some(SECRET), Some(public));
-        check(&auto(), &signed, Ok(()));
-        let only = auto().with_algorithm(algorithm).unwrap();
+        check(&with("auto", Some(SECRET), Some(public)), &signed, Ok(()));
+        let only = with(name, Some(SECRET), Some(public));
         check(&only, &signed, Ok(()));
         check(&only, &token("HS256", &secret(SECRET)), Err(Denied::Algorithm));
         check(&only, &token("RS256", &self::rsa(RSA_PRIVATE)), Err(Denied::Algorithm));
         check(&with("RS256", None, Some(RSA_PUBLIC)), &signed, Err(Denied::Algorithm));
-        assert!(with("auto", None, Some(ED_PUBLIC)).with_algorithm(algorithm).is_err());
+        let algorithm = Accepted::One(algorithm);
+        let other = AuthOptions { algorithm, public_key: Some(ED_PUBLIC.to_owned()), ..options() };
+        assert_eq!(other.check(), Err(AuthError::OtherFamily(algorithm)));
     }
     let other = crate::sign(SigningAlgorithm::Es256, p256.0.as_bytes(), None, &json!({})).unwrap();
     check(&with("auto", None, Some(EC_PUBLIC)), &other, Err(Denied::Signature));

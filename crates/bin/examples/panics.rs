@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use queen_broker::{BrokerOptions, ExtendedOptions, Node, NodeOptions, NodeParts, SpaceLimits};
+use queen_broker::{BrokerOptions, Node, NodeOptions, NodeParts, SpaceLimits};
 use queen_http::{App, AppOptions, Gate, HttpMetrics, HttpStats, ServeOptions, SubscribeDefault};
 use queen_io::{Clock, DirEntry, Disk, DiskFile, OpenMode, RealDisk, SystemClock};
 use queen_store::{LmdbOptions, LmdbStore};
@@ -117,12 +117,7 @@ fn serve(fault: &str) -> anyhow::Result<()> {
         store: Box::new(LmdbStore::open(&dir.join("store"), LmdbOptions::for_disk(&dir)?)?),
         ids: None,
     };
-    let node = Node::start(
-        &node_options(&dir),
-        &ExtendedOptions::default(),
-        parts,
-        &metrics::NoopRecorder,
-    )?;
+    let node = Node::start(&node_options(&dir), parts, &metrics::NoopRecorder)?;
     let gate = Arc::new(Gate::new());
     gate.open(node.api());
     let app = Arc::new(App::new(gate, app_options(fault == "handler")));
@@ -163,6 +158,10 @@ fn node_options(dir: &Path) -> NodeOptions {
         lookup_threads: 1,
         damage_accepted: Vec::new(),
         skips: Vec::new(),
+        storage: queen_broker::StorageOptions::default(),
+        security: queen_raft::SecurityOptions::default(),
+        link: queen_broker::standby::LinkOptions::default(),
+        space_account: None,
         cycle: Default::default(),
         pages: Default::default(),
         ephemeral: Default::default(),

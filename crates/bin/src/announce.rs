@@ -3,17 +3,17 @@
 use std::io::IsTerminal;
 use std::net::SocketAddr;
 
-use queen_config::{Environment, NodeSettings, show};
+use queen_config::{Environment, Settings, show};
 use tracing::{info, warn};
 
 /// Log filters select these lines by this name.
 const TARGET: &str = "queen::start";
 
-fn is_interactive(settings: &NodeSettings) -> bool {
+fn is_interactive(settings: &Settings) -> bool {
     std::io::stderr().is_terminal() && !settings.log_json
 }
 
-pub(crate) fn settings(settings: &NodeSettings, environment: &Environment) {
+pub(crate) fn settings(settings: &Settings, environment: &Environment) {
     info!(target: TARGET, version = env!("CARGO_PKG_VERSION"), server = %settings.server_id, "starting queen");
     if is_interactive(settings) {
         let changed = show::changed(settings, environment).join(" ");
@@ -31,7 +31,7 @@ pub(crate) fn settings(settings: &NodeSettings, environment: &Environment) {
 }
 
 pub(crate) fn dashboard(
-    settings: &NodeSettings,
+    settings: &Settings,
     environment: &Environment,
     address: SocketAddr,
     is_https: bool,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use anyhow::{Context, ensure};
 use queen_access::RoleGrants;
 use queen_auth::{Authenticator, Credentials, Keeper, RoleNames};
-use queen_config::NodeSettings;
+use queen_config::Settings;
 use queen_config::auth::{auth_options, credentials, new_authenticator};
 use queen_http::AccessOptions;
 use tokio::runtime::Runtime;
@@ -23,7 +23,7 @@ pub(crate) struct Auth(Option<(Authenticator, Option<Keeper>)>);
 impl Auth {
     /// # Errors
     /// Settings that nobody can be let in with; the text is that of the FATAL line.
-    pub(crate) fn open(settings: &NodeSettings) -> anyhow::Result<Self> {
+    pub(crate) fn open(settings: &Settings) -> anyhow::Result<Self> {
         if !settings.jwt_enabled {
             return Ok(Self(None));
         }
@@ -43,7 +43,7 @@ impl Auth {
 /// Reloads the secrets and the revocations, if they come from files.
 pub(crate) fn watch(
     authenticator: Option<&Arc<Authenticator>>,
-    settings: &NodeSettings,
+    settings: &Settings,
     reloads: &Reloads,
 ) -> anyhow::Result<Watch> {
     let has_files = settings.jwt_secret.is_reloadable()
@@ -57,7 +57,7 @@ pub(crate) fn watch(
 
 struct Files {
     authenticator: Arc<Authenticator>,
-    settings: NodeSettings,
+    settings: Settings,
 }
 
 impl Watched for Files {
@@ -83,7 +83,7 @@ impl Watched for Files {
 ///
 /// # Errors
 /// The file of role grants cannot be read, or is invalid.
-pub(crate) fn access(settings: &NodeSettings) -> anyhow::Result<AccessOptions> {
+pub(crate) fn access(settings: &Settings) -> anyhow::Result<AccessOptions> {
     let mut access = AccessOptions::default();
     if !settings.jwt_enabled {
         return Ok(access);
@@ -94,14 +94,14 @@ pub(crate) fn access(settings: &NodeSettings) -> anyhow::Result<AccessOptions> {
 }
 
 /// The roles of `JWT_ROLE_GRANTS_FILE`, if it is set.
-pub(crate) fn role_grants(settings: &NodeSettings) -> anyhow::Result<RoleGrants> {
+pub(crate) fn role_grants(settings: &Settings) -> anyhow::Result<RoleGrants> {
     match &*settings.jwt_role_grants_file {
         "" => Ok(RoleGrants::default()),
         path => read_role_grants(settings).with_context(|| format!("JWT_ROLE_GRANTS_FILE={path}")),
     }
 }
 
-fn read_role_grants(settings: &NodeSettings) -> anyhow::Result<RoleGrants> {
+fn read_role_grants(settings: &Settings) -> anyhow::Result<RoleGrants> {
     let (file, mut text) = (File::open(&settings.jwt_role_grants_file)?, String::new());
     let bytes = file.take(ROLE_GRANTS_BYTES_MAX + 1).read_to_string(&mut text)?;
     ensure!(bytes as u64 <= ROLE_GRANTS_BYTES_MAX, "the file is larger than 16 MiB");
@@ -126,15 +126,15 @@ mod tests {
     const RSA: &str = include_str!("../../auth/tests/keys/rsa-a.pub.pem");
     const ED: &str = include_str!("../../auth/tests/keys/ed.pub.pem");
 
-    fn read(pairs: &[(&str, &str)]) -> Result<NodeSettings, String> {
+    fn read(pairs: &[(&str, &str)]) -> Result<Settings, String> {
         let all = pairs.iter().chain(&[("JWT_ENABLED", "true")]);
         let all = all.map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-        NodeSettings::read(&Environment::new(all).unwrap()).map_err(|error| format!("{error:#}"))
+        Settings::read(&Environment::new(all).unwrap()).map_err(|error| format!("{error:#}"))
     }
 
     #[test]
     fn where_nothing_is_set_the_defaults_count() {
-        let settings = NodeSettings::read(&Environment::new([]).unwrap()).unwrap();
+        let settings = Settings::read(&Environment::new([]).unwrap()).unwrap();
         assert!(auth_options(&settings) == AuthOptions::default());
     }
 
@@ -155,7 +155,7 @@ mod tests {
             let settings = read(pairs).unwrap_or_else(|error| panic!("{pairs:?}: {error}"));
             assert!(Auth::open(&settings).unwrap().0.is_some(), "{pairs:?}");
         }
-        let off = NodeSettings::read(&Environment::new([]).unwrap()).unwrap();
+        let off = Settings::read(&Environment::new([]).unwrap()).unwrap();
         assert!(Auth::open(&off).unwrap().0.is_none());
     }
 

@@ -8,7 +8,7 @@ use anyhow::Context;
 use clap::{CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
 use queen_cli as client;
-use queen_config::{Environment, Flags, NodeSettings, show};
+use queen_config::{Environment, Flags, Settings, show};
 use queen_offline::{examine, export, mark_restored, promote, relayout, restore};
 use queen_telemetry::logging;
 
@@ -172,7 +172,7 @@ pub(crate) fn run() -> anyhow::Result<ExitCode> {
         }
         Some(Command::Restore(args)) => return Ok(restore::run(&args, &command_settings(&flags)?)),
         Some(Command::MarkRestored(args)) => {
-            return Ok(mark_restored::run_with(&args, &command_settings(&flags)?));
+            return Ok(mark_restored::run(&args, &command_settings(&flags)?));
         }
         Some(Command::PromoteDir(args)) => {
             return Ok(promote::run(&args, &command_settings(&flags)?, node::checkpoint));
@@ -181,7 +181,7 @@ pub(crate) fn run() -> anyhow::Result<ExitCode> {
             return Ok(relayout::run(&args, &command_settings(&flags)?));
         }
         Some(Command::Token(command)) => {
-            let settings = command_settings(&flags).and_then(|given| NodeSettings::parse(&given));
+            let settings = command_settings(&flags).and_then(|given| Settings::parse(&given));
             let token = settings.and_then(|settings| token::create(&command, &settings));
             return print_result(token.map(|token| token + "\n"));
         }

@@ -3,12 +3,12 @@
 use std::net::IpAddr;
 
 use anyhow::ensure;
-use queen_config::{NodeSettings, Replicator};
+use queen_config::{Replicator, Settings};
 
 const DEFAULT_URL: &str = "http://127.0.0.1:6632";
 
 /// Refuses settings that would expose the node, such as those left in a shell for another one.
-pub(crate) fn check(settings: &NodeSettings) -> anyhow::Result<()> {
+pub(crate) fn check(settings: &Settings) -> anyhow::Result<()> {
     let kafka = settings.kafka_addr.rsplit_once(':').filter(|_| settings.kafka_embedded);
     let is_local_name = |name: &str| name.ends_with(".localhost") || is_loopback(name);
     let mut allowed = settings.allowed_hosts.items().peekable();
@@ -33,7 +33,7 @@ fn is_loopback(host: &str) -> bool {
 }
 
 /// What the node prints once it serves.
-pub(crate) fn greeting(settings: &NodeSettings, dashboard: &str) -> String {
+pub(crate) fn greeting(settings: &Settings, dashboard: &str) -> String {
     let url = dashboard.trim_end_matches('/');
     // With another broker's URL in the environment, the commands below would write to that one.
     let used = std::env::var_os("QUEEN_URL").unwrap_or_else(|| DEFAULT_URL.into());

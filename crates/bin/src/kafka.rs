@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::Context;
 use metrics::Recorder;
 use queen_broker::Broker;
-use queen_config::{Environment, NodeSettings, kafka};
+use queen_config::{Environment, Settings, kafka};
 use queen_http::Gate;
 use queen_kafka::{Address, Options, Security, Server};
 use tokio::net::TcpListener;
@@ -43,7 +43,7 @@ impl Kafka {
     /// # Errors
     /// The threads cannot be started, or the port cannot be bound.
     pub(crate) fn bind(
-        settings: &NodeSettings,
+        settings: &Settings,
         environment: &Environment,
         parts: Parts<'_>,
     ) -> anyhow::Result<Self> {
@@ -104,33 +104,37 @@ impl Drop for Kafka {
     }
 }
 
-fn options(settings: &NodeSettings, environment: &Environment) -> anyhow::Result<Options> {
+fn options(settings: &Settings, environment: &Environment) -> anyhow::Result<Options> {
     let size = |value: u64| usize::try_from(value).unwrap_or(usize::MAX);
     let address = |(host, port)| Address { host, port };
     let memory =
         settings.memory_limit().filter(|_| !environment.is_filled("QUEEN_KAFKA_INFLIGHT_BYTES"));
-    let mut options = Options::default();
-    options.advertised = address(kafka::advertised_address(settings)?);
-    options.peers = kafka::peer_addresses(settings)?
-        .into_iter()
-        .map(|(id, peer)| (id, address(peer)))
-        .collect();
-    options.default_partitions = settings.kafka_default_partitions.try_into()?;
-    options.auto_create = settings.kafka_auto_create;
-    options.join_delay = Duration::from_millis(settings.kafka_join_delay_ms);
-    options.group_members_max = size(settings.kafka_group_members_max);
-    options.dedup_window_s = settings.kafka_dedup_window_s.try_into()?;
-    options.request_bytes_max = size(settings.kafka_request_bytes_max);
-    options.request_memory = queen_host::memory::for_requests(settings)
-        .filter(|_| !environment.is_filled("QUEEN_KAFKA_MAX_REQUEST_BYTES"));
-    options.inflight_bytes = size(
-        settings.kafka_inflight_bytes.min(memory.map_or(u64::MAX, |bytes| bytes / MEMORY_DIVISOR)),
-    );
-    options.fetch_bytes_max = size(settings.kafka_fetch_bytes_max);
-    options.metadata_partitions_max = size(settings.kafka_metadata_partitions_max);
-    options.frame_timeout = Duration::from_millis(settings.kafka_frame_timeout_ms);
-    options.idle_timeout = Duration::from_millis(settings.kafka_idle_timeout_ms);
-    options.header_limits = crate::start::header_limits(settings);
-    options.write_timeout = Duration::from_millis(settings.statement_timeout_ms);
+    let options = Options {
+        advertised: address(kafka::advertised_address(settings)?),
+        peers: kafka::peer_addresses(settings)?
+            .into_iter()
+            .map(|(id, peer)| (id, address(peer)))
+            .collect(),
+        default_partitions: settings.kafka_default_partitions.try_into()?,
+        auto_create: settings.kafka_auto_create,
+        join_delay: Duration::from_millis(settings.kafka_join_delay_ms),
+        group_members_max: size(settings.kafka_group_members_max),
+        dedup_window_s: settings.kafka_dedup_window_s.try_into()?,
+        request_bytes_max: size(settings.kafka_request_bytes_max),
+        request_memory: queen_host::memory::for_requests(settings)
+            .filter(|_| !environment.is_filled("QUEEN_KAFKA_MAX_REQUEST_BYTES")),
+        inflight_bytes: size(
+            settings
+                .kafka_inflight_bytes
+                .min(memory.map_or(u64::MAX, |bytes| bytes / MEMORY_DIVISOR)),
+        ),
+        fetch_bytes_max: size(settings.kafka_fetch_bytes_max),
+        metadata_partitions_max: size(settings.kafka_metadata_partitions_max),
+        frame_timeout: Duration::from_millis(settings.kafka_frame_timeout_ms),
+        idle_timeout: Duration::from_millis(settings.kafka_idle_timeout_ms),
+        header_limits: crate::start::header_limits(settings),
+        write_timeout: Duration::from_millis(settings.statement_timeout_ms),
+        ..Options::default()
+    };
     Ok(options)
 }

@@ -5,7 +5,7 @@
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 
-use queen_config::{Environment, NodeSettings, Replicator};
+use queen_config::{Environment, Replicator, Settings};
 use rustix::io::Errno;
 use tokio::net::TcpSocket;
 
@@ -16,10 +16,7 @@ fn is_ipv6_only(address: &str) -> bool {
 }
 
 /// The settings with the default of `QUEEN_BIND_ADDR` decided. The Kafka listener follows it.
-pub(crate) fn with_default_host(
-    settings: &NodeSettings,
-    environment: &Environment,
-) -> NodeSettings {
+pub(crate) fn with_default_host(settings: &Settings, environment: &Environment) -> Settings {
     let mut settings = settings.clone();
     let own = settings.node_number().ok().and_then(|node| settings.peers.0.get(&node));
     if settings.replicator != Replicator::Local
@@ -35,7 +32,7 @@ pub(crate) fn with_default_host(
 ///
 /// # Errors
 /// A setting is invalid.
-pub(crate) fn raft_address(settings: &NodeSettings) -> anyhow::Result<Option<SocketAddr>> {
+pub(crate) fn raft_address(settings: &Settings) -> anyhow::Result<Option<SocketAddr>> {
     let Some(mut address) = settings.raft_address()? else { return Ok(None) };
     let own = settings.peers.0.get(&settings.node_number()?);
     if settings.raft_listen.is_empty()
@@ -81,8 +78,7 @@ mod tests {
             let pairs =
                 pairs.into_iter().chain(given).map(|(name, value)| (name.into(), value.into()));
             let environment = Environment::new(pairs).unwrap();
-            let settings =
-                with_default_host(&NodeSettings::read(&environment).unwrap(), &environment);
+            let settings = with_default_host(&Settings::read(&environment).unwrap(), &environment);
             assert_eq!(settings.bind_addr.0, expected.0, "{host} {given:?}");
             let raft = supported(expected.1.parse().unwrap());
             assert_eq!(raft_address(&settings).unwrap(), Some(raft), "{host} {given:?}");

@@ -18,16 +18,17 @@ use metrics::{NoopRecorder, Recorder};
 use metrics_exporter_prometheus::PrometheusBuilder;
 use queen_api::Api;
 use queen_broker::cycle::CycleLimits;
+use queen_broker::standby::LinkOptions;
 use queen_broker::{
     Broker, BrokerOptions, End, Node, NodeOptions, NodeParts, PageLimits, Readiness,
     RetentionOptions, ScrubPace, SpaceLimits, StartError, StorageOptions, StoreScrubPace,
 };
 use queen_config::Environment;
-use queen_config::{NodeSettings, Replicator};
+use queen_config::{Replicator, Settings};
 use queen_groups::Placement;
 use queen_http::Gate;
 use queen_io::{PinnedDir, RealDisk, SystemClock};
-use queen_planner::limits::Limits;
+use queen_planner_ingest::limits::Limits;
 use queen_raft::{ClusterOptions, Member, SecurityOptions};
 use queen_record::layout::Shards;
 use queen_store::{LmdbOptions, LmdbStore};
@@ -100,7 +101,7 @@ fn open_group(
 ) -> anyhow::Result<Node> {
     directory::include(pinned, dir)?;
     let (settings, count) = (boot.settings, placement.count());
-    let (mut options, mut storage) = (options(settings, dir.to_owned())?, storage(settings));
+    let mut options = options(settings, dir.to_owned())?;
     if group == 0
         && let Some(cluster) = options.cluster.as_ref().filter(|it| it.force_recover)
     {
@@ -108,12 +109,13 @@ fn open_group(
     }
     options.skips = boot.environment.skips_in(group)?;
     options.damage_accepted = settings.damage_accepted_in(group);
-    groups::fit(settings, (&mut options, &mut storage), (group, count))?;
-    let space_account =
+    groups::fit(settings, &mut options, group, count)?;
+    options.space_account =
         first.filter(|_| groups::shares_volume(settings, dir)).map(Node::space_account);
     let first = first.map(|node| node.api().link_status()).filter(|status| status.link.is_some());
     let place = (group as u64, &*placement.text_of(group));
-    let link = crate::standby::prepare(boot, place, first.map(|status| status.role), &mut options)?;
+    options.link =
+        crate::standby::prepare(boot, place, first.map(|status| status.role), &mut options)?;
     if settings.replicator != Replicator::Local {
         let disk: Arc<dyn queen_io::Disk> = Arc::new(RealDisk);
         queen_raft::load_staged(&disk, dir, settings.node_number()?)?;
@@ -133,11 +135,9 @@ fn open_group(
         (true, 1) => &*boot.recorder,
         (true, _) => &labelled,
     };
-    let mut extended = queen_broker::ExtendedOptions::default();
-    (extended.storage, extended.security, extended.link) = (storage, security.clone(), link);
-    extended.space_account = space_account;
-    extended.security.group = queen_raft::Group::new(group.try_into()?, count.try_into()?);
-    let node = Node::start(&options, &extended, parts, recorder);
+    options.security = security.clone();
+    options.security.group = queen_raft::Group::new(group.try_into()?, count.try_into()?);
+    let node = Node::start(&options, parts, recorder);
     let node = node.inspect_err(|error| {
         if matches!(error, StartError::Store(_) | StartError::Logs(_) | StartError::Replay(_)) {
             advise();
@@ -158,7 +158,7 @@ fn open_group(
 /// Starts one group without its edges and stops it: everything in its logs is in the checkpoint then.
 pub(crate) fn checkpoint(dir: &Path, environment: &Environment) -> anyhow::Result<()> {
     queen_memory::bound();
-    let mut settings = NodeSettings::read(environment)?;
+    let mut settings = Settings::read(environment)?;
     dir.to_str()
         .ok_or_else(|| anyhow::anyhow!("{} is not UTF-8", dir.display()))?
         .clone_into(&mut settings.dir);
@@ -222,7 +222,7 @@ fn advise(dir: &Path) {
 }
 
 /// What the node is a member of.
-fn cluster(settings: &NodeSettings, dir: &Path) -> anyhow::Result<Option<ClusterOptions>> {
+fn cluster(settings: &Settings, dir: &Path) -> anyhow::Result<Option<ClusterOptions>> {
     if settings.replicator == Replicator::Local {
         return Ok(None);
     }
@@ -263,7 +263,7 @@ fn cluster(settings: &NodeSettings, dir: &Path) -> anyhow::Result<Option<Cluster
 
 /// A node that goes on alone while its cluster goes on without it makes two histories of one.
 fn check_others_gone(
-    settings: &NodeSettings,
+    settings: &Settings,
     node: u64,
     peers: &BTreeMap<u64, Member>,
 ) -> anyhow::Result<()> {
@@ -294,23 +294,45 @@ fn check_others_gone(
     Ok(())
 }
 
-fn storage(settings: &NodeSettings) -> StorageOptions {
-    let mut storage = StorageOptions::default();
-    storage.verify_bytes = settings.verify_bytes.0;
-    storage.verify_bytes_per_second = settings.verify_kb_per_s << 10;
-    storage.dlq_max_rows = settings.dlq_max_rows;
-    storage.dlq_max_bytes = settings.dlq_max_bytes;
-    storage.dlq_max_age_s = settings.dlq_max_age_s;
-    storage.memory_limit_bytes = settings.memory_limit();
-    storage.log_keep_bytes = settings.log_keep_bytes;
-    storage.member_hold_percent = settings.member_hold_disk_pct.0;
-    storage
+fn storage(settings: &Settings) -> StorageOptions {
+    StorageOptions {
+        verify_bytes: settings.verify_bytes.0,
+        verify_bytes_per_second: settings.verify_kb_per_s << 10,
+        dlq_max_rows: settings.dlq_max_rows,
+        dlq_max_bytes: settings.dlq_max_bytes,
+        dlq_max_age_s: settings.dlq_max_age_s,
+        memory_limit_bytes: settings.memory_limit(),
+        log_keep_bytes: settings.log_keep_bytes,
+        member_hold_percent: settings.member_hold_disk_pct.0,
+        ..StorageOptions::default()
+    }
 }
 
-fn options(settings: &NodeSettings, dir: PathBuf) -> anyhow::Result<NodeOptions> {
-    let size = |value: u64| usize::try_from(value).unwrap_or(usize::MAX);
+fn size(value: u64) -> usize {
+    usize::try_from(value).unwrap_or(usize::MAX)
+}
+
+fn signed(value: u64) -> i64 {
+    i64::try_from(value).unwrap_or(i64::MAX)
+}
+
+fn cycle_limits(settings: &Settings) -> CycleLimits {
+    CycleLimits {
+        planning: Limits { command_bytes_max: size(settings.entry_max_bytes) },
+        plan_bytes_max: size(settings.batch_max_bytes),
+        plan_commands_max: size(settings.batch_max_cmds),
+        pop_margin_us: signed(settings.pop_reply_margin_ms).saturating_mul(1000),
+        idle_unload_s: signed(settings.idle_unload_s),
+        hash_window_min_s: signed(settings.txn_window_min_s),
+        cleanup_s: settings.cleanup_age_s().map(signed),
+        key_sweep_us: signed(settings.kv_sweep_ms).saturating_mul(1000),
+        key_sweep_rows: size(settings.kv_sweep_limit),
+        ..CycleLimits::default()
+    }
+}
+
+fn options(settings: &Settings, dir: PathBuf) -> anyhow::Result<NodeOptions> {
     let small = |value: u64| u32::try_from(value).unwrap_or(u32::MAX);
-    let signed = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);
     let shards = u32::try_from(settings.shards.0).ok().and_then(std::num::NonZeroU32::new);
     let qlog = queen_qlog::Options {
         segment_bytes: settings.segment_bytes,
@@ -333,20 +355,13 @@ fn options(settings: &NodeSettings, dir: PathBuf) -> anyhow::Result<NodeOptions>
         dir,
         cluster,
         skips: settings.apply_skip.0.clone(),
+        storage: storage(settings),
+        security: SecurityOptions::default(),
+        link: LinkOptions::default(),
+        space_account: None,
         digest_every: Duration::from_secs(settings.digest_every_s),
         encryption_key: settings.encryption_key()?,
-        cycle: CycleLimits {
-            planning: Limits { command_bytes_max: size(settings.entry_max_bytes) },
-            plan_bytes_max: size(settings.batch_max_bytes),
-            plan_commands_max: size(settings.batch_max_cmds),
-            pop_margin_us: signed(settings.pop_reply_margin_ms).saturating_mul(1000),
-            idle_unload_s: signed(settings.idle_unload_s),
-            hash_window_min_s: signed(settings.txn_window_min_s),
-            cleanup_s: settings.cleanup_age_s().map(signed),
-            key_sweep_us: signed(settings.kv_sweep_ms).saturating_mul(1000),
-            key_sweep_rows: size(settings.kv_sweep_limit),
-            ..CycleLimits::default()
-        },
+        cycle: cycle_limits(settings),
         retention: settings.retention_scan.then(|| RetentionOptions {
             interval: Duration::from_millis(settings.retention_interval_ms),
             partitions_per_s: settings.retention_scan_per_s,

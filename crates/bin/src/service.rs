@@ -8,7 +8,7 @@ use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use queen_config::{Environment, NodeSettings, show};
+use queen_config::{Environment, Settings, show};
 use sd_notify::NotifyState;
 use tokio::runtime::Runtime;
 use tokio::signal::unix::{SignalKind, signal};
@@ -19,7 +19,7 @@ const RUNTIME_DIR: &str = "/run/queen";
 const SETTINGS_FILE: &str = "settings";
 
 /// Tells the supervisor that the start has succeeded. It may be called again.
-pub(crate) fn report_ready(settings: &NodeSettings, environment: &Environment) {
+pub(crate) fn report_ready(settings: &Settings, environment: &Environment) {
     if let Some(file) = settings_file()
         && let Err(error) = std::fs::write(&file, show::effective(settings, environment))
     {

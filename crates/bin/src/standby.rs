@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use queen_broker::NodeOptions;
 use queen_broker::standby::{ClusterRole, Dialer, LinkOptions, Seed};
-use queen_config::{NodeSettings, Replicator};
+use queen_config::{Replicator, Settings};
 use queen_io::{Disk, RealDisk};
 use queen_raft::Member;
 use serde_json::Value;
@@ -18,7 +18,7 @@ const PEER_POLL: Duration = Duration::from_millis(200);
 const PEER_POLLS_PER_WARNING: u64 = 50;
 
 /// Refuses settings with which a link cannot work.
-pub(crate) fn check(settings: &NodeSettings) -> anyhow::Result<()> {
+pub(crate) fn check(settings: &Settings) -> anyhow::Result<()> {
     let (sources, seed) = (sources(settings, 0)?, settings.link_seed.0);
     let is_standby = settings.link_standby || seed.is_some();
     let is_used = is_standby || !sources.is_empty() || settings.link_token.text().is_some();
@@ -49,7 +49,7 @@ pub(crate) fn check(settings: &NodeSettings) -> anyhow::Result<()> {
 }
 
 /// The source's addresses for one group.
-fn sources(settings: &NodeSettings, group: u64) -> anyhow::Result<Vec<String>> {
+fn sources(settings: &Settings, group: u64) -> anyhow::Result<Vec<String>> {
     let of_group = |address: &str| {
         let (host, port) =
             address.rsplit_once(':').filter(|_| !address.contains(['/', '=', ' ']))?;
@@ -121,7 +121,7 @@ pub(crate) fn prepare(
 }
 
 /// Waits until every other node has responded. A seed node that lost its disk must rejoin its cluster, not start another.
-fn are_peers_empty(settings: &NodeSettings, node: u64) -> anyhow::Result<bool> {
+fn are_peers_empty(settings: &Settings, node: u64) -> anyhow::Result<bool> {
     for (id, peer) in settings.peers.0.iter().filter(|(id, _)| **id != node) {
         for polls in 1.. {
             let body = crate::tls::peer_health(settings, &peer.http)?;

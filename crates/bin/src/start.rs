@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use metrics::Recorder;
 use queen_broker::{Broker as RealBroker, End};
-use queen_config::{Environment, NodeSettings, Replicator};
+use queen_config::{Environment, Replicator, Settings};
 use queen_front::serve;
 use queen_history::History;
 use queen_history::queues::QueueHistory;
@@ -86,7 +86,7 @@ pub(crate) trait Broker {
 
 /// What a node is opened with.
 pub(crate) struct Boot<'a> {
-    pub(crate) settings: &'a NodeSettings,
+    pub(crate) settings: &'a Settings,
     pub(crate) environment: &'a Environment,
     /// Where the node registers its series.
     pub(crate) recorder: Arc<dyn Recorder + Send + Sync>,
@@ -105,7 +105,7 @@ pub(crate) struct Boot<'a> {
 /// # Errors
 /// The start is refused; the text is that of the FATAL line.
 pub(crate) fn run<B: Broker>(
-    settings: &NodeSettings,
+    settings: &Settings,
     environment: &Environment,
     open: impl FnOnce(&Boot<'_>) -> anyhow::Result<B>,
 ) -> anyhow::Result<ExitCode> {
@@ -128,7 +128,7 @@ pub(crate) fn run<B: Broker>(
 
 /// The pieces that live as long as the node.
 struct Node<'a> {
-    settings: &'a NodeSettings,
+    settings: &'a Settings,
     environment: &'a Environment,
     auth: Auth,
     hooks: Hooks,
@@ -295,7 +295,7 @@ impl Node<'_> {
 
 /// A history. Only once the broker is open: before, the directory might have been another process's.
 fn remembered<T>(
-    settings: &NodeSettings,
+    settings: &Settings,
     name: &str,
     open: impl FnOnce(&Path, u32) -> std::io::Result<T>,
 ) -> Option<Arc<T>> {
@@ -311,7 +311,7 @@ fn remembered<T>(
     }
 }
 
-async fn bind(settings: &NodeSettings) -> anyhow::Result<TcpListener> {
+async fn bind(settings: &Settings) -> anyhow::Result<TcpListener> {
     let (host, port) = (&*settings.bind_addr.0, settings.port);
     let port_number = u16::try_from(port).context("PORT is above 65535")?;
     let refused = || format!("cannot listen on QUEEN_BIND_ADDR={host} PORT={port}");
@@ -342,7 +342,7 @@ fn listen(address: SocketAddr) -> std::io::Result<TcpListener> {
 }
 
 /// Limits of the listener that leave the logs their file descriptors, and the Kafka listener's share of the connections.
-fn serve_options(settings: &NodeSettings) -> (ServeOptions, u32) {
+fn serve_options(settings: &Settings) -> (ServeOptions, u32) {
     let for_kafka = if settings.kafka_embedded { settings.kafka_connections_max } else { 0 };
     let wanted = u32::try_from(settings.connections_max + for_kafka).unwrap_or(u32::MAX);
     let is_member = settings.replicator != Replicator::Local;
@@ -360,16 +360,16 @@ fn serve_options(settings: &NodeSettings) -> (ServeOptions, u32) {
     (options, for_kafka)
 }
 
-fn drain(settings: &NodeSettings) -> Duration {
+fn drain(settings: &Settings) -> Duration {
     if settings.replicator == Replicator::Local { SINGLE_DRAIN } else { MEMBER_DRAIN }
 }
 
-pub(crate) fn header_limits(settings: &NodeSettings) -> HeaderLimits {
+pub(crate) fn header_limits(settings: &Settings) -> HeaderLimits {
     let size = |value| usize::try_from(value).unwrap_or(usize::MAX);
     HeaderLimits::new(size(settings.headers_max), size(settings.header_bytes_max))
 }
 
-fn filter_options(settings: &NodeSettings) -> queen_http::FilterOptions {
+fn filter_options(settings: &Settings) -> queen_http::FilterOptions {
     let size = |value| usize::try_from(value).unwrap_or(usize::MAX);
     let mut options = queen_http::FilterOptions::default();
     options.limits.conditions = size(settings.where_conditions_max);
@@ -378,18 +378,18 @@ fn filter_options(settings: &NodeSettings) -> queen_http::FilterOptions {
     options
 }
 
-fn load_limits(settings: &NodeSettings, environment: &Environment) -> LoadLimits {
-    let mut limits = LoadLimits::default();
-    limits.memory_bytes = settings.memory_limit();
-    limits.request_memory = queen_host::memory::for_requests(settings)
-        .filter(|_| !environment.is_filled("QUEEN_MAX_BODY_BYTES"));
-    limits.heavy_reads_max = u32::try_from(settings.heavy_reads_max).unwrap_or(u32::MAX);
-    limits.parked_pops_max = u32::try_from(settings.parked_pops_max).unwrap_or(u32::MAX);
-    limits
+fn load_limits(settings: &Settings, environment: &Environment) -> LoadLimits {
+    LoadLimits {
+        memory_bytes: settings.memory_limit(),
+        request_memory: queen_host::memory::for_requests(settings)
+            .filter(|_| !environment.is_filled("QUEEN_MAX_BODY_BYTES")),
+        heavy_reads_max: u32::try_from(settings.heavy_reads_max).unwrap_or(u32::MAX),
+        parked_pops_max: u32::try_from(settings.parked_pops_max).unwrap_or(u32::MAX),
+    }
 }
 
 /// The names that the node may be asked under: those that are set, and with them its cluster's.
-fn hosts(settings: &NodeSettings) -> Vec<String> {
+fn hosts(settings: &Settings) -> Vec<String> {
     let own = settings.allowed_hosts.items();
     let mut hosts: Vec<String> = own.map(str::to_ascii_lowercase).collect();
     if !hosts.is_empty() {
@@ -400,7 +400,7 @@ fn hosts(settings: &NodeSettings) -> Vec<String> {
 }
 
 fn app_options(
-    settings: &NodeSettings,
+    settings: &Settings,
     stats: Arc<HttpStats>,
     metrics: &Arc<NodeMetrics>,
 ) -> AppOptions {
@@ -439,7 +439,7 @@ fn app_options(
     }
 }
 
-fn kv_rates(settings: &NodeSettings) -> KvRates {
+fn kv_rates(settings: &Settings) -> KvRates {
     let rate = |per_second: u64, burst: u64| {
         let number = |value: u64| u32::try_from(value).unwrap_or(u32::MAX);
         Rate { per_second: number(per_second), burst: number(burst) }
@@ -543,13 +543,13 @@ mod tests {
         }
     }
 
-    fn settings() -> NodeSettings {
+    fn settings() -> Settings {
         let pairs = [("PORT", "0"), ("QUEEN_BIND_ADDR", "127.0.0.1"), ("QUEEN_HTTP_THREADS", "1")];
         let pairs = pairs.map(|(name, value)| (name.to_owned(), value.to_owned()));
-        NodeSettings::read(&Environment::new(pairs).unwrap()).unwrap()
+        Settings::read(&Environment::new(pairs).unwrap()).unwrap()
     }
 
-    fn node(settings: &NodeSettings) -> Node<'_> {
+    fn node(settings: &Settings) -> Node<'_> {
         let hooks = Hooks::default();
         let runtime = runtime::build(1, &hooks).unwrap();
         let auth = Auth::open(settings).unwrap();

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use metrics::{NoopRecorder, Recorder};
-use queen_config::{NodeSettings, Replicator};
+use queen_config::{Replicator, Settings};
 use queen_http::HttpTls;
 use queen_tls::{PeerTls, Reload, ServerTls, reload_every};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -25,13 +25,12 @@ const HEALTH_BYTES_MAX: u64 = 1 << 20;
 /// # Errors
 /// A file cannot be used; the text names it and its setting.
 pub(crate) fn start(
-    settings: &NodeSettings,
+    settings: &Settings,
     recorder: &dyn Recorder,
     runtime: &Runtime,
     reloads: &Reloads,
 ) -> anyhow::Result<HttpTls> {
-    let mut tls = HttpTls::default();
-    tls.allow_plaintext = settings.tls_allow_plaintext;
+    let mut tls = HttpTls { allow_plaintext: settings.tls_allow_plaintext, ..HttpTls::default() };
     let keep_current = |configuration: Arc<dyn Reload>| {
         let on_request = Arc::clone(&configuration);
         // A reload logs and counts its problems.
@@ -63,7 +62,7 @@ pub(crate) fn start(
 ///
 /// # Errors
 /// As for [`start`].
-pub(crate) fn verify(settings: &NodeSettings) -> anyhow::Result<()> {
+pub(crate) fn verify(settings: &Settings) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().build()?;
     start(settings, &NoopRecorder, &runtime, &Reloads::default()).map(drop)
 }
@@ -73,10 +72,7 @@ pub(crate) fn verify(settings: &NodeSettings) -> anyhow::Result<()> {
 ///
 /// # Errors
 /// A node is running there, but it requires TLS and this node cannot connect with TLS.
-pub(crate) fn peer_health(
-    settings: &NodeSettings,
-    address: &str,
-) -> anyhow::Result<Option<String>> {
+pub(crate) fn peer_health(settings: &Settings, address: &str) -> anyhow::Result<Option<String>> {
     // Without metrics, because a node that has no TLS is expected to fail the first attempt.
     let tls = queen_config::tls::for_peers(settings)?
         .map(|options| PeerTls::open(options, &NoopRecorder));

@@ -10,7 +10,7 @@ use anyhow::{Context, anyhow, bail, ensure};
 use clap::builder::NonEmptyStringValueParser;
 use queen_access::{ALL_TENANTS, GrantSpec, Grants, RoleGrants};
 use queen_auth::SigningAlgorithm;
-use queen_config::NodeSettings;
+use queen_config::Settings;
 use serde_json::{Map, Value, json};
 
 const KEY_BYTES_MAX: u64 = 1 << 20;
@@ -62,7 +62,7 @@ pub(crate) struct Create {
 }
 
 /// Returns the line to print.
-pub(crate) fn create(command: &Command, settings: &NodeSettings) -> anyhow::Result<String> {
+pub(crate) fn create(command: &Command, settings: &Settings) -> anyhow::Result<String> {
     let Command::Create(args) = command else { return hash() };
     let claims = claims(args, settings)?;
     let configured = settings.jwt_algorithm.only();
@@ -118,7 +118,7 @@ fn sign_with_key(
     }
 }
 
-fn claims(args: &Create, settings: &NodeSettings) -> anyhow::Result<Value> {
+fn claims(args: &Create, settings: &Settings) -> anyhow::Result<Value> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs();
     let mut claims = json!({"sub": args.subject, "iat": now, "exp": now + args.expires_in});
     for (name, value) in [("iss", &settings.jwt_issuer), ("aud", &settings.jwt_audience)] {
@@ -167,7 +167,7 @@ fn set(claims: &mut Value, (setting, name): (&str, &str), value: Value) -> anyho
 /// The role as the broker's settings spell it.
 fn role_name<'a>(
     role: &'a str,
-    settings: &'a NodeSettings,
+    settings: &'a Settings,
     custom: &RoleGrants,
 ) -> anyhow::Result<&'a str> {
     let built_in = [

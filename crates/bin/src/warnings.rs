@@ -1,11 +1,11 @@
 //! Warnings about the settings. A start logs them and `queen config` prints them.
 
 use queen_auth::SigningAlgorithm;
-use queen_config::{Environment, NodeSettings, Replicator};
+use queen_config::{Environment, Replicator, Settings};
 use queen_http::SubscribeDefault;
 
 /// Settings that parse but do not have the effect that they suggest.
-pub(crate) fn ineffective(settings: &NodeSettings, environment: &Environment) -> Vec<String> {
+pub(crate) fn ineffective(settings: &Settings, environment: &Environment) -> Vec<String> {
     let mut warnings = Vec::new();
     let mode = &settings.subscription_mode;
     if SubscribeDefault::known(mode).is_none() {
@@ -40,7 +40,7 @@ pub(crate) fn ineffective(settings: &NodeSettings, environment: &Environment) ->
 }
 
 /// Settings that suggest a protection that the node does not have.
-fn authentication(settings: &NodeSettings) -> Option<String> {
+fn authentication(settings: &Settings) -> Option<String> {
     if settings.jwt_enabled {
         let options = queen_config::auth::auth_options(settings);
         let is_secret_only = options.algorithm.only().is_some_and(SigningAlgorithm::uses_secret);
@@ -76,7 +76,7 @@ mod tests {
 
     fn warning(pairs: &[(&str, &str)]) -> Option<String> {
         let pairs = pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-        authentication(&NodeSettings::read(&Environment::new(pairs).unwrap()).unwrap())
+        authentication(&Settings::read(&Environment::new(pairs).unwrap()).unwrap())
     }
 
     #[test]
@@ -90,7 +90,7 @@ mod tests {
     #[test]
     fn joining_without_the_replicator() {
         let environment = Environment::new([("QUEEN_RAFT_JOIN".into(), "true".into())]).unwrap();
-        let warnings = ineffective(&NodeSettings::read(&environment).unwrap(), &environment);
+        let warnings = ineffective(&Settings::read(&environment).unwrap(), &environment);
         assert!(warnings.concat().contains("without QUEEN_RAFT_REPLICATOR=openraft"));
     }
 
@@ -101,7 +101,7 @@ mod tests {
         for (more, warns) in [(&[][..], true), (&claim, false)] {
             let pairs = proxy.iter().chain(more).map(|it| (it.0.to_owned(), it.1.to_owned()));
             let environment = Environment::new(pairs).unwrap();
-            let warnings = ineffective(&NodeSettings::read(&environment).unwrap(), &environment);
+            let warnings = ineffective(&Settings::read(&environment).unwrap(), &environment);
             assert_eq!(warnings.concat().contains("/api/v1/quota"), warns);
         }
     }

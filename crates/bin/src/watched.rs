@@ -5,7 +5,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::Duration;
 
 use anyhow::Context;
-use queen_config::NodeSettings;
+use queen_config::Settings;
 use tracing::warn;
 
 use crate::service::Reloads;
@@ -36,7 +36,7 @@ pub(crate) type Watch = Option<Arc<Sender<()>>>;
 pub(crate) fn start<W: Watched>(
     files: W,
     active: W::Content,
-    settings: &NodeSettings,
+    settings: &Settings,
     reloads: &Reloads,
 ) -> anyhow::Result<Watch> {
     let (keep, requests) = channel();

@@ -289,15 +289,10 @@ impl Stager {
         purpose: Purpose,
     ) -> Result<(Source, Claim), StageError> {
         let path = create_staging(&*self.disk, &self.dir)?;
-        let copied = match purpose {
-            // A store that was written against an earlier release overrides only this method.
-            Purpose::Backup => store.copy_image_within(&path, account),
-            _ => store.copy_image_for(&path, account, purpose),
-        };
+        let copied = store.copy_image_for(&path, account, purpose);
         let (name, claim) = copied.map_err(|error| match error {
-            CopyError::NoRoom(no_room) => no_room.into(),
+            CopyError::NoRoom(no_room) => StageError::from(no_room),
             CopyError::Store(error) | CopyError::Dropped(error) => error.into(),
-            other => StageError::io(&path, "copy the store to")(io::Error::other(other)),
         })?;
         Ok((source(&*self.disk, format!("store/{name}"), path)?, claim))
     }

@@ -234,9 +234,9 @@ impl Core {
         let since_us = since_us.unwrap_or_else(|| clock.monotonic_us());
         timer.begin(since_us);
         let round = if self.may_block {
-            self.machine.round_of(now, &mut *self.entropy, inputs)
+            self.machine.round(now, &mut *self.entropy, inputs)
         } else {
-            self.machine.try_round_of(now, &mut *self.entropy, inputs)
+            self.machine.try_round(now, &mut *self.entropy, inputs)
         };
         let has_applied = round.as_ref().is_ok_and(|round| round.applied > 0);
         let since_us = (self.is_syncing() && round.is_ok())

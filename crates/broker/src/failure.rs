@@ -15,7 +15,6 @@ pub(crate) const DISK_FULL: &str = "; the disk is full: free disk space and rest
 
 /// Why a node has stopped, or does not start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum FailureKind {
     /// A newer release wrote the data.
     TooNew,

@@ -6,8 +6,6 @@ mod checkpoint;
 pub mod cleanup;
 mod clock;
 mod cluster;
-#[deprecated(note = "each item names its replacement")]
-pub mod compat;
 mod core;
 mod damage;
 mod digest;
@@ -51,7 +49,7 @@ pub use cluster::StateOwners;
 pub use failure::FailureKind;
 pub use lifecycle::End;
 pub use node::Node;
-pub use options::{ExtendedOptions, NodeOptions, NodeParts, RetentionOptions};
+pub use options::{NodeOptions, NodeParts, RetentionOptions};
 pub use queen_api as api;
 pub use queen_api::offload;
 pub use queen_cipher as cipher;

@@ -81,12 +81,12 @@ impl LocalNode {
         let own = MeasuredAllowance::of(self.disk_gate.report());
         let all =
             self.lifecycle.cluster.get().map_or(own, |cluster| own.least(cluster.allowance()));
-        queen_api::build!(DiskRoom {
+        DiskRoom {
             is_full: self.is_full(),
             letter_bytes: all.room.letter_bytes,
             commit_bytes: all.room.commit_bytes,
             measured: EntryIndex(all.index),
-        })
+        }
     }
 
     /// Whether less than a block is left for the commits of jobs.

@@ -2,8 +2,6 @@
 //!
 //! The core thread and the simulator both drive this; neither adds a rule of its own.
 
-mod compat;
-
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +12,7 @@ use queen_cycle::{Command, Cycle, RetentionDone, wants_digest};
 use queen_lookup::{Lookup, Reader};
 use queen_model::Entry;
 use queen_planner::consume::DiskRoom;
-use queen_planner::draft::{Route, Stamp};
+use queen_planner_ingest::draft::{Route, Stamp};
 use queen_qlog::{Damage, Fault};
 use queen_raft::{Committed, Proposal, Refused, Replicator, Step, TooNew};
 use queen_record::ids::{EntryIndex, LogId, Micros};
@@ -48,8 +46,6 @@ pub struct Machine {
     proposed_at: VecDeque<Instant>,
     /// Entries that were proposed while others were in flight.
     pipelined: u64,
-    /// The entry that could not be applied.
-    refused: Option<Refused>,
 }
 
 /// Follows what a machine does. Every call is made before the responses that depend on it are sent.
@@ -64,7 +60,6 @@ pub trait Observer: Send + Sync {
 
 /// Why a machine must not be used again.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum MachineError {
     /// A write or sync of the logs failed.
     #[error(transparent)]
@@ -103,7 +98,7 @@ pub struct Round {
 
 /// A round that has begun.
 #[derive(Debug, Default)]
-pub struct Begun {
+struct Begun {
     round: Round,
     /// Whether it proposed an entry.
     has_proposed: bool,
@@ -147,7 +142,6 @@ impl Machine {
             steps,
             proposed_at: VecDeque::new(),
             pipelined: 0,
-            refused: None,
         }
     }
 
@@ -161,11 +155,6 @@ impl Machine {
     #[must_use]
     pub fn with_mirror(self, mirror: Mirror) -> Self {
         Self { mirror: Some(mirror), ..self }
-    }
-
-    /// The entry that could not be applied, when a round has failed for that.
-    pub fn take_refused(&mut self) -> Option<Refused> {
-        self.refused.take()
     }
 
     /// The state, as of the last applied entry.
@@ -234,7 +223,6 @@ impl Machine {
     }
 
     /// See [`Cycle::set_fill_step`].
-    #[doc(hidden)]
     pub fn set_fill_step(&mut self, partitions: Option<usize>) {
         self.cycle.set_fill_step(partitions);
     }
@@ -244,7 +232,6 @@ impl Machine {
     /// # Errors
     /// The first invariant that does not hold.
     #[cfg(feature = "invariants")]
-    #[doc(hidden)]
     pub fn check_engine(&self) -> Result<(), String> {
         if self.is_planning { self.cycle.check_engine(&self.state.read()) } else { Ok(()) }
     }
@@ -291,13 +278,13 @@ impl Machine {
     ///
     /// # Errors
     /// A fault of the logs or a failed apply: the machine must not be used again, and nothing more answered.
-    pub fn round_of(
+    pub fn round(
         &mut self,
         now: Micros,
         entropy: &mut dyn FnMut() -> u64,
-        inputs: &mut Vec<impl Into<Command>>,
+        inputs: &mut Vec<Command>,
     ) -> Result<Round, MachineError> {
-        let mut begun = self.try_begin_of(now, entropy, inputs)?;
+        let mut begun = self.try_begin(now, entropy, inputs)?;
         // The caller learns of applied entries and a new role before this thread blocks.
         let has_news = begun.round.applied > 0 || begun.round.role_changed;
         let limit = if has_news { Duration::ZERO } else { self.plan_delay() };
@@ -314,14 +301,14 @@ impl Machine {
     /// the replicator wakes the core.
     ///
     /// # Errors
-    /// As [`Machine::round_of`].
-    pub fn try_round_of(
+    /// As [`Machine::round`].
+    pub fn try_round(
         &mut self,
         now: Micros,
         entropy: &mut dyn FnMut() -> u64,
-        inputs: &mut Vec<impl Into<Command>>,
+        inputs: &mut Vec<Command>,
     ) -> Result<Round, MachineError> {
-        let begun = self.try_begin_of(now, entropy, inputs)?;
+        let begun = self.try_begin(now, entropy, inputs)?;
         Ok(self.end(begun))
     }
 
@@ -353,11 +340,11 @@ impl Machine {
         self.pipelined
     }
 
-    fn try_begin_of(
+    fn try_begin(
         &mut self,
         now: Micros,
         entropy: &mut dyn FnMut() -> u64,
-        inputs: &mut Vec<impl Into<Command>>,
+        inputs: &mut Vec<Command>,
     ) -> Result<Begun, MachineError> {
         let (mut steps, mut begun) = (std::mem::take(&mut self.steps), Begun::default());
         self.cycle.clock(now);
@@ -383,11 +370,11 @@ impl Machine {
         &mut self,
         now: Micros,
         entropy: &mut dyn FnMut() -> u64,
-        inputs: &mut Vec<impl Into<Command>>,
+        inputs: &mut Vec<Command>,
         begun: &mut Begun,
     ) -> Result<(), MachineError> {
         if !self.is_leading {
-            inputs.drain(..).map(Into::into).for_each(Command::discard);
+            inputs.drain(..).for_each(Command::discard);
         } else if !self.is_planning {
             inputs.clear();
         }
@@ -408,7 +395,7 @@ impl Machine {
             if state.reads() > state.catalogue() {
                 self.cycle.others_read(self.replicator.others_read());
             }
-            self.cycle.plan_commands(&state, &self.reader, stamp, inputs.drain(..).map(Into::into))
+            self.cycle.plan(&state, &self.reader, stamp, inputs.drain(..))
         };
         round.took.plan = started.elapsed();
         round.lookups = planned.lookups;
@@ -520,7 +507,6 @@ impl Machine {
                 return Err(MachineError::TooNew(*index, too_new));
             }
             let refused = Refused::new((*index, *term), entry, error.effect, error.detail);
-            self.refused = Some(refused.clone());
             return Err(MachineError::Refused(Box::new(refused)));
         }
         if wants_digest(entry) {

@@ -15,7 +15,7 @@ use rand::Rng;
 
 use crate::jobs::{self, spawn};
 use crate::lifecycle::End;
-use crate::options::{ExtendedOptions, NodeOptions, NodeParts};
+use crate::options::{NodeOptions, NodeParts};
 use crate::service::Broker;
 use crate::shared::Shared;
 use crate::start_error::StartError;
@@ -38,15 +38,14 @@ impl Node {
     /// Any refusal: nothing of the directory was changed but what recovery may change.
     pub fn start(
         options: &NodeOptions,
-        extended: &ExtendedOptions,
         parts: NodeParts,
         recorder: &dyn Recorder,
     ) -> Result<Self, StartError> {
         let driver = Driver { has_threads: true, draw: Arc::new(|| rand::rng().next_u64()) };
-        let mut assembly = Assembly::open(options, extended, parts, recorder, driver)?;
+        let mut assembly = Assembly::open(options, parts, recorder, driver)?;
         let replicator: Box<dyn Replicator> = if let Some(cluster) = &options.cluster {
             let parts = assembly.cluster_parts();
-            let (cluster, replicator) = queen_raft::start_with(cluster, &extended.security, parts)?;
+            let (cluster, replicator) = queen_raft::start_with(cluster, &options.security, parts)?;
             assembly.join(cluster);
             Box::new(replicator)
         } else {
@@ -54,7 +53,7 @@ impl Node {
             Box::new(assembly.local_replicator().with_log_thread(move || inbox.notify())?)
         };
         let Assembled { core, checkpoints, jobs, lookups, filter_reads } =
-            assembly.finish(extended, replicator, recorder);
+            assembly.finish(replicator, recorder);
         let shared = core.shared.clone();
         let (stop_background, stopped) = bounded::<()>(0);
         // It ends after a last checkpoint, when the core has ended.
@@ -81,7 +80,7 @@ impl Node {
         self.api.clone()
     }
 
-    /// The account of the node's volume, for [`ExtendedOptions::space_account`] of another node.
+    /// The account of the node's volume, for [`NodeOptions::space_account`] of another node.
     pub fn space_account(&self) -> Account {
         self.shared.node.disk_gate.account.clone()
     }

@@ -32,7 +32,7 @@ pub struct NodeParts {
 }
 
 /// A node's settings.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct NodeOptions {
     /// The data directory.
     pub dir: PathBuf,
@@ -76,6 +76,14 @@ pub struct NodeOptions {
     pub digest_every: Duration,
     /// Entries that cannot be applied, to be left out.
     pub skips: Vec<Skip>,
+    /// Verification, memory and log retention.
+    pub storage: crate::StorageOptions,
+    /// TLS and tokens for the Raft port.
+    pub security: queen_raft::SecurityOptions,
+    /// The link to another cluster. A single node ignores it.
+    pub link: queen_standby::LinkOptions,
+    /// The account of another node on the same volume, whose disk limit then applies to both.
+    pub space_account: Option<queen_space::Account>,
 }
 
 /// How retention looks for what is too old. The cycle's limits say when a partition is disused.
@@ -99,18 +107,4 @@ impl RetentionOptions {
             terms: limits.retention_terms(),
         })
     }
-}
-
-/// The options of a node that [`NodeOptions`] does not have. Start from the default and set fields.
-#[derive(Clone, Default)]
-#[non_exhaustive]
-pub struct ExtendedOptions {
-    /// Verification, memory and log retention.
-    pub storage: crate::StorageOptions,
-    /// TLS and tokens for the Raft port.
-    pub security: queen_raft::SecurityOptions,
-    /// The link to another cluster. A single node ignores it.
-    pub link: queen_standby::LinkOptions,
-    /// The account of another node on the same volume, whose disk limit then applies to both.
-    pub space_account: Option<queen_space::Account>,
 }

@@ -1,6 +1,6 @@
 //! What a pop is answered with: the messages of its claims, or their records as they are stored.
 
-use queen_api::{CallError, ClaimedMessages, Consumed, FramedClaim, FramedRecord};
+use queen_api::{CallError, ClaimedMessages, FramedClaim, FramedRecord, PopAnswer};
 use queen_cycle::{ClaimData, PopGranted};
 use queen_lookup::{frames_of, stored_message};
 use queen_qlog::StoredRecord;
@@ -9,17 +9,17 @@ use queen_record::ids::Offset;
 
 use crate::shared::Shared;
 
-pub(crate) fn answer_of(shared: &Shared, granted: PopGranted) -> Result<Consumed, CallError> {
+pub(crate) fn answer_of(shared: &Shared, granted: PopGranted) -> Result<PopAnswer, CallError> {
     let _fatal = queen_api::panic::fatal();
     let PopGranted { lease, claims, conflates, chosen, .. } = granted;
     let claims: Vec<ClaimedMessages> =
         claims.into_iter().map(|claim| claim_of(shared, claim)).collect::<Result<_, _>>()?;
     let lease = lease.filter(|_| !claims.is_empty());
-    Ok(queen_api::build!(Consumed { lease, claims, records: Vec::new(), conflates, chosen }))
+    Ok(PopAnswer { lease, claims, records: Vec::new(), conflates, chosen, ..PopAnswer::default() })
 }
 
 /// Hands stored records on as they are: their checksums were verified when they were read.
-pub(crate) fn framed_answer_of(granted: PopGranted) -> Consumed {
+pub(crate) fn framed_answer_of(granted: PopGranted) -> PopAnswer {
     let PopGranted { lease, claims, conflates, chosen, .. } = granted;
     let lease = lease.filter(|_| !claims.is_empty());
     let records = claims.into_iter().map(|claim| FramedClaim {
@@ -30,13 +30,14 @@ pub(crate) fn framed_answer_of(granted: PopGranted) -> Consumed {
         last: Offset((claim.first.0 + claim.count as u64).saturating_sub(1)),
         records: claim.records.into_iter().map(framed_record).collect(),
     });
-    queen_api::build!(Consumed {
+    PopAnswer {
         lease,
         claims: Vec::new(),
         records: records.collect(),
         conflates,
-        chosen
-    })
+        chosen,
+        ..PopAnswer::default()
+    }
 }
 
 fn framed_record(record: StoredRecord) -> FramedRecord {
@@ -86,10 +87,10 @@ fn claim_of(shared: &Shared, data: ClaimData) -> Result<ClaimedMessages, CallErr
             data.count
         )));
     }
-    Ok(queen_api::build!(ClaimedMessages {
+    Ok(ClaimedMessages {
         partition_id: data.partition,
         partition: data.name,
         attempt: data.attempt,
         messages,
-    }))
+    })
 }

@@ -6,12 +6,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use queen_api::{CallError, Pushes};
 use queen_cipher::Sealing;
 use queen_clock::LeaderClock;
-use queen_planner::push::{PushPart, tick_max};
+use queen_planner_ingest::push::{PushPart, tick_max};
 use queen_record::ids::{Micros, Tenant, Uuid};
 use rand::Rng;
-
-#[expect(deprecated, reason = "released paths")]
-pub use crate::compat::prepare;
 
 /// Source of message ids.
 pub trait MintIds: Send + Sync + 'static {
@@ -77,8 +74,8 @@ pub struct Prepared {
 /// Prepares what a push brings.
 ///
 /// # Errors
-/// As [`queen_service::prepare_pushes`].
-pub fn prepare_pushes(
+/// As [`queen_service::prepare`].
+pub fn prepare(
     tenant: Tenant,
     batch: Pushes<'_>,
     ids: &dyn MintIds,
@@ -86,14 +83,14 @@ pub fn prepare_pushes(
     sealing: Sealing<'_>,
 ) -> Result<Prepared, CallError> {
     let mint = |count| ids.mint(count);
-    let prepared = queen_service::prepare_pushes(tenant, batch, &mint, zstd_level, sealing)?;
+    let prepared = queen_service::prepare(tenant, batch, &mint, zstd_level, sealing)?;
     Ok(Prepared { parts: prepared.parts, places: prepared.places })
 }
 
 #[cfg(test)]
 mod tests {
     use queen_io::ManualClock;
-    use queen_planner::push::tick_of;
+    use queen_planner_ingest::push::tick_of;
 
     use super::*;
 

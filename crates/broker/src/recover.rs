@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use queen_io::Disk;
 use queen_model::KINDS_VERSION;
-use queen_planner::filter::{Band, DuplicateFilter, Owner, window_s};
+use queen_planner_ingest::filter::{Band, DuplicateFilter, Owner, window_s};
 use queen_qlog::{Cut, DurablePoint, Qlog, ReadError};
 use queen_raft::{Examined, Refused, Skips, TooNew, examine_as, replay};
 use queen_record::ids::{EntryIndex, LogId, Micros, PartitionId, QueueId};
@@ -57,41 +57,33 @@ impl Kind {
     }
 }
 
+/// How a directory is recovered.
+pub struct Recovery {
+    /// Whose directory it must be.
+    pub kind: Kind,
+    /// The empty state to load into, which limits the effects that can be read.
+    pub state: State,
+    /// The entries that an operator wants left out.
+    pub skips: Skips,
+}
+
+impl Recovery {
+    /// Recovers every entry, and reads every effect that this build knows.
+    pub fn new(kind: Kind) -> Self {
+        Self { kind, state: State::reading(KINDS_VERSION), skips: Skips::default() }
+    }
+}
+
 /// Opens a directory as its owner's.
 ///
 /// # Errors
-/// Every refusal of store, logs and replay.
+/// Every refusal of store, logs and replay, and an entry that cannot be left out.
 pub fn open(
     disk: &Arc<dyn Disk>,
     dir: &Path,
     qlog: &queen_qlog::Options,
     store: &mut dyn Checkpoint,
-    kind: Kind,
-) -> Result<Opened, StartError> {
-    open_as(disk, dir, qlog, store, (kind, KINDS_VERSION, &Skips::default()))
-}
-
-/// The same for a build that reads this catalogue of effects, without the entries that an operator wants left out.
-///
-/// # Errors
-/// As [`open`], and when one of them has to stay.
-pub fn open_as(
-    disk: &Arc<dyn Disk>,
-    dir: &Path,
-    qlog: &queen_qlog::Options,
-    store: &mut dyn Checkpoint,
-    (kind, catalogue, skips): (Kind, u32, &Skips),
-) -> Result<Opened, StartError> {
-    open_into(disk, dir, qlog, store, (kind, State::reading(catalogue), skips))
-}
-
-/// The same into an empty state that the caller has set up.
-pub(crate) fn open_into(
-    disk: &Arc<dyn Disk>,
-    dir: &Path,
-    qlog: &queen_qlog::Options,
-    store: &mut dyn Checkpoint,
-    (kind, mut state, skips): (Kind, State, &Skips),
+    Recovery { kind, mut state, skips }: Recovery,
 ) -> Result<Opened, StartError> {
     if kind == Kind::Local && Kind::of(&**disk, dir)? == Kind::Member {
         let foreign = dir.join(queen_raft::DIR).join(queen_raft::STATE);

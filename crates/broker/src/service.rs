@@ -23,12 +23,12 @@ use std::time::Duration;
 
 use queen_api::panic::fatal_future;
 use queen_api::{
-    AckAnswer, Acks, Admission, Api, Backup, CallError, ClusterStats, CommitRequest, Compared,
-    Configured, ConsumeRequest, Consumed, CursorName, CursorStatus, CycleAnswer, CycleCommit,
-    DemotionToken, GroupDeleted, Health, HeldGroup, KvOp, KvOutcome, LeaseExtension, LeaseRelease,
-    LetterSelect, LinkChange, LinkError, LinkStatus, Members, MembersChange, MembersError, Pause,
-    PauseChange, PauseChanged, Place, PushAnswer, Pushes, QueueChange, Registered, Registration,
-    Replay, ReplayRequest, RequestId, Seek, StopQuery, TimerChange, TimerResult, Trace,
+    AckAnswer, Acks, Admission, Api, Backup, CallError, ClusterStats, Compared, Configured,
+    CursorName, CursorStatus, CycleAnswer, CycleCommit, DemotionToken, GroupDeleted, Health,
+    HeldGroup, KvOp, KvOutcome, LeaseExtension, LeaseRelease, LetterSelect, LinkChange, LinkError,
+    LinkStatus, Members, MembersChange, MembersError, Pause, PauseChange, PauseChanged, Place,
+    PopAnswer, PopRequest, PushAnswer, Pushes, QueueChange, Registered, Registration, Replay,
+    ReplayRequest, RequestId, Seek, StopQuery, TimerChange, TimerResult, Trace, Transaction,
     TransactionAnswer, Unblock, Unblocked, WriteHold,
 };
 use queen_api::{
@@ -62,13 +62,7 @@ impl Broker {
     }
 }
 
-#[warn(
-    clippy::missing_trait_methods,
-    reason = "defaults are for implementations of earlier releases"
-)]
 impl Api for Broker {
-    queen_api::forward_superseded!(Api, "0.5");
-
     async fn place(&self, limit: Duration) -> Place {
         self.shared.node.find_leader(limit).await
     }
@@ -87,7 +81,7 @@ impl Api for Broker {
         }
     }
 
-    async fn admit_for(&self, tenant: Tenant, bytes: usize) -> Result<Admission, CallError> {
+    async fn admit(&self, tenant: Tenant, bytes: usize) -> Result<Admission, CallError> {
         fatal_future(pin!(self.shared.service.admit(tenant, bytes))).await
     }
 
@@ -111,7 +105,7 @@ impl Api for Broker {
         self.shared.service.record_backup(deadline).await
     }
 
-    fn produce(
+    fn push(
         &self,
         tenant: Tenant,
         batch: Pushes<'_>,
@@ -121,7 +115,7 @@ impl Api for Broker {
         self.shared.service.push(tenant, batch, request, deadline)
     }
 
-    async fn produce_batches(
+    async fn push_batches(
         &self,
         tenant: Tenant,
         batches: Pushes<'_>,
@@ -131,18 +125,18 @@ impl Api for Broker {
         self.shared.service.push_kafka_batches(tenant, batches, action, deadline).await
     }
 
-    async fn commit(
+    async fn transaction(
         &self,
-        request: CommitRequest<'_>,
+        request: Transaction<'_>,
         deadline: Duration,
     ) -> Result<TransactionAnswer, CallError> {
-        self.shared.service.commit(request, deadline).await
+        self.shared.service.transaction(request, deadline).await
     }
 
-    fn consume(
+    fn pop(
         &self,
-        request: ConsumeRequest,
-    ) -> impl Future<Output = Result<Consumed, CallError>> + Send {
+        request: PopRequest,
+    ) -> impl Future<Output = Result<PopAnswer, CallError>> + Send {
         self.pop_guarded(request)
     }
 
@@ -150,15 +144,10 @@ impl Api for Broker {
         pops::give_back(&self.shared, lease);
     }
 
-    async fn acknowledge(
-        &self,
-        mut acks: Acks,
-        deadline: Duration,
-    ) -> Result<Vec<AckAnswer>, CallError> {
+    async fn ack(&self, mut acks: Acks, deadline: Duration) -> Result<Vec<AckAnswer>, CallError> {
         acks.request = acks.request.and_then(|request| self.shared.service.shared_request(request));
         self.shared.service.throttle_failures(&acks.items, |item| item.status).await;
-        let results =
-            self.shared.service.call(deadline, |reply| Command::Acknowledge(acks, reply)).await?;
+        let results = self.shared.service.call(deadline, |reply| Command::Ack(acks, reply)).await?;
         Ok(results.into_iter().map(|result| AckAnswer { result }).collect())
     }
 
@@ -197,7 +186,7 @@ impl Api for Broker {
         self.shared.service.register_query(tenant, registration, deadline).await
     }
 
-    async fn commit_query_cycle(
+    async fn commit_cycle(
         &self,
         request: CycleCommit<'_>,
         deadline: Duration,
@@ -252,7 +241,7 @@ impl Api for Broker {
         self.erasure_status(tenant, id)
     }
 
-    async fn export_messages(
+    async fn export(
         &self,
         ExportRequest { selection, cursor, .. }: ExportRequest,
     ) -> Result<Option<ExportPage>, CallError> {
@@ -261,7 +250,7 @@ impl Api for Broker {
         service
             .read(move |data| {
                 let source = queen_views::ExportSource::Node;
-                queen_views::export_page(&data.views, source, &selection, id, cursor.as_deref())
+                queen_views::export(&data.views, source, &selection, id, cursor.as_deref())
             })
             .await
     }
@@ -291,7 +280,7 @@ impl Api for Broker {
         let state = self.shared.data.state.read();
         let quota = state.quota(tenant).unwrap_or_default();
         let (bytes, partitions) = state.quota_use(tenant);
-        queen_api::build!(QuotaUse { quota, bytes, partitions })
+        QuotaUse { quota, bytes, partitions }
     }
 
     async fn release_lease(
@@ -326,7 +315,7 @@ impl Api for Broker {
         patch: queen_model::LimitsPatch,
         deadline: Duration,
     ) -> Result<queen_api::LimitsPatched, CallError> {
-        let command = |reply| Command::PatchLimitsEncoded(scope, patch.into(), reply);
+        let command = |reply| Command::PatchLimits(scope, patch.into(), reply);
         Ok(self.shared.service.call(deadline, command).await?.decode())
     }
 

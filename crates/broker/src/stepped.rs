@@ -26,13 +26,12 @@ use crate::jobs::Job;
 use crate::machine::{Machine, Observer};
 use crate::node::{Assembled, Assembly, Driver};
 use crate::shared::Shared;
-use crate::{Broker, End, ExtendedOptions, NodeOptions, NodeParts, StartError};
+use crate::{Broker, End, NodeOptions, NodeParts, StartError};
 
 /// The time that each write to a member's log takes.
 type WriteTime = Arc<dyn Fn() -> Duration + Send + Sync>;
 
 /// The parts of a node that nothing runs yet.
-#[non_exhaustive]
 pub struct SteppedNode {
     /// What clients call.
     pub api: Arc<Broker>,
@@ -52,14 +51,13 @@ impl SteppedNode {
     /// As [`crate::Node::start`].
     pub async fn start(
         options: &NodeOptions,
-        extended: &ExtendedOptions,
         parts: NodeParts,
         draw: Arc<dyn Fn() -> u64 + Send + Sync>,
         network: Arc<dyn Network>,
         write_time: WriteTime,
     ) -> Result<Self, StartError> {
         let driver = Driver { has_threads: false, draw };
-        let mut assembly = Assembly::open(options, extended, parts, &NoopRecorder, driver)?;
+        let mut assembly = Assembly::open(options, parts, &NoopRecorder, driver)?;
         let replicator: Box<dyn Replicator> = if let Some(cluster) = &options.cluster {
             let parts = assembly.cluster_parts();
             let (cluster, replicator) =
@@ -70,7 +68,7 @@ impl SteppedNode {
             Box::new(assembly.local_replicator())
         };
         let Assembled { core, checkpoints, jobs, lookups, filter_reads } =
-            assembly.finish(extended, replicator, &NoopRecorder);
+            assembly.finish(replicator, &NoopRecorder);
         let jobs = [("checkpoint", checkpoints)].into_iter().chain(jobs);
         let lifecycle = &core.shared.node.lifecycle;
         Ok(Self {
@@ -116,7 +114,6 @@ pub struct SteppedCore {
 
 /// What a step of the core did.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct CoreStep {
     /// The time until the next step, unless an input arrives first.
     pub wait: Duration,
@@ -136,7 +133,6 @@ impl SteppedCore {
     }
 
     /// See [`Machine::set_fill_step`].
-    #[doc(hidden)]
     pub fn set_fill_step(&mut self, partitions: Option<usize>) {
         self.core.machine.set_fill_step(partitions);
     }

@@ -7,7 +7,6 @@ use crate::verify;
 
 /// Storage settings of [`crate::Node::start`]. Start from the default and set fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct StorageOptions {
     /// Bytes of sealed files to verify before the node serves; `u64::MAX` for all.
     pub verify_bytes: u64,

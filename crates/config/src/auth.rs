@@ -9,9 +9,7 @@ use queen_auth::{
     SigningAlgorithm, discovery_url,
 };
 
-#[expect(deprecated, reason = "the paths of an earlier release")]
-pub use crate::compat::{authenticator, options};
-use crate::{NodeSettings, Secret, file};
+use crate::{Secret, Settings, file};
 
 /// A token with an unknown key has published keys read again, at most this often.
 const UNKNOWN_KEY_PAUSE: Duration = Duration::from_secs(5);
@@ -20,26 +18,14 @@ const UNKNOWN_KEY_PAUSE: Duration = Duration::from_secs(5);
 ///
 /// # Errors
 /// The settings are invalid, or the system has no root certificates for an https URL.
-pub fn new_authenticator(
-    settings: &NodeSettings,
-) -> anyhow::Result<(Authenticator, Option<Keeper>)> {
-    let (mut authenticator, keeper) = Authenticator::new(auth_options(settings))?;
-    if let Some(only) = settings.jwt_algorithm.1 {
-        authenticator = authenticator.with_algorithm(only)?;
-    }
+pub fn new_authenticator(settings: &Settings) -> anyhow::Result<(Authenticator, Option<Keeper>)> {
+    let (authenticator, keeper) = Authenticator::new(auth_options(settings))?;
     authenticator.reload(&credentials(settings)?)?;
     Ok((authenticator.with_claims(&settings.jwt_grants_claim, &settings.jwt_tenant_claim), keeper))
 }
 
-pub(crate) fn check(settings: &NodeSettings) -> anyhow::Result<()> {
-    let options = auth_options(settings);
-    let narrowed = settings.jwt_algorithm.1.map_or(Ok(()), |only| options.check_algorithm(only));
-    match options.check() {
-        // The other error names the algorithm of the setting instead of `auto`.
-        Err(queen_auth::AuthError::NoKey { .. }) if narrowed.is_err() => {}
-        checked => checked?,
-    }
-    narrowed?;
+pub(crate) fn check(settings: &Settings) -> anyhow::Result<()> {
+    auth_options(settings).check()?;
     Ok(credentials(settings)?.check()?)
 }
 
@@ -49,13 +35,13 @@ pub(crate) fn check(settings: &NodeSettings) -> anyhow::Result<()> {
 ///
 /// # Errors
 /// A file cannot be read, or that of the secret is empty.
-pub fn credentials(settings: &NodeSettings) -> anyhow::Result<Credentials> {
+pub fn credentials(settings: &Settings) -> anyhow::Result<Credentials> {
     let (secret, accept) = (&settings.jwt_secret, &settings.jwt_secret_accept);
     let read =
         |path: PathBuf| file::secret(&path, true).with_context(|| path.display().to_string());
     let filled = |text: String| Some(text).filter(|text| !text.is_empty());
     let mut credentials = Credentials::default();
-    if settings.jwt_algorithm.1.is_none() {
+    if accepts_secret(settings) {
         credentials.secret = filled(secret.reload()?);
         let is_set = accept.text().is_some() || accept.is_reloadable();
         let sibling = beside(secret, ".accept")?.filter(|_| !is_set);
@@ -63,8 +49,8 @@ pub fn credentials(settings: &NodeSettings) -> anyhow::Result<Credentials> {
     }
     let named = filled(settings.jwt_revoked_file.clone()).map(PathBuf::from);
     for path in named.into_iter().chain(beside(secret, ".revoked")?) {
-        let mut list = Credentials::default();
-        list.revoked = read(path.clone()).context("cannot read the list of revocations")?;
+        let revoked = read(path.clone()).context("cannot read the list of revocations")?;
+        let list = Credentials { revoked, ..Credentials::default() };
         list.check().with_context(|| path.display().to_string())?;
         credentials.revoked += &list.revoked;
         credentials.revoked.push('\n');
@@ -79,9 +65,14 @@ fn beside(secret: &Secret, suffix: &str) -> anyhow::Result<Option<PathBuf>> {
     Ok(path.try_exists().with_context(|| path.display().to_string())?.then_some(path))
 }
 
+/// Whether a token that is signed with `JWT_SECRET` can be accepted. Otherwise it is not used.
+fn accepts_secret(settings: &Settings) -> bool {
+    settings.jwt_algorithm.only().is_none_or(SigningAlgorithm::uses_secret)
+}
+
 /// The issuer's discovery document, if the keys come from there: no key is set, and the algorithm does not need a secret.
 /// HS256 counts as unset, because it is the default.
-fn discovery(settings: &NodeSettings) -> Option<String> {
+fn discovery(settings: &Settings) -> Option<String> {
     let has_key = settings.jwt_secret.text().is_some()
         || settings.jwt_public_key.text().is_some()
         || !settings.jwt_jwks_url.is_empty();
@@ -93,10 +84,10 @@ fn discovery(settings: &NodeSettings) -> Option<String> {
 }
 
 /// The settings of authentication, whether it is on or not.
-pub fn auth_options(settings: &NodeSettings) -> AuthOptions {
+pub fn auth_options(settings: &Settings) -> AuthOptions {
     let filled = |text: &String| if text.is_empty() { None } else { Some(text.clone()) };
     let discovery = discovery(settings);
-    let algorithm = match settings.jwt_algorithm.0 {
+    let algorithm = match settings.jwt_algorithm {
         Accepted::HS256 if discovery.is_some() => Accepted::Auto,
         accepted => accepted,
     };
@@ -108,11 +99,7 @@ pub fn auth_options(settings: &NodeSettings) -> AuthOptions {
     });
     AuthOptions {
         algorithm,
-        secret: settings
-            .jwt_secret
-            .text()
-            .filter(|_| settings.jwt_algorithm.1.is_none())
-            .map(str::to_owned),
+        secret: settings.jwt_secret.text().filter(|_| accepts_secret(settings)).map(str::to_owned),
         public_key: settings.jwt_public_key.text().map(str::to_owned),
         jwks,
         issuer: filled(&settings.jwt_issuer),

@@ -8,7 +8,6 @@ macro_rules! choice {
     ($(#[$doc:meta])* $name:ident, $accepts:literal { $($(#[$of:meta])* $variant:ident = $word:literal,)* }) => {
         $(#[$doc])*
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        #[non_exhaustive]
         pub enum $name { $($(#[$of])* $variant,)* }
 
         impl Parse for $name {

@@ -4,11 +4,11 @@ use anyhow::{anyhow, bail};
 use queen_cluster_types::Skip;
 use queen_groups::{Placement, raft_address, split_group};
 
-use crate::{Environment, NodeSettings, Replicator};
+use crate::{Environment, Replicator, Settings};
 
 const SKIP: &str = "QUEEN_RAFT_APPLY_SKIP";
 
-impl NodeSettings {
+impl Settings {
     /// The number of Raft groups, and the group of each tenant.
     ///
     /// # Errors
@@ -26,7 +26,7 @@ impl NodeSettings {
 }
 
 impl Environment {
-    /// The entries that one group skips. [`NodeSettings::apply_skip`] has only those of group 0.
+    /// The entries that one group skips. [`Settings::apply_skip`] has only those of group 0.
     ///
     /// # Errors
     /// An item is malformed.
@@ -57,7 +57,7 @@ pub(crate) fn parse_skips(text: &str, group: usize) -> Result<Vec<Skip>, String>
 }
 
 /// Checks the pins, and that every group has a port of its own on every node.
-pub(crate) fn check(settings: &NodeSettings) -> anyhow::Result<()> {
+pub(crate) fn check(settings: &Settings) -> anyhow::Result<()> {
     let count = settings.placement()?.count();
     if count == 1 || settings.replicator == Replicator::Local {
         return Ok(());
@@ -107,7 +107,7 @@ mod tests {
                 ("QUEEN_RAFT_NODE_ID", "1"),
                 ("QUEEN_RAFT_PEERS", peers),
             ];
-            let error = NodeSettings::read(&environment(&pairs)).unwrap_err().to_string();
+            let error = Settings::read(&environment(&pairs)).unwrap_err().to_string();
             assert!(error.contains(expected), "{error}");
         }
     }
@@ -118,7 +118,7 @@ mod tests {
             (SKIP, "7:00000000000000ab, g2/9:00000000000000cd"),
             ("QUEEN_DAMAGE_ACCEPTED", "g1/q7/r00000003.qlog"),
         ]);
-        let settings = NodeSettings::read(&environment).unwrap();
+        let settings = Settings::read(&environment).unwrap();
         let skips = [0, 1, 2].map(|group| environment.skips_in(group).unwrap());
         assert_eq!(skips.each_ref().map(Vec::len), [1, 0, 1]);
         assert_eq!(skips[0], settings.apply_skip.0);

@@ -5,9 +5,7 @@ use std::net::{IpAddr, Ipv6Addr};
 
 use anyhow::{Context, bail, ensure};
 
-#[expect(deprecated, reason = "the paths of an earlier release")]
-pub use crate::compat::{advertised, kafka_peers as peers, listen};
-use crate::{Environment, KafkaSasl, NodeSettings, Replicator, TABLE};
+use crate::{Environment, KafkaSasl, Replicator, Settings, TABLE};
 
 const PORT: u16 = 9092;
 
@@ -38,7 +36,7 @@ fn reachable(text: &str) -> Option<Address> {
 ///
 /// # Errors
 /// The setting is not an address.
-pub fn listen_address(settings: &NodeSettings) -> anyhow::Result<Address> {
+pub fn listen_address(settings: &Settings) -> anyhow::Result<Address> {
     match &*settings.kafka_addr {
         "" => Ok((settings.bind_addr.0.clone(), PORT)),
         text => address(text).with_context(|| {
@@ -51,7 +49,7 @@ pub fn listen_address(settings: &NodeSettings) -> anyhow::Result<Address> {
 ///
 /// # Errors
 /// The setting is missing, or clients could not connect to it.
-pub fn advertised_address(settings: &NodeSettings) -> anyhow::Result<Address> {
+pub fn advertised_address(settings: &Settings) -> anyhow::Result<Address> {
     let text = &settings.kafka_advertised_addr;
     reachable(text).with_context(|| {
         format!(
@@ -65,7 +63,7 @@ pub fn advertised_address(settings: &NodeSettings) -> anyhow::Result<Address> {
 ///
 /// # Errors
 /// The list is malformed.
-pub fn peer_addresses(settings: &NodeSettings) -> anyhow::Result<BTreeMap<u64, Address>> {
+pub fn peer_addresses(settings: &Settings) -> anyhow::Result<BTreeMap<u64, Address>> {
     let mut peers = BTreeMap::new();
     for part in settings.kafka_peers.items() {
         let peer = part
@@ -79,7 +77,7 @@ pub fn peer_addresses(settings: &NodeSettings) -> anyhow::Result<BTreeMap<u64, A
     Ok(peers)
 }
 
-pub(crate) fn check(settings: &NodeSettings, environment: &Environment) -> anyhow::Result<()> {
+pub(crate) fn check(settings: &Settings, environment: &Environment) -> anyhow::Result<()> {
     if !settings.kafka_embedded {
         return Ok(());
     }
@@ -128,7 +126,7 @@ pub(crate) fn check(settings: &NodeSettings, environment: &Environment) -> anyho
 mod tests {
     use super::*;
 
-    fn read(more: &[(&str, &str)]) -> Result<NodeSettings, String> {
+    fn read(more: &[(&str, &str)]) -> Result<Settings, String> {
         let base =
             [("QUEEN_KAFKA_EMBEDDED", "true"), ("QUEEN_KAFKA_ADVERTISED_ADDR", "[::1]:9092")];
         crate::tests::read(&[&base, more].concat())

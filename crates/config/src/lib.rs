@@ -6,8 +6,6 @@
 
 pub mod auth;
 mod choices;
-#[deprecated(since = "0.2.0", note = "use `NodeSettings` and the functions that take it")]
-pub mod compat;
 mod file;
 mod groups;
 pub mod kafka;
@@ -23,13 +21,11 @@ mod units;
 mod values;
 
 pub use choices::{ClientAuth, KafkaSasl, RaftTls};
-#[expect(deprecated, reason = "the paths of an earlier release")]
-pub use compat::Settings;
 pub use file::{read as read_text, settings as read_settings_file};
 pub use source::{Environment, Flags};
 pub use values::{
-    Algorithm, ByteBudget, Filter, Host, List, LogFiles, NodeId, Override, OwnNumber, Peer, Peers,
-    Percent, PresetName, Replicator, Secret, ServerId, Shards, SkipList, Threads, is_address,
+    ByteBudget, Filter, Host, List, LogFiles, NodeId, Override, OwnNumber, Peer, Peers, Percent,
+    PresetName, Replicator, Secret, ServerId, Shards, SkipList, Threads, is_address,
 };
 
 use std::net::{IpAddr, SocketAddr};
@@ -38,10 +34,10 @@ use anyhow::{Context, anyhow, bail};
 use queen_cipher::EncryptionKey;
 use queen_cluster_types::loopback_ip;
 
-pub use table::NodeSettings;
+pub use table::Settings;
 use table::{ANY, Setting, TABLE};
 
-impl NodeSettings {
+impl Settings {
     /// Seconds after which an unused partition is removed; `None` for never.
     pub fn cleanup_age_s(&self) -> Option<u64> {
         self.cleanup_enabled.then(|| self.cleanup_seconds.0.unwrap_or(self.cleanup_days * 86_400))
@@ -175,8 +171,8 @@ mod tests {
         Environment::new(pairs).unwrap()
     }
 
-    pub(crate) fn read(pairs: &[(&str, &str)]) -> Result<NodeSettings, String> {
-        NodeSettings::read(&environment(pairs)).map_err(|error| format!("{error:#}"))
+    pub(crate) fn read(pairs: &[(&str, &str)]) -> Result<Settings, String> {
+        Settings::read(&environment(pairs)).map_err(|error| format!("{error:#}"))
     }
 
     #[test]
@@ -391,7 +387,7 @@ mod tests {
         let error = read(&[("QUEEN_ENCRYPTION_KEY", "s3cr3t-key")]).unwrap_err();
         assert!(!error.contains("s3cr3t"), "{error}");
         let environment = environment(&[("QUEEN_ENCRYPTION_KEY", "s3cr3t-key")]);
-        let settings = NodeSettings::parse(&environment).unwrap();
+        let settings = Settings::parse(&environment).unwrap();
         let shown = show::effective(&settings, &environment);
         assert!(!shown.contains("s3cr3t") && shown.contains("<set:10 chars>"), "{shown}");
         assert!(!format!("{settings:?}").contains("s3cr3t"));

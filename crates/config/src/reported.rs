@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::{NodeSettings, Secret, TABLE};
+use crate::{Secret, Settings, TABLE};
 
 /// The name prefixes of settings that the members of a cluster should share.
 const SHARED: &[&str] = &[
@@ -50,7 +50,7 @@ const SHARED: &[&str] = &[
 /// These are reloaded while the node runs, so their values at the start say nothing.
 const RELOADED: [&str; 2] = ["QUEEN_RAFT_TOKEN_ACCEPT", "JWT_SECRET_ACCEPT"];
 
-impl NodeSettings {
+impl Settings {
     /// The settings that members should share, by name. A secret, a file or a URL is only `set` or
     /// empty: a length or a hash would help to guess a secret, and a URL can contain one.
     pub fn reported(&self) -> BTreeMap<String, String> {

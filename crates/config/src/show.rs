@@ -2,14 +2,12 @@
 
 use std::fmt::Write;
 
-#[expect(deprecated, reason = "the paths of an earlier release")]
-pub use crate::compat::{areas, table};
 use crate::source::DEFAULT;
 use crate::table::Tier;
-use crate::{ANY, Environment, NodeSettings, Setting, TABLE};
+use crate::{ANY, Environment, Setting, Settings, TABLE};
 
 /// Every setting with its effective value, and where that comes from.
-pub fn effective(settings: &NodeSettings, environment: &Environment) -> String {
+pub fn effective(settings: &Settings, environment: &Environment) -> String {
     let shown = settings.shown();
     let rows = TABLE.iter().zip(&shown).map(|(row, value)| {
         [
@@ -74,7 +72,7 @@ fn page(tier: Tier, introduction: &str) -> String {
 }
 
 /// One line per area for the boot log.
-pub fn log_lines(settings: &NodeSettings) -> Vec<(&'static str, String)> {
+pub fn log_lines(settings: &Settings) -> Vec<(&'static str, String)> {
     let mut lines: Vec<(&'static str, String)> = Vec::new();
     for (row, value) in TABLE.iter().zip(settings.shown()) {
         if lines.last().is_none_or(|(area, _)| *area != row.area) {
@@ -90,7 +88,7 @@ pub fn log_lines(settings: &NodeSettings) -> Vec<(&'static str, String)> {
 }
 
 /// `NAME=value` for each setting that was given another value than its default.
-pub fn changed(settings: &NodeSettings, environment: &Environment) -> Vec<String> {
+pub fn changed(settings: &Settings, environment: &Environment) -> Vec<String> {
     let is_changed = |row: &Setting| {
         // Containers always set `HOSTNAME`.
         !matches!(environment.source(row.name()), DEFAULT | "HOSTNAME")
@@ -121,7 +119,7 @@ mod tests {
     #[test]
     fn all_three_forms_name_every_setting() {
         let environment = Environment::new([]).unwrap();
-        let settings = NodeSettings::read(&environment).unwrap();
+        let settings = Settings::read(&environment).unwrap();
         let lines: String = log_lines(&settings).into_iter().map(|(_, line)| line + "\n").collect();
         let (table, page) = (effective(&settings, &environment), markdown());
         for name in TABLE.iter().map(Setting::name) {

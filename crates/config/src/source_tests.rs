@@ -2,16 +2,16 @@
 
 use std::fs;
 
-use crate::{Environment, Flags, NodeSettings};
+use crate::{Environment, Flags, Settings};
 
-fn load(pairs: &[(&str, &str)], flags: &Flags) -> Result<(NodeSettings, Environment), String> {
+fn load(pairs: &[(&str, &str)], flags: &Flags) -> Result<(Settings, Environment), String> {
     let variables = pairs.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect();
     let loaded = Environment::load(variables, flags)
-        .and_then(|sources| Ok((NodeSettings::read(&sources)?, sources)));
+        .and_then(|sources| Ok((Settings::read(&sources)?, sources)));
     loaded.map_err(|error| format!("{error:#}"))
 }
 
-fn one(name: &str, value: &str) -> Result<(NodeSettings, String), String> {
+fn one(name: &str, value: &str) -> Result<(Settings, String), String> {
     load(&[(name, value)], &Flags::default())
         .map(|(settings, sources)| (settings, sources.warnings().join("\n")))
 }
@@ -182,18 +182,6 @@ fn the_file_takes_an_array_for_the_lists_and_no_other_setting() {
     let expected = "RUST_LOG JWT_SKIP_PATHS QUEEN_ALLOWED_HOSTS QUEEN_LINK_SOURCE QUEEN_DAMAGE_ACCEPTED QUEEN_RAFT_PEERS \
                     QUEEN_TENANT_GROUPS QUEEN_RAFT_APPLY_SKIP QUEEN_KAFKA_PEERS";
     assert_eq!(lists.join(" "), expected);
-}
-
-#[test]
-#[expect(deprecated, reason = "it tests the paths of an earlier release")]
-fn the_released_settings_type_keeps_its_values() {
-    let pairs = [("QUEEN_SERVER_ID", "a"), ("QUEEN_LINK_CLIENT_RETRY_MS", "7"), ("PORT", "8")];
-    let (current, environment) = load(&pairs, &Flags::default()).unwrap();
-    let released = crate::Settings::read(&environment).unwrap();
-    let table = crate::show::table(&released, &environment);
-    assert_eq!(table, crate::show::effective(&current, &environment));
-    let changed = crate::Settings { jwt_skip_paths: "/a, /b".to_owned(), ..released };
-    assert_eq!(crate::auth::options(&changed).skip_paths, ["/a", "/b"]);
 }
 
 #[test]

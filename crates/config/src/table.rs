@@ -1,10 +1,12 @@
 //! The table of settings: names, defaults, ranges and meaning.
 
+use queen_auth::Accepted;
+
 use crate::choices::{ClientAuth, KafkaSasl, RaftTls};
 use crate::source::Environment;
 use crate::values::{
-    self, Algorithm, ByteBudget, Filter, Host, List, LogFiles, NodeId, OwnNumber, Parse, Peers,
-    Percent, Replicator, Secret, ServerId, Shards, SkipList, Threads,
+    self, ByteBudget, Filter, Host, List, LogFiles, NodeId, OwnNumber, Parse, Peers, Percent,
+    Replicator, Secret, ServerId, Shards, SkipList, Threads,
 };
 
 /// The page that documents a setting.
@@ -60,8 +62,7 @@ macro_rules! settings {
     )* })*) => {
         /// The value of every setting.
         #[derive(Clone, Debug)]
-        #[non_exhaustive]
-        pub struct NodeSettings { $($( #[doc = $meaning] pub $field: $type, )*)* }
+        pub struct Settings { $($( #[doc = $meaning] pub $field: $type, )*)* }
 
         /// All rows, area by area.
         pub(crate) const TABLE: &[Setting] = &[ $($( Setting {
@@ -78,7 +79,7 @@ macro_rules! settings {
             meaning: $meaning,
         }, )*)* ];
 
-        impl NodeSettings {
+        impl Settings {
             /// Reads each value without checking that a node could start with all of them.
             ///
             /// # Errors
@@ -188,7 +189,7 @@ settings! {
     "auth" {
         Basic jwt_enabled: bool = ["JWT_ENABLED"], "false", ANY, "",
             "Require a token on every request; with false, any client that can reach the port has full access";
-        Basic jwt_algorithm: Algorithm = ["JWT_ALGORITHM"], "HS256", ANY, "",
+        Basic jwt_algorithm: Accepted = ["JWT_ALGORITHM"], "HS256", ANY, "",
             "Token signature algorithm. Each RS name accepts all three, and so does each PS name; auto accepts any algorithm with a configured key";
         Basic jwt_secret: Secret = ["JWT_SECRET"], "", ANY, "", "Secret for HS256, HS384 and HS512";
         Advanced jwt_secret_accept: Secret = ["JWT_SECRET_ACCEPT"], "", ANY, "",

@@ -3,12 +3,10 @@
 use anyhow::{bail, ensure};
 use queen_tls::{ClientCertificates, KeyPairFiles, PeerMode, PeerOptions, PemFile};
 
-#[expect(deprecated, reason = "the paths of an earlier release")]
-pub use crate::compat::{http, tls_peers as peers};
-use crate::{ClientAuth, NodeSettings, RaftTls, Replicator};
+use crate::{ClientAuth, RaftTls, Replicator, Settings};
 
 /// Rejects contradictory settings. Reads no files.
-pub(crate) fn check(settings: &NodeSettings) -> anyhow::Result<()> {
+pub(crate) fn check(settings: &Settings) -> anyhow::Result<()> {
     let is_tls_only = for_http(settings)?.is_some() && !settings.tls_allow_plaintext;
     for_peers(settings)?;
     let connects_with_tls = matches!(mode(settings), Some(PeerMode::Prefer | PeerMode::Require));
@@ -27,9 +25,7 @@ pub(crate) fn check(settings: &NodeSettings) -> anyhow::Result<()> {
 ///
 /// # Errors
 /// A setting is given without one that it needs.
-pub fn for_http(
-    settings: &NodeSettings,
-) -> anyhow::Result<Option<(KeyPairFiles, ClientCertificates)>> {
+pub fn for_http(settings: &Settings) -> anyhow::Result<Option<(KeyPairFiles, ClientCertificates)>> {
     let authorities = file("QUEEN_TLS_CLIENT_CA_FILE", &settings.tls_client_ca_file);
     let Some(pair) = http_pair(settings)? else {
         ensure!(
@@ -50,7 +46,7 @@ pub fn for_http(
 ///
 /// # Errors
 /// A setting is given without one that it needs.
-pub fn for_peers(settings: &NodeSettings) -> anyhow::Result<Option<PeerOptions>> {
+pub fn for_peers(settings: &Settings) -> anyhow::Result<Option<PeerOptions>> {
     let own = pair(
         ("QUEEN_RAFT_TLS_CERT_FILE", &settings.raft_tls_cert_file),
         ("QUEEN_RAFT_TLS_KEY_FILE", &settings.raft_tls_key_file),
@@ -85,7 +81,7 @@ pub fn for_peers(settings: &NodeSettings) -> anyhow::Result<Option<PeerOptions>>
     }))
 }
 
-fn mode(settings: &NodeSettings) -> Option<PeerMode> {
+fn mode(settings: &Settings) -> Option<PeerMode> {
     match settings.raft_tls {
         RaftTls::Off => None,
         RaftTls::Auto => (!settings.raft_tls_ca_file.is_empty()).then_some(PeerMode::Require),
@@ -95,7 +91,7 @@ fn mode(settings: &NodeSettings) -> Option<PeerMode> {
     }
 }
 
-fn http_pair(settings: &NodeSettings) -> anyhow::Result<Option<KeyPairFiles>> {
+fn http_pair(settings: &Settings) -> anyhow::Result<Option<KeyPairFiles>> {
     pair(
         ("QUEEN_TLS_CERT_FILE", &settings.tls_cert_file),
         ("QUEEN_TLS_KEY_FILE", &settings.tls_key_file),
@@ -132,10 +128,10 @@ mod tests {
     const MEMBER: &str = "QUEEN_RAFT_REPLICATOR=openraft QUEEN_RAFT_PEERS=1=a:1/a:2,2=b:1/b:2";
     const CA: &str = "QUEEN_RAFT_TLS_CA_FILE=ca";
 
-    fn read(parts: &[&str]) -> Result<NodeSettings, String> {
+    fn read(parts: &[&str]) -> Result<Settings, String> {
         let words = parts.iter().flat_map(|part| part.split(' '));
         let pairs: Vec<_> = words.map(|pair| pair.split_once('=').unwrap()).collect();
-        NodeSettings::read(&environment(&pairs)).map_err(|error| error.to_string())
+        Settings::read(&environment(&pairs)).map_err(|error| error.to_string())
     }
 
     #[test]

@@ -6,7 +6,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::net::Ipv6Addr;
 use std::num::IntErrorKind;
 
-use queen_auth::{Accepted, SigningAlgorithm, UnknownAlgorithm};
+use queen_auth::{Accepted, UnknownAlgorithm};
 use queen_cluster_types::Skip;
 use queen_qlog::walk::{log_of_name, number_of_name};
 use tracing_subscriber::EnvFilter;
@@ -299,33 +299,11 @@ impl Parse for Filter {
     }
 }
 
-/// How tokens are signed. An algorithm that [`Accepted`] cannot name is `Auto`, narrowed by the second field.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Algorithm(pub Accepted, pub Option<SigningAlgorithm>);
-
-impl Algorithm {
-    /// The algorithm; `None` for `auto`.
-    pub fn only(self) -> Option<SigningAlgorithm> {
-        self.0.only().or(self.1)
-    }
-}
-
-impl fmt::Display for Algorithm {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.1 {
-            Some(only) => only.fmt(f),
-            None => self.0.fmt(f),
-        }
-    }
-}
-
-impl Parse for Algorithm {
+impl Parse for Accepted {
     const ACCEPTS: &'static str = "`HS256` `HS384` `HS512` `RS256` `RS384` `RS512` `PS256` `PS384` `PS512` `ES256` `ES384` `EdDSA` `auto`";
 
     fn parse(text: &str, _: (u64, u64)) -> Result<Self, String> {
-        let narrowed = |_| text.parse().map(|only| Self(Accepted::Auto, Some(only)));
-        let parsed = text.parse().map(|accepted| Self(accepted, None)).or_else(narrowed);
-        parsed.map_err(|error: UnknownAlgorithm| error.to_string())
+        text.parse().map_err(|error: UnknownAlgorithm| error.to_string())
     }
 }
 

@@ -8,12 +8,13 @@ use queen_model::Feature;
 use queen_planner::ack::Verdict;
 use queen_planner::consume::{
     AckFacts, AckOutcome, AckQuestion, AckResult, DeadMessage, EngineGroup, FILED_FROM_AT_ONCE,
-    ItemResult, MessageAck, PartitionAcks, QUEUE_MODE,
+    ItemResult, MessageAck, PartitionAcks,
 };
-use queen_planner::draft::Draft;
-use queen_planner::limits::check_names;
+use queen_planner_ingest::draft::Draft;
+use queen_planner_ingest::limits::check_names;
 use queen_record::hash::tx_hash;
 use queen_record::ids::{Offset, PartitionId, Tenant, TxHash, Uuid};
+use queen_state::QUEUE_MODE;
 use queen_state::State;
 
 use super::last::LastOf;

@@ -2,10 +2,10 @@
 
 use queen_api::{Configured, Extended, GroupDeleted, LeaseExtension, QueueChange, Renewed};
 use queen_model::{PassReason, Refusal};
-use queen_planner::catalog::Catalog;
 use queen_planner::consume::Place;
-use queen_planner::draft::Draft;
-use queen_planner::limits::check_names;
+use queen_planner_ingest::catalog::Catalog;
+use queen_planner_ingest::draft::Draft;
+use queen_planner_ingest::limits::check_names;
 use queen_record::ids::{Micros, PartitionId, Tenant, Uuid};
 use queen_state::State;
 
@@ -146,13 +146,12 @@ pub(super) fn seek(cx: &mut Context, state: &State, draft: &mut Draft<'_>, comma
     cx.plans.after_this(Ready::Done(Box::new(move || drop(reply.send(Ok(moved))))));
 }
 
-pub(super) fn extend<T: Send + 'static>(
+pub(super) fn extend(
     cx: &mut Context,
     state: &State,
     draft: &Draft<'_>,
     LeaseExtension { tenant, lease, seconds, filter, .. }: &LeaseExtension,
-    reply: Reply<T>,
-    shown: fn(Renewed) -> T,
+    reply: Reply<Renewed>,
 ) {
     let is_allowed = |queue: &str, partition: &str, group: &str| {
         filter.as_ref().is_none_or(|filter| filter.may_consume(queue, Some(partition), group))
@@ -167,7 +166,7 @@ pub(super) fn extend<T: Send + 'static>(
         answer.cancelled = cancelled.filter_map(|(id, at)| Some((id, name(id)?, at))).collect();
         answer.held = held.filter_map(|id| Some((id, name(id)?))).collect();
     }
-    cx.plans.after_this(Ready::Done(Box::new(move || drop(reply.send(Ok(shown(answer)))))));
+    cx.plans.after_this(Ready::Done(Box::new(move || drop(reply.send(Ok(answer))))));
 }
 
 pub(super) fn configure(

@@ -9,7 +9,7 @@ use queen_clock::Calendar;
 use queen_model::Effect;
 use queen_model::{ClockReading, ExtensionEffect, Feature, Features};
 use queen_planner::consume::LeaseSet;
-use queen_planner::draft::{Draft, Route};
+use queen_planner_ingest::draft::{Draft, Route};
 use queen_record::ids::Micros;
 use queen_state::State;
 
@@ -198,7 +198,7 @@ impl Timeline {
 
 #[cfg(test)]
 mod tests {
-    use queen_planner::filter::DuplicateFilter;
+    use queen_planner_ingest::filter::DuplicateFilter;
 
     use super::*;
     use crate::CycleLimits;

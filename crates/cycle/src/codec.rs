@@ -6,8 +6,8 @@
 )]
 
 use bytes::{Buf, BufMut, Bytes, TryGetError};
-use queen_planner::overlay::Original;
-use queen_planner::push::PushVerdict;
+use queen_planner_ingest::overlay::Original;
+use queen_planner_ingest::push::PushVerdict;
 use queen_record::ids::{Micros, Offset, Uuid};
 
 /// Bytes that are not what they should be.

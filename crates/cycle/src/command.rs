@@ -3,45 +3,39 @@
 use std::sync::Arc;
 
 use queen_api::{
-    Acks, Configured, ConsumeRequest, CursorName, Extended, LeaseExtension, LeaseRelease,
-    LimitScope, LimitsChanged, PauseChange, PauseChanged, QueueChange, QuietClaim, QuietClaimed,
-    Throttle, Unblock, Unblocked,
+    Acks, Configured, CursorName, LeaseExtension, LeaseRelease, LimitScope, LimitsChanged,
+    PauseChange, PauseChanged, PopRequest, QueueChange, QuietClaim, QuietClaimed, Throttle,
+    Unblock, Unblocked,
 };
-use queen_lookup::{Answer, Found};
+use queen_lookup::Answer;
 use queen_planner::cleanup::{Compacted, CompactionStep, Trim};
 use queen_planner::consume::LimitScan;
-use queen_planner::push::PushPart;
 use queen_planner::retention::Proposal;
+use queen_planner_ingest::push::PushPart;
 use queen_record::ids::{Offset, PartitionId, Tenant, Uuid};
 
 use super::{
     AckDoneItem, DeclareCommand, DeleteGroupCommand, DeleteLettersCommand, DeleteQueueCommand,
-    FlagsCommand, KvCommand, PopGranted, PreparedTransaction, Produced, PushCommand,
-    RegisterCommand, Reply, ResubscribeCommand, SeekCommand, TimerChanges, TransactionOutcome,
+    FlagsCommand, KvCommand, PopGranted, PreparedTransaction, Pushed, RegisterCommand, Reply,
+    ResubscribeCommand, SeekCommand, TimerChanges, TransactionOutcome,
 };
 
-/// A request or event for the cycle. A new request is a variant with a type that can grow, and its reply.
+/// A request or event for the cycle.
 #[derive(Debug)]
-#[non_exhaustive]
-#[expect(deprecated, reason = "released variants cannot leave the enum")]
 pub enum Command {
     /// Stores messages.
-    Push(PushCommand),
-    /// The same with a reply that has the duplicates among refused messages.
-    Produce(Vec<PushPart>, Reply<Produced>),
-    /// [`queen_api::Api::produce_batches`]: each part is one Kafka batch.
-    ProduceBatches(Vec<PushPart>, queen_api::BatchAction, Reply<Vec<super::PartAnswer>>),
+    Push(Vec<PushPart>, Reply<Pushed>),
+    /// [`queen_api::Api::push_batches`]: each part is one Kafka batch.
+    PushBatches(Vec<PushPart>, queen_api::BatchAction, Reply<Vec<super::PartAnswer>>),
     /// A pop. Its token ascends with arrival, and names it in [`Command::Abandon`].
-    Consume(u64, ConsumeRequest, Reply<PopGranted>),
+    Pop(u64, PopRequest, Reply<PopGranted>),
     /// The caller of a pop is gone.
     Abandon(u64),
     /// Ends a lease whose response was not delivered, without counting an attempt.
     GiveBack(Uuid),
     /// Settles messages.
-    Acknowledge(Acks, Reply<Vec<AckDoneItem>>),
-    /// Extends a lease.
-    ExtendLease(LeaseExtension, Reply<Extended>),
-    /// The same with a reply that has the lease's cancelled messages.
+    Ack(Acks, Reply<Vec<AckDoneItem>>),
+    /// Extends a lease. The reply has the lease's cancelled messages.
     RenewLease(LeaseExtension, Reply<queen_api::Renewed>),
     /// Cancels applied messages of a tenant's partition. The reply has the groups that hold one of them.
     Cancel(Tenant, (PartitionId, Vec<Offset>), Reply<Vec<String>>),
@@ -58,7 +52,6 @@ pub enum Command {
     /// Takes one step of a search for the limits that are reached.
     ScanLimits(LimitScan, Reply<LimitScan>),
     /// Lists the leased partitions of a tenant, or of all.
-    #[doc(hidden)]
     ListLeases(Option<Tenant>, Reply<queen_api::LeasedPartitions>),
     /// Changes the filter of a group. The reply says whether that created the group.
     SetFilter(Box<queen_api::FilterChange>, Reply<bool>),
@@ -73,7 +66,7 @@ pub enum Command {
     /// A step of an import.
     Import(Box<crate::ImportStep>, Reply<queen_api::Imported>),
     /// A transaction.
-    Commit(Box<PreparedTransaction>, Reply<TransactionOutcome>),
+    Transaction(Box<PreparedTransaction>, Reply<TransactionOutcome>),
     /// Leases partitions that a stream query has read to the end.
     Claim(QuietClaim, Reply<Option<QuietClaimed>>),
     /// Operations on keys.
@@ -106,74 +99,32 @@ pub enum Command {
     Trim(Vec<Trim>, Reply<()>),
     /// The result of a lookup in the logs.
     Answer(Answer),
-    /// The same without the metadata of messages.
-    Found(Found),
     /// Every node computes a digest of its state after the next entry.
     Digest,
     /// The node stops: parked pops get an empty response, and so do later ones.
     Stop,
     /// The replicator has something for the core.
     Progress,
-
-    /// A basic input.
-    #[deprecated(note = "use the variant with the input's name, or its replacement")]
-    Input(super::Input),
-    /// A pop with a filter.
-    #[deprecated(note = "use `Consume`")]
-    Pop(Box<super::PopCommand>, Arc<dyn queen_api::PartitionFilter>),
-    /// Acknowledgments with their delays.
-    #[deprecated(note = "use `Acknowledge`")]
-    Ack(super::AckCommand, Vec<Option<u32>>),
-    /// A lease extension with a filter.
-    #[deprecated(note = "use `ExtendLease`")]
-    Extend(super::ExtendCommand, Arc<dyn queen_api::PartitionFilter>),
-    /// A transaction with the delays of its acknowledgments.
-    #[deprecated(note = "use `Commit`")]
-    Transaction(Box<super::TransactionCommand>, Vec<Option<u32>>),
-    /// A transaction that pushes copies of dead letters.
-    #[deprecated(note = "use `Commit`")]
-    Replay(Box<super::TransactionCommand>, Vec<super::ReplayedLetter>),
-    /// A queue's options with its retry options.
-    #[deprecated(note = "use `ConfigureQueue`")]
-    Configure(Box<super::ConfigureCommand>, queen_model::RetryPatch),
     /// Changes single fields of the delivery limits of a scope.
-    PatchLimits(LimitScope, Box<queen_model::LimitsPatch>, Reply<queen_api::LimitsPatched>),
+    PatchLimits(LimitScope, Box<queen_model::LimitsPatch>, Reply<crate::EncodedPatched>),
     /// Creates a group unless it exists. The reply is `None` if the queue does not exist.
     DeclareGroup(Box<queen_api::GroupDeclaration>, Reply<Option<bool>>),
     /// Stores events of jobs. If a partition that they are about is gone, it stores none, and the
     /// reply is empty.
     StoreEvents(Box<crate::EventPush>, Reply<Vec<super::PartAnswer>>),
-    /// `PatchLimits` with a reply that the core thread need not decode.
-    #[doc(hidden)]
-    PatchLimitsEncoded(LimitScope, Box<queen_model::LimitsPatch>, Reply<crate::EncodedPatched>),
     /// Asks for the memory of the schedulers.
-    #[doc(hidden)]
     SchedulerBytes(Reply<queen_planner::consume::SchedulerBytes>),
 }
-
-/// The pattern of every deprecated variant, so that matches stay exhaustive.
-macro_rules! superseded {
-    () => {
-        Command::Input(_)
-            | Command::Pop(..)
-            | Command::Ack(..)
-            | Command::Extend(..)
-            | Command::Transaction(..)
-            | Command::Replay(..)
-            | Command::Configure(..)
-    };
-}
-pub(super) use superseded;
 
 impl Command {
     /// The label of the command in metrics and log lines.
     pub fn kind(&self) -> &'static str {
         match self {
-            Self::Push(_) | Self::Produce(..) | Self::ProduceBatches(..) => "push",
-            Self::Consume(..) => "pop",
-            Self::Acknowledge(..) | Self::ReleaseLease(..) => "ack",
-            Self::ExtendLease(..) | Self::RenewLease(..) => "extend",
-            Self::Commit(..) | Self::Import(..) => "transaction",
+            Self::Push(..) | Self::PushBatches(..) => "push",
+            Self::Pop(..) => "pop",
+            Self::Ack(..) | Self::ReleaseLease(..) => "ack",
+            Self::RenewLease(..) => "extend",
+            Self::Transaction(..) | Self::Import(..) => "transaction",
             Self::Claim(..) => "claim",
             Self::Kv(_) => "kv",
             Self::Timers(..) => "timers",
@@ -184,7 +135,6 @@ impl Command {
             | Self::DeclareGroup(..)
             | Self::SetFilter(..)
             | Self::PatchLimits(..)
-            | Self::PatchLimitsEncoded(..)
             | Self::SetLimits(..) => "configure",
             Self::Flags(_) => "flags",
             Self::DeleteQueue(_)
@@ -206,26 +156,21 @@ impl Command {
             | Self::StoreEvents(..)
             | Self::Answer(_)
             | Self::FilterAnswer(_)
-            | Self::Found(_)
             | Self::Digest
             | Self::Stop
             | Self::Progress => "own",
-            #[expect(deprecated, reason = "released variants")]
-            superseded!() => crate::compat::kind(self),
         }
     }
-}
 
-impl Command {
     /// Whether it is a pop that completes its messages. Such a pop may be sent again only if it is known to have had no effect.
     pub fn is_committing_pop(&self) -> bool {
-        matches!(self, Self::Consume(_, request, _) if request.pop.commit_on_delivery)
+        matches!(self, Self::Pop(_, request, _) if request.commit_on_delivery)
     }
 
     /// Drops a command that this node will not plan. A committing pop is told so.
     pub fn discard(self) {
         if self.is_committing_pop()
-            && let Self::Consume(.., reply) = self
+            && let Self::Pop(.., reply) = self
         {
             drop(reply.send(Err(queen_api::CallError::NoLeader)));
         }

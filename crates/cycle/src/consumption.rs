@@ -7,9 +7,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use queen_model::{CursorSet, Effect, Feature};
-use queen_planner::draft::Draft;
-use queen_planner::kv::{Expiry, KvAction};
-use queen_planner::overlay::Subscription;
+use queen_ops::kv::{Expiry, KvAction};
+use queen_planner_ingest::draft::Draft;
+use queen_planner_ingest::overlay::Subscription;
 use queen_state::{CONSUMED_QUEUES_NAMESPACE, Queue, QueueNumber, State};
 
 use super::{Context, kv};

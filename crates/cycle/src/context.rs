@@ -7,11 +7,11 @@ use queen_model::{
     DeliveryEffect, Effect, Entry, ExtensionEffect, Features, Flags, TransactionEffect,
 };
 use queen_planner::consume::Engine;
-use queen_planner::ephemeral::EphemeralOverlay;
-use queen_planner::kv::KvOverlay;
-use queen_planner::overlay::{Overlay, QueueView};
-use queen_planner::push::{IdOrder, PushContext};
-use queen_planner::stream::QueryOverlay;
+use queen_planner_ingest::ephemeral::EphemeralOverlay;
+use queen_planner_ingest::kv::KvOverlay;
+use queen_planner_ingest::overlay::{Overlay, QueueView};
+use queen_planner_ingest::push::{IdOrder, PushContext};
+use queen_planner_ingest::stream::QueryOverlay;
 use queen_record::ids::{EntryIndex, PartitionId, Tenant};
 use queen_state::State;
 

@@ -3,9 +3,10 @@
 use queen_api::{CallError, LeaseRelease, PauseChange, PauseChanged, Retried, Unblock, Unblocked};
 use queen_lookup::{Known, Lookup, LookupError};
 use queen_model::{ExtensionEffect, Feature, PauseScope, Refusal};
-use queen_planner::consume::{AckQuestion, DeadMessage, EngineGroup, NotUnblocked, UnblockAction};
-use queen_planner::draft::{Draft, Route};
-use queen_planner::limits::check_names;
+use queen_ops::consume::{NotUnblocked, UnblockAction};
+use queen_planner::consume::{AckQuestion, DeadMessage, EngineGroup};
+use queen_planner_ingest::draft::{Draft, Route};
+use queen_planner_ingest::limits::check_names;
 use queen_record::ids::{Offset, PartitionId, QueueId, Tenant};
 use queen_state::State;
 
@@ -107,7 +108,6 @@ fn end_delay_only(cx: &mut Context, state: &State, request: &Unblock) -> Unblock
 
 /// One step of [`queen_api::Api::retry_in`].
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct RetryCommand {
     /// The tenant.
     pub tenant: Tenant,

@@ -1,7 +1,7 @@
 //! Hands each command, and each result of a lookup, to the part of the cycle that plans it.
 
 use queen_lookup::{Answer, FilterAnswer, Found, Reader};
-use queen_planner::draft::Draft;
+use queen_planner_ingest::draft::Draft;
 use queen_state::State;
 
 use super::acks::AckFact;
@@ -9,8 +9,8 @@ use super::pushes::PushReply;
 use super::transactions::Fact;
 use super::upkeep::Cleanup;
 use super::{
-    Command, Cycle, PushCommand, admin, command, control, ephemeral, filters, flags, kv, outcome,
-    retries, streams, throttle, timers,
+    Command, Cycle, admin, control, ephemeral, filters, flags, kv, outcome, retries, streams,
+    throttle, timers,
 };
 
 impl Cycle {
@@ -25,16 +25,13 @@ impl Cycle {
         let Some(command) = crate::key_conflict::admit(reader.vault(), command) else { return };
         let cx = &mut self.cx;
         match command {
-            Command::Push(PushCommand { parts, reply }) => {
-                self.pushes.push(cx, state, draft, (parts, PushReply::Parts(reply)), Vec::new());
-            }
-            Command::Produce(parts, reply) => {
+            Command::Push(parts, reply) => {
                 self.pushes.push(cx, state, draft, (parts, PushReply::Whole(reply)), Vec::new());
             }
-            Command::ProduceBatches(parts, action, reply) => {
+            Command::PushBatches(parts, action, reply) => {
                 self.pushes.push_batches(cx, state, draft, parts, action, reply);
             }
-            Command::Consume(token, request, reply) => {
+            Command::Pop(token, request, reply) => {
                 self.pops.pop(cx, state, reader, draft, (token, request), reply);
             }
             Command::StoreEvents(push, reply) => {
@@ -42,12 +39,9 @@ impl Cycle {
             }
             Command::Abandon(token) => self.pops.abandon(cx, state, token),
             Command::GiveBack(lease) => self.pops.give_back(lease),
-            Command::Acknowledge(acks, reply) => self.acks.ack(cx, state, draft, acks, reply),
-            Command::ExtendLease(request, reply) => {
-                admin::extend(cx, state, draft, &request, reply, |it| it.extended);
-            }
+            Command::Ack(acks, reply) => self.acks.ack(cx, state, draft, acks, reply),
             Command::RenewLease(request, reply) => {
-                admin::extend(cx, state, draft, &request, reply, |it| it);
+                admin::extend(cx, state, draft, &request, reply);
             }
             Command::Cancel(tenant, messages, reply) => {
                 control::cancel(cx, state, draft, (tenant, messages), reply);
@@ -58,12 +52,7 @@ impl Cycle {
             }
             Command::Pause(request, reply) => control::pause(cx, state, draft, request, reply),
             Command::PatchLimits(scope, patch, reply) => {
-                throttle::patch_limits(cx, state, draft, &scope, &patch, |result| {
-                    drop(reply.send(result.map(throttle::EncodedPatched::decode)));
-                });
-            }
-            Command::PatchLimitsEncoded(scope, patch, reply) => {
-                throttle::patch_limits(cx, state, draft, &scope, &patch, |it| drop(reply.send(it)));
+                throttle::patch_limits(cx, state, draft, &scope, &patch, reply);
             }
             Command::SchedulerBytes(reply) => drop(reply.send(Ok(cx.engine.scheduler_bytes()))),
             Command::SetLimits(scope, limits, reply) => {
@@ -96,7 +85,7 @@ impl Cycle {
                 self.unblocks.unblock(cx, state, draft, (request, reply), None);
             }
             Command::Retry(command, reply) => control::retry(cx, state, draft, &command, reply),
-            Command::Commit(request, reply) => {
+            Command::Transaction(request, reply) => {
                 self.transactions.transaction(cx, state, draft, *request, reply);
             }
             Command::Claim(request, reply) => {
@@ -127,7 +116,7 @@ impl Cycle {
             Command::Retention(proposals) => self.upkeep.propose_retention(proposals),
             Command::Compact(step, reply) => self.upkeep.add_cleanup(Cleanup::Compact(step, reply)),
             Command::Trim(trims, reply) => self.upkeep.add_cleanup(Cleanup::Trim(trims, reply)),
-            Command::Found(found) | Command::FilterAnswer(FilterAnswer::Found(found)) => {
+            Command::FilterAnswer(FilterAnswer::Found(found)) => {
                 self.found(state, reader, draft, found);
             }
             Command::Answer(answer) => self.looked_up(state, reader, draft, answer),
@@ -137,8 +126,6 @@ impl Cycle {
             }
             Command::Stop => self.pops.stop_pops(cx, state),
             Command::Progress => {}
-            #[expect(deprecated, reason = "released variants")]
-            command::superseded!() => unreachable!("`plan_commands` has replaced it"),
         }
     }
 

@@ -2,7 +2,7 @@
 
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
-use queen_planner::push::PushPartItem;
+use queen_planner_ingest::push::PushPartItem;
 use queen_record::ids::TxHash;
 
 /// Marks items that repeat a transactionId of the same part.

@@ -7,8 +7,8 @@ use std::ops::Bound;
 use queen_api::INTERNAL_TENANT;
 use queen_api::encryption::{DELETED_NAMESPACE, deleted_key};
 use queen_model::Feature;
-use queen_planner::draft::Draft;
-use queen_planner::kv::{Expiry, KvAction};
+use queen_ops::kv::{Expiry, KvAction};
+use queen_planner_ingest::draft::Draft;
 use queen_record::ids::Tenant;
 use queen_state::State;
 

@@ -1,8 +1,8 @@
 //! Declarations of ephemeral queues, in the cycle.
 
 use queen_model::EphemeralOptions;
-use queen_planner::draft::Draft;
-use queen_planner::ephemeral;
+use queen_planner_ingest::draft::Draft;
+use queen_planner_ingest::ephemeral;
 use queen_record::ids::Tenant;
 use queen_state::State;
 

@@ -6,8 +6,8 @@ use std::task::Waker;
 
 use parking_lot::Mutex;
 use queen_planner::consume::DeliveryEvent;
-use queen_planner::draft::Draft;
-use queen_planner::push::PushPart;
+use queen_planner_ingest::draft::Draft;
+use queen_planner_ingest::push::PushPart;
 use queen_record::ids::{PartitionId, Tenant};
 use queen_state::State;
 

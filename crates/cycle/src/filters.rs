@@ -9,10 +9,10 @@ use std::collections::BTreeMap;
 use queen_api::{CallError, FilterChange, FilterConflict, QUEUE_MODE, WantedFilter};
 use queen_lookup::{FilterRead, Reader};
 use queen_model::{Effect, Evaluated, ExtensionEffect, Feature, Refusal};
-use queen_planner::catalog::{Catalog, GroupTerms};
-use queen_planner::consume::Start;
-use queen_planner::draft::{Draft, Route};
-use queen_planner::limits::check_names;
+use queen_planner_ingest::catalog::{Catalog, GroupTerms};
+use queen_planner_ingest::consume::Start;
+use queen_planner_ingest::draft::{Draft, Route};
+use queen_planner_ingest::limits::check_names;
 use queen_record::ids::{EntryIndex, Offset, PartitionId, QueueId, Tenant};
 use queen_state::{GroupFilter, Queue, State};
 
@@ -27,7 +27,6 @@ const RESULT_BYTES: u64 = 64;
 
 /// What this node has done for filtered groups as a leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct FilterStats {
     /// Messages evaluated, counted once for each group.
     pub evaluated: u64,

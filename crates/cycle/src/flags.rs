@@ -5,9 +5,9 @@
 
 use queen_api::{CallError, INTERNAL_TENANT};
 use queen_model::{Effect, Flag, Flags};
-use queen_planner::draft::{Draft, Route};
-use queen_planner::kv::{KvAction, KvOp};
-use queen_planner::timer::{TimerAction, TimerChange};
+use queen_ops::kv::{KvAction, KvOp};
+use queen_ops::timer::{TimerAction, TimerChange};
+use queen_planner_ingest::draft::{Draft, Route};
 use queen_record::ids::Tenant;
 
 use super::{Context, Ready, Reply};

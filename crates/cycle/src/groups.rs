@@ -2,9 +2,9 @@
 
 use queen_api::{CallError, GroupDeclaration, QUEUE_MODE, Subscribe};
 use queen_model::Refusal;
-use queen_planner::catalog::{Catalog, GroupTerms};
-use queen_planner::draft::Draft;
-use queen_planner::limits::check_names;
+use queen_planner_ingest::catalog::{Catalog, GroupTerms};
+use queen_planner_ingest::draft::Draft;
+use queen_planner_ingest::limits::check_names;
 use queen_record::ids::Tenant;
 use queen_state::State;
 

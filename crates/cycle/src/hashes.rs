@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use queen_model::{ClockReading, Effect, Entry};
-use queen_planner::filter::{Band, DuplicateFilter, Owner, longest_window_s};
-use queen_planner::overlay::Overlay;
+use queen_planner_ingest::filter::{Band, DuplicateFilter, Owner, longest_window_s};
+use queen_planner_ingest::overlay::Overlay;
 use queen_record::ids::{EntryIndex, Micros};
 use queen_state::State;
 

@@ -12,9 +12,10 @@
 use bytes::Bytes;
 use queen_api::{CallError, IdempotencyKey, Rollback, RollbackReason};
 use queen_model::{Feature, Outcome, Partitions};
-use queen_planner::draft::Draft;
-use queen_planner::kv::{self, Expiry, KvAction, KvOp, KvRead, KvResult};
-use queen_planner::timer::{TimerChange, TimerResult};
+use queen_ops::kv::{Expiry, KvAction, KvOp, KvRead, KvResult};
+use queen_ops::timer::{TimerChange, TimerResult};
+use queen_planner_ingest::draft::Draft;
+use queen_planner_ingest::kv;
 use queen_record::ids::{Tenant, Uuid};
 use queen_state::State;
 
@@ -26,7 +27,6 @@ pub const IDEMPOTENCY_NAMESPACE: &str = "idempotency keys";
 
 /// The namespace of the rows with the IDs of cancelled timers. A key is that of the outcome, `/` and the timer's position. A
 /// value is the tenant, and then the queue, the partition and the ID as blobs.
-#[doc(hidden)]
 pub const CANCELLED_TIMERS_NAMESPACE: &str = "cancelled timers";
 
 /// The memory of a row besides its key and value.
@@ -143,7 +143,6 @@ fn read_timer(mut value: Bytes) -> Read<(TimerScope, String)> {
 }
 
 /// Whether an erasure must delete this row of [`CANCELLED_TIMERS_NAMESPACE`].
-#[doc(hidden)]
 pub fn is_erased_timer(
     value: &[u8],
     (tenant, queue, partitions): (Tenant, &str, &Partitions),
@@ -181,8 +180,8 @@ fn timer_key(key: IdempotencyKey, position: usize) -> String {
 #[cfg(test)]
 mod tests {
     use queen_model::Features;
-    use queen_planner::draft::Stamp;
-    use queen_planner::filter::DuplicateFilter;
+    use queen_planner_ingest::draft::Stamp;
+    use queen_planner_ingest::filter::DuplicateFilter;
     use queen_record::ids::Micros;
 
     use super::*;

@@ -12,11 +12,11 @@ use queen_api::{ImportReport, Imported, QUEUE_MODE, WantedFilter};
 use queen_model::{
     DlqInsert, Effect, Evaluated, ExtensionEffect, Feature, MessageMetadata, PassReason, Refusal,
 };
-use queen_planner::caps::Earlier;
-use queen_planner::draft::{Draft, Route};
-use queen_planner::limits::check_names;
-use queen_planner::overlay::QueueView;
-use queen_planner::push::{PushPart, PushVerdict};
+use queen_planner_ingest::caps::Earlier;
+use queen_planner_ingest::draft::{Draft, Route};
+use queen_planner_ingest::limits::check_names;
+use queen_planner_ingest::overlay::QueueView;
+use queen_planner_ingest::push::{PushPart, PushVerdict};
 use queen_record::hash::tx_hash;
 use queen_record::ids::{Offset, PartitionId, Tenant, Uuid};
 use queen_state::State;
@@ -30,7 +30,6 @@ type Item = (u32, u32);
 
 /// A step of an import.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct ImportStep {
     /// The tenant.
     pub tenant: Tenant,
@@ -107,7 +106,8 @@ fn plan(
     mut step: ImportStep,
 ) -> Result<Imported, Refusal> {
     cx.features.require(Feature::Removal, "an import")?;
-    let mut report = queen_api::build!(ImportReport { position: std::mem::take(&mut step.to) });
+    let mut report =
+        ImportReport { position: std::mem::take(&mut step.to), ..ImportReport::default() };
     let rows = |view: &QueueView| Rows { queue: view.id, export: step.export };
     let (view, terms) = if let Some(from) = &step.from {
         let view = cx.overlay.queue(state, step.tenant, &step.queue);

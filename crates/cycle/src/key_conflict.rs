@@ -5,8 +5,8 @@
 
 use queen_api::CallError;
 use queen_cipher::Vault;
-use queen_planner::push::PushPart;
-use queen_planner::timer::{TimerAction, TimerChange};
+use queen_ops::timer::{TimerAction, TimerChange};
+use queen_planner_ingest::push::PushPart;
 use queen_record::frame::FrameReader;
 
 use crate::{Command, Reply};
@@ -17,12 +17,11 @@ pub(super) fn admit(vault: &Vault, command: Command) -> Option<Command> {
         return Some(command);
     }
     match command {
-        Command::Push(push) if has_envelopes(&push.parts) => refuse(push.reply),
-        Command::Produce(parts, reply) if has_envelopes(&parts) => refuse(reply),
-        Command::ProduceBatches(parts, _, reply) if has_envelopes(&parts) => refuse(reply),
+        Command::Push(parts, reply) if has_envelopes(&parts) => refuse(reply),
+        Command::PushBatches(parts, _, reply) if has_envelopes(&parts) => refuse(reply),
         Command::StoreEvents(_, reply) if vault.has_key() => refuse(reply),
         Command::Timers(timers, reply) if timers.changes.iter().any(is_encrypted) => refuse(reply),
-        Command::Commit(commit, reply)
+        Command::Transaction(commit, reply)
             if has_envelopes(&commit.parts) || commit.timers.iter().any(is_encrypted) =>
         {
             refuse(reply)

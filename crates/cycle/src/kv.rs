@@ -4,8 +4,9 @@ use std::ops::Bound;
 
 use queen_api::CallError;
 use queen_api::kafka::{NAMESPACE, chunk_key, group_key, members_key, start_key};
-use queen_planner::draft::Draft;
-use queen_planner::kv::{self, KvAction, KvOp, KvOutcome};
+use queen_ops::kv::{KvAction, KvOp, KvOutcome};
+use queen_planner_ingest::draft::Draft;
+use queen_planner_ingest::kv;
 use queen_record::ids::Tenant;
 use queen_state::State;
 

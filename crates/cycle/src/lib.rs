@@ -1,6 +1,6 @@
 //! The cycle: takes commands, plans them into one entry, and answers them once that entry is applied.
 //!
-//! No thread, no clock, no disk but the reader it is handed: the shell calls [`Cycle::plan_commands`] with what arrived,
+//! No thread, no clock, no disk but the reader it is handed: the shell calls [`Cycle::plan`] with what arrived,
 //! proposes the entry, applies it when it has committed, and calls [`Cycle::applied`]. The simulator is another shell.
 //!
 //! C1. An answer leaves only after every entry that it depends on, or saw, is applied.
@@ -16,8 +16,6 @@ mod budgets;
 mod clock;
 pub mod codec;
 mod command;
-#[deprecated(note = "each item names its replacement")]
-pub mod compat;
 mod consumption;
 mod context;
 mod control;
@@ -69,8 +67,8 @@ use queen_api::{CallError, QuietClaimed};
 use queen_lookup::{Lookup, Reader};
 use queen_model::{Effect, Entry, Feature, Features};
 use queen_planner::consume::EngineStats;
-use queen_planner::draft::{Draft, Route, Stamp};
-use queen_planner::filter::DuplicateFilter;
+use queen_planner_ingest::draft::{Draft, Route, Stamp};
+use queen_planner_ingest::filter::DuplicateFilter;
 use queen_qlog::Damage;
 use queen_record::ids::{EntryIndex, Micros};
 use queen_state::State;
@@ -82,11 +80,6 @@ pub use admin::{
 };
 pub use budgets::Budgets;
 pub use command::Command;
-#[expect(deprecated, reason = "released paths")]
-pub use compat::{
-    AckCommand, ConfigureCommand, ExtendCommand, Input, PopCommand, TimersCommand,
-    TransactionCommand,
-};
 use context::Context;
 pub use control::RetryCommand;
 pub use duplicates::note_leaders;
@@ -96,7 +89,6 @@ pub use filters::FilterStats;
 pub use flags::FlagsCommand;
 pub use hashes::hash_window_s;
 pub use idempotency::IDEMPOTENCY_NAMESPACE;
-#[doc(hidden)]
 pub use idempotency::{CANCELLED_TIMERS_NAMESPACE, is_erased_timer};
 pub use import::{ImportStep, import_began};
 pub use kv::KvCommand;
@@ -104,13 +96,12 @@ pub use limits::CycleLimits;
 pub use outcome::wants_digest;
 pub use pops::{ClaimData, PopGranted};
 use pushes::PendingPush;
-pub use pushes::{PartAnswer, Produced, PushCommand};
+pub use pushes::{PartAnswer, Pushed};
 pub use replay::ReplayedLetter;
 pub use requests::RequestId;
 pub use spare_parts::take_spare_parts;
 pub use streams::RegisterCommand;
 pub use tallies::{Tallies, TimersFired};
-#[doc(hidden)]
 pub use throttle::EncodedPatched;
 pub use timers::TimerChanges;
 pub use transaction_outcome::{Missing, TransactionOutcome};
@@ -246,15 +237,13 @@ impl Cycle {
     }
 
     /// Plans what arrived. Call again, with nothing, while [`Cycle::has_work`] says so.
-    pub fn plan_commands(
+    pub fn plan(
         &mut self,
         state: &State,
         reader: &Reader,
         stamp: Stamp<'_>,
         inputs: impl Iterator<Item = Command>,
     ) -> Planned {
-        #[expect(deprecated, reason = "callers may use released variants")]
-        let inputs = inputs.map(compat::upgrade);
         let now = stamp.now;
         let mut draft = self.cx.plans.new_draft(state, stamp);
         self.cx.features = Features::of(self.cluster_version(state));
@@ -458,7 +447,6 @@ impl Cycle {
     /// # Errors
     /// The first invariant that does not hold.
     #[cfg(feature = "invariants")]
-    #[doc(hidden)]
     pub fn check_engine(&self, state: &State) -> Result<(), String> {
         self.cx.engine.check(state, &self.cx.overlay)
     }

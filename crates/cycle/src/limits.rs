@@ -1,7 +1,7 @@
 //! The limits of one plan.
 
-use queen_planner::limits::Limits;
 use queen_planner::retention::RetentionTerms;
+use queen_planner_ingest::limits::Limits;
 
 /// Limits of one plan.
 #[derive(Clone, Copy, Debug)]

@@ -10,8 +10,8 @@ use queen_api::{PositionSet, Subscribe, TransactionStep};
 use queen_model::{
     ExtensionEffect, Feature, OpenTransactionId, Refusal, StagedPosition, TransactionEffect,
 };
-use queen_planner::draft::{Draft, Route};
-use queen_planner::push::{PushPart, PushVerdict};
+use queen_planner_ingest::draft::{Draft, Route};
+use queen_planner_ingest::push::{PushPart, PushVerdict};
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant};
 use queen_state::{OpenTransaction, State};
 

@@ -20,9 +20,9 @@ use std::iter::repeat_n;
 use bytes::{Buf, BufMut, Bytes};
 use queen_api::{AckDone, BatchSettled, CycleDone};
 use queen_model::{Entry, Outcome};
-use queen_planner::kv::{KvLost, KvRead, KvResult};
-use queen_planner::push::PushVerdict;
-use queen_planner::timer::TimerResult;
+use queen_ops::kv::{KvLost, KvRead, KvResult};
+use queen_ops::timer::TimerResult;
+use queen_planner_ingest::push::PushVerdict;
 use queen_record::ids::Micros;
 
 use crate::TransactionOutcome;
@@ -295,7 +295,7 @@ fn row(from: &mut Bytes) -> Read<KvRead> {
 
 #[cfg(test)]
 mod tests {
-    use queen_planner::overlay::Original;
+    use queen_planner_ingest::overlay::Original;
     use queen_record::ids::{Offset, Uuid};
 
     use super::*;

@@ -14,7 +14,7 @@
 use std::collections::VecDeque;
 
 use queen_model::{Effect, Entry, FLOOR_VERSION, LinkEffect};
-use queen_planner::draft::{Draft, Route, Stamp};
+use queen_planner_ingest::draft::{Draft, Route, Stamp};
 use queen_record::ids::{Micros, PartitionId};
 use queen_state::State;
 

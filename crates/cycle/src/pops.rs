@@ -11,16 +11,14 @@ mod waiters;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
-use queen_api::{
-    CallError, Chosen, ConsumeRequest, PopRequest, PopTarget, QuietClaimed, Subscribe, WantedFilter,
-};
+use queen_api::{CallError, Chosen, PopRequest, PopTarget, QuietClaimed, Subscribe};
 use queen_lookup::Reader;
 use queen_model::Preset;
-use queen_planner::catalog::GroupTerms;
-use queen_planner::consume::{EngineGroup, NextPop, Start};
-use queen_planner::draft::Draft;
+use queen_planner::consume::{EngineGroup, NextPop};
+use queen_planner_ingest::catalog::GroupTerms;
+use queen_planner_ingest::consume::Start;
+use queen_planner_ingest::draft::Draft;
 use queen_qlog::StoredRecord;
 use queen_record::ids::{Micros, Offset, PartitionId, Uuid};
 use queen_state::State;
@@ -118,12 +116,6 @@ struct PendingPop {
     request: PopRequest,
     /// The most messages that it takes of one partition.
     per_partition: u32,
-    shares_partitions: bool,
-    may_ride: bool,
-    allows_spares: Option<Arc<AtomicBool>>,
-    /// The ID for its lease, if the caller has chosen one.
-    lease: Option<Uuid>,
-    holder: Option<Arc<str>>,
     reply: Reply<PopGranted>,
     /// Its group on each queue that it may take from; one but for a pop by labels.
     groups: SmallVec<[EngineGroup; 1]>,
@@ -137,8 +129,6 @@ struct PendingPop {
     chosen: Option<Chosen>,
     /// When its group got its first filter. If that changes, the group has been deleted.
     filtered_since: Option<Micros>,
-    /// The `where` that it was sent with.
-    wanted: Option<WantedFilter>,
     /// The passes of its group's scan for which it still waits; `None` until it finds nothing.
     passes_left: Option<u8>,
 }
@@ -251,23 +241,10 @@ impl Pops {
         state: &State,
         reader: &Reader,
         draft: &mut Draft<'_>,
-        (token, request): (u64, ConsumeRequest),
+        (token, mut request): (u64, PopRequest),
         reply: Reply<PopGranted>,
     ) {
-        let ConsumeRequest {
-            pop: mut request,
-            filter,
-            is_default_start,
-            holder,
-            group_filter,
-            per_partition,
-            follows_write,
-            shares_partitions,
-            lease,
-            may_wait,
-            allows_spares,
-            ..
-        } = request;
+        let PopRequest { lease, follows_write, .. } = request;
         if reply.is_closed() {
             return;
         }
@@ -275,7 +252,7 @@ impl Pops {
             return drop(reply.send(Err(CallError::Forgotten)));
         }
         if let PopTarget::Queue(queue) | PopTarget::Partition { queue, .. } = &request.target
-            && is_default_start
+            && request.is_default_start
             && is_recommended(cx, state, request.tenant, queue)
         {
             request.subscribe = Subscribe::All;
@@ -285,12 +262,12 @@ impl Pops {
         }
         let before = draft.is_empty();
         let since = draft.now();
-        let grants = filter.as_deref();
-        let checked = group_filter
+        let grants = request.filter.as_deref();
+        let checked = request
+            .group_filter
             .as_ref()
             .map_or(Ok(()), |wanted| enter_filtered(cx, state, draft, (&request, wanted), grants));
-        let entered =
-            checked.and_then(|()| enter(cx, state, draft, (&request, is_default_start), grants));
+        let entered = checked.and_then(|()| enter(cx, state, draft, &request, grants));
         let groups = match entered {
             Ok(groups) => groups,
             Err(refusal) => {
@@ -307,17 +284,14 @@ impl Pops {
             self.serve_limited(cx, state, reader, draft, *group);
             *self.popping.entry(*group).or_default() += 1;
         }
+        if let Some(id) = lease {
+            self.lease_ids.begin(id);
+        }
         let pop = PendingPop {
             filtered_since: filtered_since(cx, state, &request),
-            wanted: group_filter,
-            per_partition: per_partition.map_or(u32::MAX, |max| max.max(1)),
+            per_partition: request.per_partition.map_or(u32::MAX, |max| max.max(1)),
             passes_left: follows_write.then_some(0),
-            shares_partitions,
-            may_ride: may_wait,
-            allows_spares,
-            lease: lease.inspect(|id| self.lease_ids.begin(*id)),
             request,
-            holder,
             reply,
             groups,
             deadline,
@@ -379,7 +353,7 @@ impl Pops {
             if let Some(group) = pop.groups.first() {
                 cx.engine.set_waiting(*group, true);
             }
-            self.waiters.park(place, token, pop.shares_partitions);
+            self.waiters.park(place, token, pop.request.shares_partitions);
             if first {
                 self.deadlines.insert((deadline, token));
             }
@@ -570,7 +544,7 @@ impl Pops {
     fn forget_pop(&mut self, cx: &mut Context, token: u64) -> Option<PendingPop> {
         let pop = self.pending.remove(&token)?;
         self.deadlines.remove(&(pop.deadline, token));
-        if let Some(id) = pop.lease {
+        if let Some(id) = pop.request.lease {
             self.lease_ids.end(id);
         }
         if pop.parked

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use queen_api::{BatchAction, CallError, TransactionStep};
 use queen_lookup::{Known, Lookup, LookupError};
 use queen_model::{OpenTransactionId, Refusal};
-use queen_planner::caps::Earlier;
-use queen_planner::draft::Draft;
-use queen_planner::overlay::Original;
-use queen_planner::push::{PushFacts, PushJudged, PushPart, PushPlan, PushVerdict};
+use queen_planner_ingest::caps::Earlier;
+use queen_planner_ingest::draft::Draft;
+use queen_planner_ingest::overlay::Original;
+use queen_planner_ingest::push::{PushFacts, PushJudged, PushPart, PushPlan, PushVerdict};
 use queen_state::State;
 
 use super::timers::Fired;
@@ -20,19 +20,9 @@ const WARMED_PARTS: usize = 32;
 /// The verdicts on one part's items, or why all of it was refused.
 pub type PartAnswer = Result<Vec<PushVerdict>, Refusal>;
 
-/// A push to be planned.
-#[derive(Debug)]
-pub struct PushCommand {
-    /// Its parts.
-    pub parts: Vec<PushPart>,
-    /// Where one answer per part goes.
-    pub reply: Reply<Vec<PartAnswer>>,
-}
-
-/// The result of [`crate::Command::Produce`].
+/// The result of [`crate::Command::Push`].
 #[derive(Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Produced {
+pub struct Pushed {
     /// One per part.
     pub parts: Vec<PartAnswer>,
     /// The items that are duplicates in the parts that a cap has refused, by part and item.
@@ -41,7 +31,7 @@ pub struct Produced {
 
 pub(super) enum PushReply {
     Parts(Reply<Vec<PartAnswer>>),
-    Whole(Reply<Produced>),
+    Whole(Reply<Pushed>),
     Nobody,
 }
 
@@ -97,9 +87,7 @@ impl PendingPush {
         match self.reply {
             PushReply::Parts(reply) => drop(reply.send(answer)),
             PushReply::Whole(reply) => {
-                drop(
-                    reply.send(answer.map(|parts| Produced { parts, duplicates: self.duplicates })),
-                );
+                drop(reply.send(answer.map(|parts| Pushed { parts, duplicates: self.duplicates })));
             }
             PushReply::Nobody => {}
         }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use queen_model::{NAMES_BYTES_MAX, RefusalKind};
-use queen_planner::push::PushPart;
+use queen_planner_ingest::push::PushPart;
 use queen_record::ids::{Micros, Tenant};
 
 /// The queues and the partitions that are remembered. A refused push can name any, so the oldest

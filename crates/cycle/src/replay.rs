@@ -14,9 +14,9 @@ use std::collections::BTreeMap;
 
 use queen_api::{Rollback, RollbackReason};
 use queen_model::{Effect, Evaluated, ExtensionEffect, Feature, PassReason, SharedCopy};
-use queen_planner::draft::{Draft, Route};
-use queen_planner::overlay::Original;
-use queen_planner::push::{PushFacts, PushPart, PushVerdict};
+use queen_planner_ingest::draft::{Draft, Route};
+use queen_planner_ingest::overlay::Original;
+use queen_planner_ingest::push::{PushFacts, PushPart, PushVerdict};
 use queen_record::ids::{Micros, Offset, PartitionId, QueueId, Tenant, Uuid};
 use queen_state::{DeliveryStatus, Group, LetterEntry, Queue, State, Successor};
 

@@ -3,8 +3,8 @@
 
 use queen_lookup::{Reader, overdue};
 use queen_model::{Effect, Entry, Feature, LinkEffect};
-use queen_planner::draft::{Draft, Route};
-use queen_planner::kv::{Expiry, KvAction};
+use queen_ops::kv::{Expiry, KvAction};
+use queen_planner_ingest::draft::{Draft, Route};
 use queen_record::ids::{EntryIndex, Micros};
 use queen_state::{
     Queue, SUSPENDED_EXPIRY_NAMESPACE, State, TRUNCATIONS_NAMESPACE, truncation_key,

@@ -142,7 +142,7 @@ impl Results {
     pub(crate) fn of_group(&self, queue: QueueNumber, group: &str, now: Micros) -> GroupResults {
         let Some(group) = self.group(queue, group) else { return GroupResults::default() };
         let (recent, recent_seconds) = group.recent.sum(now);
-        queen_api::build!(GroupResults {
+        GroupResults {
             total: group.total,
             job_times: group.job_times,
             recent,
@@ -150,7 +150,7 @@ impl Results {
             longest_lease: Duration::from_micros(group.longest_us[0].max(group.longest_us[1])),
             last_result: Some(group.last_result),
             attempts: group.attempts,
-        })
+        }
     }
 
     pub(crate) fn of_key(&self, queue: QueueNumber, group: &str, key: &str) -> RecentAttempts {

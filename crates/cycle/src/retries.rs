@@ -3,8 +3,8 @@
 use queen_lookup::{Known, Lookup, LookupError};
 use queen_model::{Feature, OnRetriesExhausted, Preset, RetryState};
 use queen_planner::consume::{AckQuestion, DeadMessage, Exhausted, FILED_FROM_AT_ONCE};
-use queen_planner::draft::Draft;
-use queen_planner::overlay::QueueView;
+use queen_planner_ingest::draft::Draft;
+use queen_planner_ingest::overlay::QueueView;
 use queen_record::ids::{Micros, Offset, PartitionId};
 use queen_state::State;
 
@@ -53,19 +53,16 @@ impl Cycle {
     }
 
     /// Sets the number of Raft groups that share this node's memory.
-    #[doc(hidden)]
     pub fn set_raft_groups(&mut self, count: usize) {
         self.retries.defaults.raft_groups = count;
     }
 
     /// While memory is short, schedulers take no more keys than they need to serve their groups.
-    #[doc(hidden)]
     pub fn set_memory_short(&mut self, is_short: bool) {
         self.retries.defaults.is_memory_short = is_short;
     }
 
     /// For tests: lets so few partitions of limited groups join their keys in one plan.
-    #[doc(hidden)]
     pub fn set_fill_step(&mut self, partitions: Option<usize>) {
         self.retries.defaults.fill_step = partitions;
     }

@@ -5,8 +5,8 @@
 
 use std::collections::VecDeque;
 
-use queen_api::{AckStatus, Acks, ConsumeRequest, PopTarget};
-use queen_planner::draft::Draft;
+use queen_api::{AckStatus, Acks, PopRequest, PopTarget};
+use queen_planner_ingest::draft::Draft;
 use queen_record::ids::Micros;
 use queen_state::State;
 
@@ -49,8 +49,7 @@ impl Riders {
         command: Command,
         rest: &mut VecDeque<Command>,
     ) -> Option<Command> {
-        if let (Command::Acknowledge(acks, _), Some(Command::Consume(_, pop, _))) =
-            (&command, rest.front())
+        if let (Command::Ack(acks, _), Some(Command::Pop(_, pop, _))) = (&command, rest.front())
             && pop.may_wait
             && self.acks + acks.items.len() <= ACKS_MAX
             && !makes_entry(cx, draft)
@@ -74,7 +73,7 @@ impl Riders {
     /// Takes the commands of all riders. Their wait does not count as time of their jobs.
     pub(super) fn take(&mut self, now: Micros) -> impl Iterator<Item = Command> + use<> {
         std::mem::take(self).waiting.into_iter().flat_map(move |Rider { since, mut ack, pop }| {
-            if let Command::Acknowledge(acks, _) = &mut ack {
+            if let Command::Ack(acks, _) = &mut ack {
                 let waited_us = u32::try_from(now.0 - since.0).unwrap_or(0);
                 for item in &mut acks.items {
                     item.waited_us = item.waited_us.saturating_add(waited_us);
@@ -95,9 +94,9 @@ fn delays_nothing(
     state: &State,
     now: Micros,
     acks: &Acks,
-    request: &ConsumeRequest,
+    request: &PopRequest,
 ) -> bool {
-    let pop = &request.pop;
+    let pop = request;
     let PopTarget::Queue(name) = &pop.target else { return false };
     let Some(queue) = state.queue(pop.tenant, name) else { return false };
     if (acks.tenant, &acks.group) != (pop.tenant, &pop.group) || queue.group(&pop.group).is_none() {

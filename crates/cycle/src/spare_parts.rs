@@ -6,7 +6,7 @@
 use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
-use queen_planner::push::PushPart;
+use queen_planner_ingest::push::PushPart;
 
 /// Shorter lists are not worth the lock.
 const PARTS_MIN: usize = 8;
@@ -56,7 +56,7 @@ impl Pool {
 
 #[cfg(test)]
 mod tests {
-    use queen_planner::push::{IdsOf, PushPartItem};
+    use queen_planner_ingest::push::{IdsOf, PushPartItem};
     use queen_record::hash::tx_hash;
     use queen_record::ids::{Tenant, Uuid};
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use queen_api::Ack;
 use queen_lookup::{ClaimAnswer, ClaimLookup, ClaimRoom, Lookup, Weight};
-use queen_planner::consume::{Claim, ClaimFrom};
+use queen_planner_ingest::consume::{Claim, ClaimFrom};
 use queen_record::ids::{PartitionId, Tenant};
 use queen_state::State;
 
@@ -54,13 +54,13 @@ fn probes<'a>(
 
 fn probes_of(cx: &mut Context, state: &State, command: &Command) -> Option<Vec<Probe>> {
     Some(match command {
-        Command::Acknowledge(acks, _) => probes(
+        Command::Ack(acks, _) => probes(
             cx,
             state,
             acks.tenant,
             acks.items.iter().filter_map(|it| without_lease(&acks.group, it)),
         ),
-        Command::Commit(transaction, _) => {
+        Command::Transaction(transaction, _) => {
             let cursors =
                 transaction.acks.iter().filter_map(|it| without_lease(&it.group, &it.item));
             probes(cx, state, transaction.tenant, cursors)

@@ -3,10 +3,11 @@
 use queen_api::{
     CycleDone, QueryCycle, QuietClaim, QuietClaimed, QuietStatus, Rollback, RollbackReason,
 };
+use queen_ops::stream::{Registered, Registration, StateOp};
 use queen_planner::consume::{BatchDecision, EngineGroup};
-use queen_planner::draft::Draft;
-use queen_planner::limits::check_names;
-use queen_planner::stream::{self, Registered, Registration, StateOp};
+use queen_planner_ingest::draft::Draft;
+use queen_planner_ingest::limits::check_names;
+use queen_planner_ingest::stream;
 use queen_record::ids::{Micros, Offset, Tenant};
 use queen_state::State;
 

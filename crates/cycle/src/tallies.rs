@@ -6,9 +6,10 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use queen_api::{GroupResults, QueueCounters, QueueTally, RecentAttempts, ResultLog};
 use queen_model::{Effect, Entry, RefusalKind};
-use queen_planner::consume::{Engine, Flow};
-use queen_planner::push::PushPart;
+use queen_ops::consume::Flow;
+use queen_planner::consume::Engine;
 use queen_planner::retention::Cause;
+use queen_planner_ingest::push::PushPart;
 use queen_record::ids::{Micros, PartitionId, Tenant};
 use queen_state::{QueueNumber, State};
 
@@ -41,7 +42,6 @@ pub struct Tallies(
 
 /// The timers that this node has fired as the leader.
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
 pub struct TimersFired {
     /// Timers without a schedule.
     pub once: u64,
@@ -165,9 +165,7 @@ impl Tallies {
         for (queue, counts) in self.2.lock().counts() {
             queues.entry(queue.clone()).or_default().refused = counts.clone().into_iter().collect();
         }
-        let named = |((tenant, queue), counters)| {
-            queen_api::build!(QueueCounters { tenant, queue, ..counters })
-        };
+        let named = |((tenant, queue), counters)| QueueCounters { tenant, queue, ..counters };
         queues.into_iter().map(named).collect()
     }
 

@@ -4,11 +4,13 @@ mod rows;
 
 use queen_api::{CallError, CursorName, LimitScope, LimitsChanged, LimitsPatched};
 use queen_model::{DeliveryLimits, Feature, INTERNAL_TENANT, LimitsPatch, Refusal, Share};
-use queen_planner::catalog::Catalog;
-use queen_planner::consume::{KeyDelay, Throttle};
-use queen_planner::draft::Draft;
-use queen_planner::kv::{self, Expiry, KvAction, KvOp, KvRead, KvResult};
-use queen_planner::limits::check_names;
+use queen_ops::consume::Throttle;
+use queen_ops::kv::{Expiry, KvAction, KvOp, KvRead, KvResult};
+use queen_planner::consume::KeyDelay;
+use queen_planner_ingest::catalog::Catalog;
+use queen_planner_ingest::draft::Draft;
+use queen_planner_ingest::kv;
+use queen_planner_ingest::limits::check_names;
 use queen_record::ids::{Tenant, Uuid};
 use queen_state::{
     KEY_DELAYS_NAMESPACE, LIMIT_CHUNKS_NAMESPACE, LIMITS_NAMESPACE, State, key_delay_row,
@@ -32,10 +34,7 @@ pub struct EncodedPatched {
 impl EncodedPatched {
     /// Decodes the limits.
     pub fn decode(self) -> LimitsPatched {
-        let mut patched = LimitsPatched::default();
-        patched.found = self.found;
-        patched.limits = self.rows.decode().unwrap_or_default();
-        patched
+        LimitsPatched { found: self.found, limits: self.rows.decode().unwrap_or_default() }
     }
 }
 
@@ -70,10 +69,10 @@ pub(super) fn patch_limits(
     draft: &mut Draft<'_>,
     scope: &LimitScope,
     patch: &LimitsPatch,
-    respond: impl FnOnce(Result<EncodedPatched, CallError>) + Send + 'static,
+    reply: Reply<EncodedPatched>,
 ) {
     let result = plan_patch(cx, state, draft, scope, patch).map_err(CallError::from);
-    cx.plans.after_plan(draft, Ready::Done(Box::new(move || respond(result))));
+    cx.plans.after_plan(draft, Ready::Done(Box::new(move || drop(reply.send(result)))));
 }
 
 fn plan_patch(
@@ -231,11 +230,12 @@ fn plan_limits(
         return refuse(format!("limits need cluster version {version}: upgrade every node first"));
     }
     let view = cx.overlay.queue(state, tenant, queue);
-    let mut found = LimitsChanged::default();
-    found.had_limits = before.head.is_some();
-    found.is_queue_unknown = view.is_none();
-    found.is_group_unknown = !group.is_empty()
-        && state.queue(tenant, queue).is_none_or(|row| row.group(group).is_none());
+    let found = LimitsChanged {
+        had_limits: before.head.is_some(),
+        is_queue_unknown: view.is_none(),
+        is_group_unknown: !group.is_empty()
+            && state.queue(tenant, queue).is_none_or(|row| row.group(group).is_none()),
+    };
     let plan = cx.plans.current();
     let id = match (limits, view) {
         (None, None) => return Ok(found),

@@ -15,10 +15,11 @@ mod waiting;
 use queen_api::{CallError, RequestId};
 use queen_cipher::{QueueSealing, Vault, sealed_len_max};
 use queen_model::{Entry, Flag, Refusal};
+use queen_ops::timer::{TimerAction, TimerChange, TimerResult};
 use queen_planner::consume::DiskRoom;
-use queen_planner::draft::Draft;
-use queen_planner::push::{IdsOf, PushPart, PushPartItem};
-use queen_planner::timer::{self, TimerAction, TimerChange, TimerOverlay, TimerResult};
+use queen_planner_ingest::draft::Draft;
+use queen_planner_ingest::push::{IdsOf, PushPart, PushPartItem};
+use queen_planner_ingest::timer::{self, TimerOverlay};
 use queen_record::frame::Frame;
 use queen_record::hash::tx_hash;
 use queen_record::ids::{Micros, Tenant, Uuid};
@@ -53,7 +54,6 @@ const FAILED_PAUSE_US: i64 = 1_000_000;
 
 /// A request that sets and cancels timers.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct TimerChanges {
     /// The caller's tenant.
     pub tenant: Tenant,

@@ -2,10 +2,10 @@
 
 use queen_api::{AckDone, CycleDone, Rollback, RollbackReason};
 use queen_model::Refusal;
-use queen_planner::kv::{KvRefused, KvResult};
-use queen_planner::overlay::Original;
-use queen_planner::push::PushVerdict;
-use queen_planner::timer::TimerResult;
+use queen_ops::kv::{KvRefused, KvResult};
+use queen_ops::timer::TimerResult;
+use queen_planner_ingest::overlay::Original;
+use queen_planner_ingest::push::PushVerdict;
 
 /// The end of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]

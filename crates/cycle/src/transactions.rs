@@ -14,17 +14,17 @@ use queen_api::{
 };
 use queen_lookup::{Known, Lookup, LookupError};
 use queen_model::OpenTransactionId;
-use queen_planner::catalog::{Catalog, GroupTerms};
-use queen_planner::consume::{
-    AckFacts, BundleStep, BundleVerdict, GroupAcks, ItemResult, Passes, QUEUE_MODE,
-};
-use queen_planner::draft::Draft;
-use queen_planner::kv::{self, KvAction, KvOp};
-use queen_planner::limits::{check_names, check_note};
-use queen_planner::overlay::Original;
-use queen_planner::push::{PushFacts, PushPart};
-use queen_planner::timer::TimerChange;
+use queen_ops::kv::{KvAction, KvOp};
+use queen_ops::timer::TimerChange;
+use queen_planner::consume::{AckFacts, BundleStep, BundleVerdict, GroupAcks, ItemResult, Passes};
+use queen_planner_ingest::catalog::{Catalog, GroupTerms};
+use queen_planner_ingest::draft::Draft;
+use queen_planner_ingest::kv;
+use queen_planner_ingest::limits::{check_names, check_note};
+use queen_planner_ingest::overlay::Original;
+use queen_planner_ingest::push::{PushFacts, PushPart};
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant};
+use queen_state::QUEUE_MODE;
 use queen_state::State;
 
 use super::acks::{self, AckFact, AckGroup};

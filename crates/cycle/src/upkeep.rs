@@ -5,9 +5,9 @@ mod retention;
 
 use std::collections::VecDeque;
 
-use queen_planner::draft::Draft;
-use queen_planner::kv;
 use queen_planner::retention::Proposal;
+use queen_planner_ingest::draft::Draft;
+use queen_planner_ingest::kv;
 use queen_record::ids::Micros;
 use queen_state::State;
 

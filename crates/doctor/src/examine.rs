@@ -51,7 +51,7 @@ const MEMBER: [&str; 12] = [
 ///
 /// # Errors
 /// When the directory cannot be listed or read; what is wrong inside of it is in the report.
-pub fn examine_with(
+pub fn examine(
     disk: &Arc<dyn Disk>,
     target: &Target,
     RecoveryOptions { verify_bytes, damage_accepted, skips }: RecoveryOptions<'_>,

@@ -13,8 +13,6 @@
 #![forbid(unsafe_code)]
 
 mod changes;
-#[deprecated(note = "each item names its replacement")]
-pub mod compat;
 mod describe;
 mod examine;
 mod extents;
@@ -24,10 +22,8 @@ mod report;
 mod sealed;
 mod start;
 
-#[expect(deprecated, reason = "released paths")]
-pub use compat::{describe_frame, examine};
 pub use describe::{Described, describe_effect, describe_message, describe_record, describe_row};
-pub use examine::examine_with;
+pub use examine::examine;
 pub use progress::{Progress, Stage};
 pub use report::{Figures, Finding, Report, Severity, Verdict};
 pub use start::{RecoveryOptions, StoreKind, Target, place, start};

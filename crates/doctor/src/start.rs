@@ -8,7 +8,6 @@ use queen_broker::cipher::{EncryptionKey, fingerprint};
 use queen_broker::cycle::hash_window_s;
 use queen_broker::recover::{self, Kind, Opened};
 use queen_io::Disk;
-use queen_model::KINDS_VERSION;
 use queen_raft::{ReplayError, Skip, Skips};
 use queen_record::ids::Micros;
 use queen_store::{Checkpoint, DiskStore, ImageStore};
@@ -93,8 +92,13 @@ pub(crate) fn start_skipping(
         queen_qlog::Options { fsync_threads: 0, ..queen_qlog::Options::new(target.qlog_dir()) };
     let kind = Kind::of(&**disk, &target.dir)?;
     let skips = Skips { named: skips.to_vec(), now_ms: target.now.0 / 1000 };
-    let opened =
-        recover::open_as(disk, &target.dir, &qlog, &mut *store, (kind, KINDS_VERSION, &skips))?;
+    let opened = recover::open(
+        disk,
+        &target.dir,
+        &qlog,
+        &mut *store,
+        recover::Recovery { skips, ..recover::Recovery::new(kind) },
+    )?;
     let window_s = hash_window_s(&opened.state, target.hash_window_min_s);
     let since = target.now.plus_seconds(-window_s);
     opened.qlog.hashes_since(since, &mut |_, _, _, _, _| {})?;

@@ -81,7 +81,6 @@ impl<A> Gate<A> {
     }
 
     /// What this node knows about a group.
-    #[doc(hidden)]
     pub fn state(&self, group: usize) -> Option<&GroupState> {
         self.0.get()?.states.get(group)
     }
@@ -98,7 +97,6 @@ fn closed() -> CallError {
 
 impl<A: Api> Gate<A> {
     /// Opens `other` to the same brokers and group states, if this gate is open.
-    #[doc(hidden)]
     pub fn share_with(&self, other: &Gate<DynApi>) {
         let Some(Open { apis, states, placement }) = self.0.get() else { return };
         other.0.get_or_init(|| Open {

@@ -10,7 +10,6 @@ mod state;
 
 pub use gate::Gate;
 pub use placement::{GROUPS_MAX, InvalidPlacement, Placement, RECORD_TENANT, tenant_named};
-#[doc(hidden)]
 pub use state::{GroupState, Record};
 
 /// The Raft address of a group, given that of group 0. `None` if the text has no port, or the sum is above 65535.

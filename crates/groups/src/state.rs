@@ -10,7 +10,6 @@ use crate::Placement;
 
 /// What this node knows about one group, beside its broker.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct GroupState {
     /// `None` until it has been read.
     pub record: watch::Sender<Option<Record>>,

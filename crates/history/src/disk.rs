@@ -8,7 +8,6 @@ pub(super) const VALUES: usize = 6;
 
 /// Usage of the data volume over some samples.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct DiskUsage {
     /// Number of samples; at least 1.
     pub samples: u64,

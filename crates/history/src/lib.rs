@@ -5,8 +5,6 @@
 //! - H2: it is bounded. Minutes are kept for 7 hours, quarter hours for 26 hours, and hours for the configured days.
 #![forbid(unsafe_code)]
 
-#[deprecated(note = "each item names its replacement")]
-pub mod compat;
 mod disk;
 mod legacy;
 mod node;

@@ -84,7 +84,7 @@ impl QueueHistory {
     ///
     /// # Errors
     /// The file cannot be read.
-    pub fn read_limited(
+    pub fn read(
         &self,
         (from, to): (u32, u32),
         width: u32,

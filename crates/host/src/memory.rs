@@ -9,10 +9,8 @@ use std::time::{Duration, Instant};
 use metrics::Recorder;
 use queen_api::MemoryPressure;
 use queen_api::request_memory::RequestMemory;
-use queen_config::{Environment, NodeSettings, Replicator};
+use queen_config::{Environment, Replicator, Settings};
 
-#[expect(deprecated, reason = "the paths of an earlier release")]
-pub use crate::compat::{fitted_settings, limit_bytes, start_guard};
 use crate::usage::{anonymous_bytes, approximate};
 use idle::IdleRelease;
 
@@ -30,14 +28,14 @@ const HEADROOM_MIB: u64 = 48;
 ///
 /// # Errors
 /// A setting is invalid.
-pub fn read_settings(environment: &Environment) -> anyhow::Result<NodeSettings> {
-    let mut settings = NodeSettings::read(environment)?;
+pub fn read_settings(environment: &Environment) -> anyhow::Result<Settings> {
+    let mut settings = Settings::read(environment)?;
     fit(&mut settings, environment, cgroup::limit_bytes());
     Ok(settings)
 }
 
 /// The memory that one request may take, if the node has a limit.
-pub fn for_requests(settings: &NodeSettings) -> Option<RequestMemory> {
+pub fn for_requests(settings: &Settings) -> Option<RequestMemory> {
     let mut memory = RequestMemory::new(settings.memory_limit()?);
     memory.is_member = settings.replicator != Replicator::Local;
     // Encrypted payloads do not compress, and a body's queues are not known before it is parsed.
@@ -47,7 +45,7 @@ pub fn for_requests(settings: &NodeSettings) -> Option<RequestMemory> {
     Some(memory)
 }
 
-fn fit(settings: &mut NodeSettings, environment: &Environment, cgroup_bytes: Option<u64>) {
+fn fit(settings: &mut Settings, environment: &Environment, cgroup_bytes: Option<u64>) {
     let Some(limit) = settings.memory_limit().into_iter().chain(cgroup_bytes).min() else { return };
     settings.memory_limit_bytes = limit;
     let mib = limit >> 20;
@@ -102,7 +100,7 @@ impl Thresholds {
 /// # Errors
 /// Its thread cannot be started.
 pub fn spawn_guard(
-    settings: &NodeSettings,
+    settings: &Settings,
     recorder: &dyn Recorder,
     publish: impl Fn(MemoryPressure) + Send + 'static,
 ) -> std::io::Result<Sender<()>> {
@@ -178,23 +176,12 @@ mod tests {
     }
 
     #[test]
-    #[expect(deprecated, reason = "it tests a released function")]
-    fn start_guard_returns_none_without_a_limit() {
-        let mut settings = fitted_settings(&Environment::new([]).unwrap()).unwrap();
-        for limit in [0, 1 << 40] {
-            settings.memory_limit_bytes = limit;
-            let guard = start_guard(&settings, &metrics::NoopRecorder, |_| {}).unwrap();
-            assert_eq!(guard.is_some(), limit > 0);
-        }
-    }
-
-    #[test]
     fn defaults_fit_the_lower_limit_and_explicit_values_stay() {
         let pairs =
             [("QUEEN_MEMORY_LIMIT_BYTES", "999999999999"), ("QUEEN_RAFT_ADMIT_MAX_MB", "99")];
         let environment =
             Environment::new(pairs.map(|(name, value)| (name.into(), value.into()))).unwrap();
-        let mut settings = NodeSettings::read(&environment).unwrap();
+        let mut settings = Settings::read(&environment).unwrap();
         fit(&mut settings, &environment, None);
         assert_eq!(settings.log_cache_mb, 512);
         assert_eq!((settings.memory_soft_pct, settings.memory_hard_pct), (80, 90));

@@ -116,7 +116,7 @@ async fn verified<A: Api>(call: &Call<'_, A>) -> Handled {
             )));
         };
         let replaces = replaces.split(',').filter(|it| !it.is_empty()).map(str::to_owned).collect();
-        let found = queen_api::build!(ForeignBackups { count, name, replaces });
+        let found = ForeignBackups { count, name, replaces };
         call.node()?.record_foreign_backups(found, call.deadline()).await?;
     }
     call.node()?.record_backup(call.deadline()).await?;

@@ -278,7 +278,7 @@ fn value(option: &QueueOption, raw: &str) -> Result<OptionValue, String> {
                 _ => "a number".to_owned(),
             });
         }
-        _ => (text(raw).map(OptionValue::from), "a string"),
+        OptionKind::Text => (text(raw).map(OptionValue::from), "a string"),
     };
     value.ok_or_else(|| expected.to_owned())
 }

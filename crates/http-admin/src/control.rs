@@ -159,14 +159,7 @@ fn affecting<A>(
     limit: usize,
 ) -> StopQuery {
     let PauseScope { group, partition, prefix, .. } = scope;
-    queen_api::build!(StopQuery {
-        tenant: Some(call.tenant),
-        queue,
-        group,
-        partition,
-        prefix,
-        limit
-    })
+    StopQuery { tenant: Some(call.tenant), queue, group, partition, prefix, limit }
 }
 
 fn scope_fields(

@@ -68,7 +68,7 @@ async fn list<A: Api>(call: &Call<'_, A>) -> Handled {
     let query = page_query(call)?;
     let (limit, offset) = (query.limit, query.offset);
     let scope = scope_of(call, &query, Purpose::Read)?;
-    let page = call.api()?.browse_dead_letters(DeadLetterRequest::new(query, scope)).await?;
+    let page = call.api()?.list_dead_letters(DeadLetterRequest::new(query, scope)).await?;
     let bytes = page.rows.iter().map(json_len).sum::<u64>() + 128;
     let room = call.room(bytes).await?;
     let response = DeadLettersResponse {

@@ -169,7 +169,7 @@ pub(crate) struct Segments {
 )]
 async fn detail<A: Api>(call: &Call<'_, A>, queue: String) -> Handled {
     let limit = truncation::limit(call, call.options.partitions_max)?;
-    let found = call.api()?.queue_with_totals(call.tenant, queue, limit).await?;
+    let found = call.api()?.queue(call.tenant, queue, limit).await?;
     let Some((detail, _)) = found else { return Err(ApiError::not_found("Queue not found")) };
     let queue = &detail.summary;
     let counts = queue.counts.unwrap_or_default();

@@ -56,7 +56,7 @@ async fn export<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
     call.some_room().await?;
     let page = call
         .api()?
-        .export_messages(ExportRequest::new(selection, cursor))
+        .export(ExportRequest::new(selection, cursor))
         .await?
         .ok_or_else(|| ApiError::not_found("Queue not found"))?;
     if let Some((first, others)) = page.incomplete.split_first() {
@@ -244,9 +244,9 @@ fn items(limits: queen_record::headers::HeaderLimits, body: &[u8]) -> Result<Vec
 fn report(result: Imported) -> Result<ImportReport, ApiError> {
     match result {
         Imported::Report(report) => Ok(*report),
-        Imported::At(position) => Ok(queen_api::build!(ImportReport { position })),
+        Imported::At(position) => Ok(ImportReport { position, ..ImportReport::default() }),
         Imported::BegunWithoutOptions => {
-            Ok(queen_api::build!(ImportReport { lacks_options: true }))
+            Ok(ImportReport { lacks_options: true, ..ImportReport::default() })
         }
         Imported::Busy { partition, group } => Err(ApiError::conflict(
             "partition_busy",
@@ -257,7 +257,9 @@ fn report(result: Imported) -> Result<ImportReport, ApiError> {
                 quoted(&group)
             ),
         )),
-        _ => Err(ApiError::not_found("the import has not begun, or its queue was deleted since")),
+        Imported::NotBegun => {
+            Err(ApiError::not_found("the import has not begun, or its queue was deleted since"))
+        }
     }
 }
 

@@ -12,7 +12,6 @@ use crate::error::ApiError;
 
 /// The operator's limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct FilterOptions {
     /// Those of one filter.
     pub limits: FilterLimits,

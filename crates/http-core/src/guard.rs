@@ -20,7 +20,6 @@ const HEAVY_READ_WAIT: Duration = Duration::from_secs(2);
 
 /// Limits for `App::with_limits`. The default has none.
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
 pub struct LoadLimits {
     /// The memory limit of the process. Buffers for requests and responses are sized to fit it.
     pub memory_bytes: Option<u64>,

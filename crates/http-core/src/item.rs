@@ -73,19 +73,19 @@ impl PushRequestItem<'_> {
     /// The message of a push, by nobody: a trace id is taken and dropped.
     #[inline]
     pub fn of_push(&self) -> NewMessage<'_> {
-        queen_api::build!(NewMessage {
+        NewMessage {
             queue: filled(self.queue.as_ref()).unwrap_or_default(),
             partition: filled(self.partition.as_ref()).unwrap_or(PARTITION_DEFAULT),
             transaction_id: filled(self.transaction_id.as_ref()),
             payload: self.payload.map_or("", |payload| payload.0).as_bytes(),
             headers: self.headers.as_ref().map(|headers| headers.0.block()).unwrap_or_default(),
-        })
+            ..NewMessage::default()
+        }
     }
 
     /// The destination and the headers of a link; `None` without a queue.
     pub fn of_link(&self) -> Option<NewMessage<'_>> {
-        Some(queen_api::build!(NewMessage { payload: b"null", ..self.of_push() }))
-            .filter(|it| !it.queue.is_empty())
+        Some(NewMessage { payload: b"null", ..self.of_push() }).filter(|it| !it.queue.is_empty())
     }
 
     /// Whether a transaction can store it: it has a queue and a payload.
@@ -101,11 +101,7 @@ impl PushRequestItem<'_> {
         let payload = self.payload.or(self.data)?;
         let trace = self.trace_id.and_then(|raw| serde_json::from_str::<Text<'_>>(raw.0).ok());
         let trace_id = trace.and_then(|text| Uuid::parse(&text.0));
-        Some(queen_api::build!(NewMessage {
-            payload: payload.0.as_bytes(),
-            trace_id,
-            ..self.of_push()
-        }))
+        Some(NewMessage { payload: payload.0.as_bytes(), trace_id, ..self.of_push() })
     }
 }
 

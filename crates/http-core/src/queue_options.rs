@@ -75,7 +75,6 @@ pub fn to_json(option: &QueueOption, value: OptionValue) -> Value {
             option.number_text(number).parse().map_or(Value::Null, Value::Number)
         }
         OptionValue::Number(number) => number.into(),
-        _ => Value::Null,
     }
 }
 
@@ -85,7 +84,7 @@ fn typed(option: &QueueOption, is_nullable: bool) -> ObjectBuilder {
         OptionKind::Integer | OptionKind::Unsigned => (Type::Integer, Some(KnownFormat::Int32)),
         OptionKind::Size => (Type::Integer, Some(KnownFormat::Int64)),
         OptionKind::Decimal => (Type::Number, Some(KnownFormat::Double)),
-        _ => (Type::String, None),
+        OptionKind::Text => (Type::String, None),
     };
     ObjectBuilder::new()
         .schema_type(if is_nullable {
@@ -141,7 +140,6 @@ fn unit(option: &QueueOption) -> Option<&'static str> {
     match option.unit? {
         OptionUnit::Seconds => Some("seconds"),
         OptionUnit::Milliseconds => Some("milliseconds"),
-        _ => None,
     }
 }
 
@@ -160,7 +158,7 @@ fn markdown() -> String {
             OptionRange::OneOf(names) => Some(format!("`{}`", names.join("`, `"))),
             OptionRange::Label(max) => Some(format!("at most {max} bytes")),
             OptionRange::Identifier(max) => Some(format!("`[A-Za-z0-9._-]{{0,{max}}}`")),
-            _ => None,
+            OptionRange::Any => None,
         };
         let values: Vec<&str> = unit(option).into_iter().chain(range.as_deref()).collect();
         format!(

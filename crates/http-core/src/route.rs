@@ -11,7 +11,6 @@ use crate::call::Call;
 use crate::error::{ApiError, Handled};
 pub use rules::Rules;
 pub use table::{Endpoint, Serve, Server, Table};
-#[doc(hidden)]
 pub use {axum, utoipa_axum};
 
 /// A method and a path that the server accepts.

@@ -11,8 +11,6 @@ use queen_record::ids::{PartitionId, Uuid};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-#[expect(deprecated, reason = "released paths")]
-pub use crate::compat::{MessageState, status};
 use crate::error::ApiError;
 use crate::read::{Lenient, List, Name, Text};
 use crate::wire::Null;
@@ -223,7 +221,6 @@ pub struct TotalCounts {
 #[derive(Clone, Copy, Serialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 #[schema(as = MessageState)]
-#[non_exhaustive]
 pub enum MessageStatus {
     Pending,
     Processing,

@@ -190,7 +190,7 @@ async fn transaction_id<A: Api>(call: &Call<'_, A>, row: &PartitionLagRow<'_>) -
         wait: std::time::Duration::ZERO,
         bytes_min: 0,
     };
-    let fetched = call.api().ok()?.fetch_messages(request).await.ok()?.pop()?;
+    let fetched = call.api().ok()?.fetch(request).await.ok()?.pop()?;
     let message = fetched.messages.first().filter(|message| message.offset.0 == offset)?;
     Some(String::from_utf8_lossy(&message.transaction_id).into_owned())
 }
@@ -272,7 +272,7 @@ pub(crate) fn cause<A: Api>(
             let missing = || format!("No consumer has polled for it since {since}.");
             (Reason::NoConsumer, None, busy.cloned().unwrap_or_else(missing))
         }
-        _ => (Reason::Ready, None, "Ready for the group's next pop.".to_owned()),
+        LagReason::Ready => (Reason::Ready, None, "Ready for the group's next pop.".to_owned()),
     };
     if status.failure.as_ref().is_some_and(|failure| failure.waits_for_disk) {
         explanation += " It is retried beyond its limits, because the disk had no room to give it up: see queen usage.";
@@ -388,7 +388,7 @@ fn stopped(stop: Stop) -> (&'static str, &'static str) {
             "partition_full",
             "The partition is at its limit of running, retrying and held jobs: spread new jobs over more partitions.",
         ),
-        _ => (
+        Stop::GroupFull => (
             "group_full",
             "The group is at its limit of running, retrying and held jobs: new ones start when some end.",
         ),
@@ -407,7 +407,7 @@ fn limited(throttle: Throttle) -> (Reason, Option<Micros>, String) {
             Some(at),
             format!("A rate limit allows the next delivery at {}.", time(at)),
         ),
-        _ => {
+        Throttle::MaxInFlight => {
             (Reason::MaxInFlight, None, "Its key or its group has reached maxInFlight.".to_owned())
         }
     }

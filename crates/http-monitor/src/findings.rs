@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::StatusCode;
-use queen_api::{Api, CallError, ClusterRole, Place, WorkQuery, WorkReport, build};
+use queen_api::{Api, CallError, ClusterRole, Place, WorkQuery, WorkReport};
 use queen_http_core::call::Call;
 use queen_http_core::error::{self, ApiError, Handled};
 use queen_http_core::guard::check_memory;
@@ -134,13 +134,14 @@ async fn report<A: Api>(call: &Call<'_, A>, queue: Option<String>) -> Result<Wor
     }
     // No worker is expected on a cluster that refuses writes.
     if matches!(node.link_status().role, ClusterRole::Standby | ClusterRole::Demoted) {
-        return Ok(build!(WorkReport { observed_seconds: u64::MAX }));
+        return Ok(WorkReport { observed_seconds: u64::MAX, ..WorkReport::default() });
     }
     check_memory(Load::HeavyRead, node.memory_pressure())
         .map_err(|_| unchecked("the leader is short of memory"))?;
     let _slot = call.guard.heavy_read().await.map_err(|_| unchecked("the leader is too busy"))?;
     let api = call.api().map_err(|_| unchecked("the node is starting"))?;
-    let report = api.work(build!(WorkQuery { tenant: Some(call.tenant), queue })).await;
+    let report =
+        api.work(WorkQuery { tenant: Some(call.tenant), queue, ..WorkQuery::default() }).await;
     report.map_err(|error| match error {
         queen_access::Error::Broker(CallError::Timeout(_)) => {
             unchecked("the leader has not read them in time")

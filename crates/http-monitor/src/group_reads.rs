@@ -150,7 +150,7 @@ pub(crate) enum GroupState {
 async fn detail<A: Api>(call: &Call<'_, A>, group: String) -> Handled {
     let kind = kind(call.api()?.kafka_group(call.tenant, &group).as_ref());
     let api = call.api()?;
-    let queues = api.group_limited(call.tenant, group.clone(), call.options.partitions_max).await?;
+    let queues = api.group(call.tenant, group.clone(), call.options.partitions_max).await?;
     if queues.is_empty() {
         return Err(ApiError::not_found("Consumer group not found"));
     }
@@ -220,7 +220,7 @@ async fn lagging<A: Api>(call: &Call<'_, A>) -> Handled {
     let seconds = call.query.integer("minLagSeconds")?.unwrap_or(LAG_SECONDS_DEFAULT).max(0);
     let limit = truncation::limit(call, LAGGING_DEFAULT)?;
     let Limited { value: rows, truncated } =
-        call.api()?.lagging_limited(call.tenant, seconds, limit).await?;
+        call.api()?.lagging(call.tenant, seconds, limit).await?;
     let bytes = 2 + rows.len() * 384;
     let room = call.room(shared::wide(bytes)).await?;
     let api = call.api()?;

@@ -240,9 +240,8 @@ async fn own_queues<A>(call: &Call<'_, A>, range: Range) -> Result<QueuesTold, A
     };
     let tenant = call.tenant.0.0;
     let read = move || {
-        let (steps, truncated) = queues.map_or(Ok((Vec::new(), false)), |queues| {
-            queues.read_limited(range.minutes(), range.width)
-        })?;
+        let (steps, truncated) = queues
+            .map_or(Ok((Vec::new(), false)), |queues| queues.read(range.minutes(), range.width))?;
         let own = |(minute, rows)| {
             let rows = BTreeMap::into_iter(rows).filter(|((of, _), _)| *of == tenant);
             (minute, rows.map(|((_, queue), row)| (queue, row)).collect())

@@ -6,7 +6,7 @@ mod timeline;
 use std::borrow::Cow;
 
 use queen_access::Scoped;
-use queen_api::{Api, DuplicateOf, JobCursor, JobMatch, JobQuery, QUEUE_MODE, build};
+use queen_api::{Api, DuplicateOf, JobCursor, JobMatch, JobQuery, QUEUE_MODE};
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::scope::{Purpose, ScopeFields, ScopeParameters};
@@ -54,14 +54,15 @@ routes! {
 )]
 async fn find<A: Api>(call: &Call<'_, A>) -> Handled {
     let owned = |name| call.query.filled(name).map(|text| text.map(Cow::into_owned));
-    let mut query = build!(JobQuery {
+    let mut query = JobQuery {
         tenant: call.tenant,
         transaction_id: owned("transactionId")?
             .ok_or_else(|| ApiError::bad_request("transactionId is required"))?,
         queue: owned("queue")?,
         group: owned("consumerGroup")?,
         cursor: owned("cursor")?.as_deref().map(parse_cursor).transpose()?,
-    });
+        ..JobQuery::default()
+    };
     let names = (query.queue.as_deref(), query.group.as_deref());
     query.scope = ScopeFields::of_query(call)?.resolve(call, names, Purpose::Read)?;
     let api = call.api()?;
@@ -104,15 +105,15 @@ fn parse_cursor(text: &str) -> Result<JobCursor, ApiError> {
             ApiError::bad_request(format!("invalid cursor {text}: use the previous nextCursor"))
         })?;
     let (traces_until, skips_timer_key) = more.unwrap_or_default();
-    Ok(build!(JobCursor {
+    Ok(JobCursor {
         queue,
         timer,
         partition: PartitionId(partition),
         below,
         has_matched,
         traces_until: traces_until.map(Micros),
-        skips_timer_key
-    }))
+        skips_timer_key,
+    })
 }
 
 fn row<'a, A: Api>(
@@ -170,7 +171,7 @@ fn duplicate_warning(original: DuplicateOf) -> String {
     let cause = match original {
         DuplicateOf::Message(at) => format!("a message with its ID was pushed at {}", time(at)),
         DuplicateOf::Timer(at) => format!("another timer pushes its ID at {}", time(at)),
-        _ => {
+        DuplicateOf::Unchecked => {
             return "The partition has too many recent messages to tell whether deduplication \
                     drops this timer's message."
                 .to_owned();

@@ -70,7 +70,7 @@ async fn keys<A: Api>(call: &Call<'_, A>) -> Handled {
     let partitions = ScopeFields::of_query(call)?.resolve(call, names, Purpose::Watch)?;
     let limit = call.query.integer("limit")?.map_or(LIMIT_DEFAULT, count);
     let offset = call.query.integer("offset")?.map_or(0, count);
-    let query = queen_api::build!(KeyQuery {
+    let query = KeyQuery {
         tenant: call.tenant,
         queue,
         group,
@@ -80,7 +80,8 @@ async fn keys<A: Api>(call: &Call<'_, A>) -> Handled {
         order: order(owned("sort")?.as_deref())?,
         offset,
         limit: clamp("limit", limit, 1, LIMIT_MAX),
-    });
+        ..KeyQuery::default()
+    };
     let api = call.api()?;
     let page = api.keys(query).await?;
     let waiting = page.rows.iter().filter_map(|row| unpolled(row.lag.as_ref()?));

@@ -328,7 +328,7 @@ async fn letters<A: Api>(
         limit: LETTERS_MAX,
         ..DeadLetterQuery::default()
     };
-    let page = call.api()?.browse_dead_letters(query.into()).await?;
+    let page = call.api()?.list_dead_letters(query.into()).await?;
     let of = |name: &str| queues.iter().any(|queue| queue.name == name);
     let (mut reasons, mut partitions) = (BTreeMap::<&str, u64>::new(), BTreeSet::new());
     for letter in page.rows.iter().filter(|letter| of(&letter.queue)) {
@@ -417,7 +417,7 @@ pub(crate) struct Worker<'a> {
 async fn queue<A: Api>(call: &Call<'_, A>, queue: String) -> Handled {
     let is_listed = call.query.boolean("includePartitions")?.unwrap_or(true);
     let limit = if is_listed { truncation::limit(call, call.options.partitions_max)? } else { 0 };
-    let found = call.api()?.queue_with_totals(call.tenant, queue, limit).await?;
+    let found = call.api()?.queue(call.tenant, queue, limit).await?;
     let Some((detail, totals)) = found else { return Err(ApiError::not_found("Queue not found")) };
     let queue = &detail.summary;
     let bytes = 1024 + detail.partitions.len() * 640;

@@ -192,6 +192,6 @@ fn describe(holder: &HeldBy) -> (&'static str, Option<String>) {
         HeldBy::Partitions => ("partitions", None),
         HeldBy::Member(id) => ("member", Some(id.to_string())),
         HeldBy::Standby(name) => ("standby", Some(name.clone())),
-        _ => ("reclaim", None),
+        HeldBy::Reclaim => ("reclaim", None),
     }
 }

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use queen_api::{Api, GroupWorkers, RunningJob, WorkQuery, Worker, build};
+use queen_api::{Api, GroupWorkers, RunningJob, WorkQuery, Worker};
 use queen_http_core::call::Call;
 use queen_http_core::error::Handled;
 use queen_http_core::warning::quoted;
@@ -44,11 +44,12 @@ routes! {
 async fn workers<A: Api>(call: &Call<'_, A>) -> Handled {
     let owned = |name| call.query.filled(name).map(|text| text.map(Cow::into_owned));
     let limit = truncation::limit(call, LIMIT_DEFAULT)?;
-    let query = build!(WorkQuery {
+    let query = WorkQuery {
         tenant: Some(call.tenant),
         queue: owned("queue")?,
         group: owned("consumerGroup")?,
-    });
+        ..WorkQuery::default()
+    };
     let report = call.api()?.workers(query).await?;
     let groups = report.groups.iter().map(|group| WorkerGroup {
         queue: &group.queue,
@@ -174,11 +175,12 @@ impl Busy {
         groups.sort_unstable();
         groups.dedup();
         let (Some(first), Ok(api)) = (groups.first(), call.api()) else { return Self::default() };
-        let query = build!(WorkQuery {
+        let query = WorkQuery {
             tenant: Some(call.tenant),
             queue: groups.iter().all(|it| it.0 == first.0).then(|| first.0.to_owned()),
             group: groups.iter().all(|it| it.1 == first.1).then(|| first.1.to_owned()),
-        });
+            ..WorkQuery::default()
+        };
         let report = api.workers(query).await;
         let report =
             report.inspect_err(|error| tracing::debug!("cannot list the workers: {error}"));

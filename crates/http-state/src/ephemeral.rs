@@ -189,7 +189,7 @@ async fn pop<A: Api>(call: &Call<'_, A>) -> Handled {
     };
     call.some_room().await?;
     let request = EphemeralPop::new(pop.clone(), waits.then_some(wait));
-    let messages = call.api()?.ephemeral_consume(request).await?;
+    let messages = call.api()?.ephemeral_pop(request).await?;
     let receipt = receipt(call, pop, &messages);
     let message_len = |message: &Delivered| {
         let headers = queen_api::headers_json_len(split_headers(&message.payload).1);

@@ -19,8 +19,6 @@ use queen_http_core::wire::{self, ErrorResponse};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-#[expect(deprecated, reason = "a released path")]
-pub use crate::compat::result_fields;
 use crate::kv::show::{KvOperationResult, KvPrecondition};
 use crate::schemas::{KvCondition, KvPutRequest, KvRequest};
 pub use read::{KvOps, riders};

@@ -6,8 +6,6 @@
 #![expect(clippy::option_option, reason = "a field can be absent, null or a value")]
 #![expect(missing_docs, reason = "public only for the other HTTP crates")]
 
-#[deprecated(note = "each item names its replacement")]
-pub mod compat;
 mod ephemeral;
 pub mod kv;
 mod locks;

@@ -220,7 +220,7 @@ async fn cycle<A: Api>(call: &Call<'_, A>, body: &Bytes) -> Handled {
     if request.cycle.settle.is_none() {
         request = request.with_flush(given.group().map(str::to_owned), last_read.time());
     }
-    let answer = api.commit_query_cycle(request, call.deadline()).await?;
+    let answer = api.commit_cycle(request, call.deadline()).await?;
     let response = match answer {
         CycleAnswer::NoQuery => return Err(ApiError::unsuccessful_missing(NO_QUERY)),
         CycleAnswer::NoPartition => return Err(ApiError::unsuccessful_missing(NO_PARTITION)),

@@ -137,7 +137,7 @@ async fn cancel<A: Api>(call: &Call<'_, A>, queue: String, key: String) -> Handl
     responses((status = 200, body = TimerResponse<'static>, description = "The timer with its `payload` in base64, if it exists")),
 )]
 async fn peek<A: Api>(call: &Call<'_, A>, queue: String, key: String) -> Handled {
-    let found = call.api()?.describe_timer(call.tenant, queue.clone(), key.clone()).await?;
+    let found = call.api()?.timer(call.tenant, queue.clone(), key.clone()).await?;
     let response = match &found {
         None => TimerResponse::Absent(TimerAbsent { found: false, queue: &queue, timer_key: &key }),
         Some(timer) => {

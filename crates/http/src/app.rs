@@ -637,7 +637,7 @@ impl<A: Api> App<A> {
         let api = self.gate.group(group)?;
         tokio::select! {
             biased;
-            admission = api.admit_for(tenant, bytes) => Ok(admission?),
+            admission = api.admit(tenant, bytes) => Ok(admission?),
             () = stopping => Err(ApiError::stopping()),
         }
     }

@@ -22,7 +22,6 @@ mod audit;
 mod authorize;
 mod dispatch;
 pub mod fuzzing;
-#[doc(hidden)]
 mod link;
 mod middleware;
 mod router;
@@ -52,8 +51,6 @@ pub use queen_auth::{
     Accepted, AuthError, AuthOptions, Authenticator, Denied, JwksOptions, Keeper, Role, RoleNames,
     Roles, UnknownAlgorithm,
 };
-#[expect(deprecated, reason = "released paths")]
-pub use queen_auth::{Algorithm, Identity};
 pub use queen_groups::Gate;
 pub use queen_http_core::group_filter::FilterOptions;
 pub use queen_http_core::guard::LoadLimits;

@@ -24,7 +24,6 @@ impl Snapshot {
     }
 
     /// Whether the group has a member with this ID.
-    #[doc(hidden)]
     pub fn has_member(&self, id: &str) -> bool {
         self.members.iter().any(|member| member.id == id)
     }

@@ -11,8 +11,6 @@
 #![expect(clippy::big_endian_bytes, reason = "the protocol is big-endian")]
 
 pub mod batch;
-#[deprecated(note = "each item names its replacement")]
-pub mod compat;
 mod compression;
 pub mod envelope;
 mod reader;

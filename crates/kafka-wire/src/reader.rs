@@ -12,7 +12,6 @@ const NAME_BYTES_MAX: usize = 256;
 
 /// Why a request cannot be decoded. The connection is closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum Malformed {
     /// A field, a length or a count goes beyond the end.
     #[error("the request ends in the middle of a field")]

@@ -10,8 +10,6 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 
-#[expect(deprecated, reason = "released paths")]
-pub use crate::compat::{APIS, Request, decode};
 use crate::reader::{Malformed, Read, Reader};
 pub use admin::{
     AlterConfigs, ConfigChange, CreatePartitions, CreateTopics, DescribeConfigs, NewTopic, Resource,
@@ -41,11 +39,6 @@ pub const SASL_HANDSHAKE: i16 = 17;
 pub const API_VERSIONS: i16 = 18;
 
 impl Api {
-    /// For a table in a `static`, where `Clone` cannot be called.
-    pub(crate) const fn copy(&self) -> Self {
-        Self { versions: *self.versions.start()..=*self.versions.end(), ..*self }
-    }
-
     /// The versions that clients are told. Old librdkafka versions use compression only if Produce 0 is among them, and
     /// SASL/PLAIN only if `SaslHandshake` 0 is.
     pub fn advertised(&self) -> RangeInclusive<i16> {
@@ -144,7 +137,6 @@ fn numbered_topic(from: &mut Reader) -> Read<Topic<i32>> {
 
 /// The fields of a request that the broker uses.
 #[derive(Debug)]
-#[non_exhaustive]
 pub enum Incoming {
     Produce(Produce),
     Fetch(FetchTopics),
@@ -236,18 +228,11 @@ impl Header {
 }
 
 /// Decodes a frame without its length prefix. Like Kafka, it ignores bytes after the last known field.
-///
-/// # Errors
-/// [`Malformed`].
-pub fn read(frame: Bytes) -> Result<(Header, Incoming), Malformed> {
-    read_with_epochs(frame).map(|(header, request, _)| (header, request))
-}
-
 /// Also returns the leader epoch of each offset that the request commits, if its version has them.
 ///
 /// # Errors
 /// [`Malformed`].
-pub fn read_with_epochs(frame: Bytes) -> Result<(Header, Incoming, Vec<i32>), Malformed> {
+pub fn read(frame: Bytes) -> Result<(Header, Incoming, Vec<i32>), Malformed> {
     let mut from = Reader::new(frame);
     let (key, version, correlation_id) = (from.i16()?, from.i16()?, from.i32()?);
     let unsupported = Malformed::Unsupported { key, version };
@@ -288,7 +273,7 @@ mod tests {
         let classic = frame(3, 4, &[0, 0, 0, 1, 0, 1, b't', 0]);
         let flexible = frame(3, 9, &[1, 5, 2, 9, 9, 2, 2, b't', 0, 0]);
         for whole in [classic, flexible] {
-            let (header, Incoming::Metadata(request, _)) = read(whole.clone()).unwrap() else {
+            let (header, Incoming::Metadata(request, _), _) = read(whole.clone()).unwrap() else {
                 panic!()
             };
             assert_eq!((header.correlation_id, &*header.client_id), (7, "c"));
@@ -315,7 +300,7 @@ mod tests {
 
     #[test]
     fn only_api_versions_may_be_newer() {
-        let (header, request) = read(frame(API_VERSIONS, 99, &[])).unwrap();
+        let (header, request, _) = read(frame(API_VERSIONS, 99, &[])).unwrap();
         assert!(matches!(request, Incoming::NewerApiVersions) && header.version == 0);
         for (key, version) in [(PRODUCE, 2), (PRODUCE, 13), (21, 3), (-1, 0)] {
             let error = read(frame(key, version, &[])).unwrap_err();

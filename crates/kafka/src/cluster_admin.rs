@@ -93,7 +93,7 @@ async fn sizes(
         } else if count + topic.partitions.unsigned_abs() as usize <= limit / 2 {
             sizes.extend((0..topic.partitions).map(|index| (index, 0)));
         }
-        let queue = call.api.queue_with_totals(call.tenant, name.clone(), SIZES_MAX).await?;
+        let queue = call.api.queue(call.tenant, name.clone(), SIZES_MAX).await?;
         sizes.extend(queue.into_iter().flat_map(|(queue, _)| queue.partitions).filter_map(|it| {
             let index = it.name.parse().ok().filter(|index: &i32| index.to_string() == it.name)?;
             Some((index, it.retained_bytes))

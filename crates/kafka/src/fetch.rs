@@ -229,7 +229,7 @@ async fn wait(
     let bytes = if share.is_some() { as_payloads(min_bytes) } else { 1 };
     let waits = chunks.map(|chunk| {
         let entries = chunk.iter().map(|part| part.entry()).collect();
-        Box::pin(call.api.fetch_messages(FetchRequest {
+        Box::pin(call.api.fetch(FetchRequest {
             tenant: call.tenant,
             entries,
             bytes_max: bytes,
@@ -271,13 +271,7 @@ async fn read(
     let (tenant, wait) = (call.tenant, Duration::ZERO);
     let results = call
         .api
-        .fetch_messages(FetchRequest {
-            tenant,
-            entries,
-            bytes_max: as_payloads(limit),
-            wait,
-            bytes_min: 0,
-        })
+        .fetch(FetchRequest { tenant, entries, bytes_max: as_payloads(limit), wait, bytes_min: 0 })
         .await;
     let results = match results.map_err(Failure::from) {
         Ok(results) => results,

@@ -52,7 +52,7 @@ pub(crate) async fn read(
     is_alone: impl Fn() -> bool,
 ) -> Result<Frame, Closed> {
     let (bytes, share) = read_bytes(from, limits, &is_alone).await?;
-    let decode = || request::read_with_epochs(bytes.clone()).map_err(Closed::because);
+    let decode = || request::read(bytes.clone()).map_err(Closed::because);
     let (mut header, mut request, mut epochs) = decode()?;
     let memory = if header.memory <= FREE_ITEM_BYTES && is_alone() { 0 } else { header.memory };
     let items = if let Some(items) = limits.items.try_take(memory) {

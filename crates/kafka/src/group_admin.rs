@@ -33,7 +33,7 @@ fn stored_type(call: &Call<'_>, group: &str) -> String {
 
 /// The queues on which a group has a cursor or a subscription.
 pub(crate) async fn stored_queues(call: &Call<'_>, group: &str) -> Result<Vec<Arc<str>>, Code> {
-    let queues = call.api.group_limited(call.tenant, group.to_owned(), 1).await;
+    let queues = call.api.group(call.tenant, group.to_owned(), 1).await;
     let queues = queues.map_err(|error| Failure::from(error).of_coordinator())?;
     Ok(queues.into_iter().map(|found| found.value.queue).collect())
 }

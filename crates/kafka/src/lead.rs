@@ -168,7 +168,7 @@ impl Lead {
             let is_active = group.live_members > 0 || committers.contains(&key);
             if is_active && stored.is_none() && group.live_members == 0 {
                 // The group may have been deleted since its commit.
-                let queues = self.api.group_limited(tenant, key.1.clone(), 1).await;
+                let queues = self.api.group(tenant, key.1.clone(), 1).await;
                 if queues.is_ok_and(|queues| queues.is_empty()) {
                     continue;
                 }

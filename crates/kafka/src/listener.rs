@@ -188,7 +188,7 @@ impl Listener {
                 "TLS is required: set the client's security.protocol to SSL or SASL_SSL",
             ));
         }
-        match queen_tls::accept_on_socket(stream, |it| Some(it), Some(tls), None).await {
+        match queen_tls::accept(stream, |it| Some(it), Some(tls), None).await {
             Ok(Handshake::Client(stream)) => Ok(stream),
             Ok(Handshake::Peer(_) | Handshake::Unserved(_)) => Err(Closed::Normally),
             Err(error) => Err(Closed::because(format_args!("the TLS handshake failed: {error}"))),

@@ -61,7 +61,6 @@ async fn verify(
             Err(Closed::because(format_args!("cannot load the identity provider's keys: {cause}")))
         }
         Err(Rejected::Revoked) => Ok(Err("Token has been revoked".to_owned())),
-        Err(_) => Ok(Err("the token cannot be verified".to_owned())),
     }
 }
 

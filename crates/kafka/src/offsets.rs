@@ -19,7 +19,7 @@ use kafka_protocol::messages::{
 };
 use queen_access::Need;
 use queen_api::{
-    Api, Bounds, CommitRequest, PositionSet, Pushes, Reads, Subscribe, TransactionAnswer,
+    Api, Bounds, PositionSet, Pushes, Reads, Subscribe, Transaction, TransactionAnswer,
 };
 use queen_kafka_wire::request::{Commit, CommittedOffset, Member, OffsetFetch, Topic};
 use queen_model::Feature;
@@ -134,9 +134,9 @@ async fn write(call: &Call<'_>, positions: Vec<PositionSet>) -> Result<(), Code>
         return Ok(());
     }
     let (tenant, pushes, request) = (call.tenant, Pushes::Items(&[]), rows::request_id());
-    let mut transaction = CommitRequest::new(tenant, pushes, request);
+    let mut transaction = Transaction::new(tenant, pushes, request);
     (transaction.positions, transaction.positions_may_pass_end) = (positions, true);
-    match call.api.commit(transaction, call.server.options.write_timeout).await {
+    match call.api.transaction(transaction, call.server.options.write_timeout).await {
         Ok(TransactionAnswer::Committed { .. }) => Ok(()),
         // A topic was deleted after the check. The retry names the partitions.
         Ok(_) => Err(Code::CoordinatorLoadInProgress),

@@ -28,7 +28,6 @@ impl Address {
 
 /// The settings. `docs/config-reference.md` describes them under the prefix `QUEEN_KAFKA_`.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Options {
     /// This node's address.
     pub advertised: Address,
@@ -68,7 +67,6 @@ pub struct Options {
 
 /// How clients are authenticated and connections encrypted. The default does neither.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Security {
     /// Requires SASL/PLAIN with a token as the password.
     pub authenticator: Option<Arc<Authenticator>>,

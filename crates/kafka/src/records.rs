@@ -60,15 +60,14 @@ impl Records {
     ) -> impl Iterator<Item = NewMessage<'a>> {
         let mut ids = self.ids.split_terminator(' ');
         let mut headers = self.headers.iter().map(Headers::block);
-        self.envelopes.iter().map(move |payload| {
-            queen_api::build!(NewMessage {
-                queue: &self.topic,
-                partition: &self.partition,
-                transaction_id: ids.next(),
-                payload,
-                producer_sub: subject,
-                headers: headers.next().unwrap_or_default(),
-            })
+        self.envelopes.iter().map(move |payload| NewMessage {
+            queue: &self.topic,
+            partition: &self.partition,
+            transaction_id: ids.next(),
+            payload,
+            producer_sub: subject,
+            headers: headers.next().unwrap_or_default(),
+            ..NewMessage::default()
         })
     }
 }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use queen_api::kafka::NAMESPACE;
 use queen_api::{
-    Api, CommitRequest, DynApi, Expiry, KvAction, KvOp, KvOutcome, KvResult, PositionSet,
-    PushAnswer, Pushes, Reads, RequestId, RollbackReason, TransactionAnswer, TransactionStep,
+    Api, DynApi, Expiry, KvAction, KvOp, KvOutcome, KvResult, PositionSet, PushAnswer, Pushes,
+    Reads, RequestId, RollbackReason, Transaction, TransactionAnswer, TransactionStep,
 };
 use queen_model::OpenTransactionId;
 use queen_record::ids::{Tenant, Uuid};
@@ -75,11 +75,11 @@ impl Rows<'_> {
         row: Option<KvOp>,
     ) -> Result<Vec<PushAnswer>, Failure> {
         let (id, adds) = (step.0, step.1 == TransactionStep::Add);
-        let mut request = CommitRequest::new(self.tenant, pushes, request_id());
+        let mut request = Transaction::new(self.tenant, pushes, request_id());
         (request.step, request.positions, request.kv) =
             (Some(step), positions, Vec::from_iter(row));
         request.positions_may_pass_end = true;
-        match self.api.commit(request, self.timeout).await? {
+        match self.api.transaction(request, self.timeout).await? {
             TransactionAnswer::Committed { pushes, .. } => Ok(pushes),
             TransactionAnswer::KeyRefused(_) => Err(Failure::new(Code::RequestTimedOut, CONFLICT)),
             TransactionAnswer::RolledBack(it) if it.kind().is_cap() => {

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use queen_api::{Api, CommitRequest, PositionSet, Pushes, Reads, TransactionAnswer};
+use queen_api::{Api, PositionSet, Pushes, Reads, Transaction, TransactionAnswer};
 use queen_kafka_coordinator::Order;
 use queen_kafka_wire::batch::Sequence;
 use queen_kafka_wire::request::{Member, Producer, Topic};
@@ -225,15 +225,14 @@ async fn store(
     for batch in &stage.batches {
         items.extend(batch.items(call.caller.subject.as_deref()));
     }
-    let mut transaction =
-        CommitRequest::new(call.tenant, Pushes::Items(&items), rows::request_id());
+    let mut transaction = Transaction::new(call.tenant, Pushes::Items(&items), rows::request_id());
     transaction.positions = stage.positions().cloned().collect();
     // The offsets were checked when they were staged.
     transaction.positions_may_pass_end = true;
     transaction.kv =
         vec![Row { state: State::Committed, ..row }.put(&producer.transactional_id, version)?];
-    let _admitted = call.api.admit_for(call.tenant, transaction.pushes.bytes()).await?;
-    Ok(match call.api.commit(transaction, call.server.options.write_timeout).await? {
+    let _admitted = call.api.admit(call.tenant, transaction.pushes.bytes()).await?;
+    Ok(match call.api.transaction(transaction, call.server.options.write_timeout).await? {
         TransactionAnswer::Committed { .. } => {
             call.server.metrics.produced.increment(stage.records as u64);
             let groups: BTreeSet<_> = stage.positions().map(|position| &position.group).collect();

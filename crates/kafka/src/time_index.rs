@@ -177,8 +177,7 @@ impl Lookup<'_> {
             wait: Duration::ZERO,
             bytes_min: 0,
         };
-        let fetched =
-            call.api.fetch_messages(request).await.map_err(|error| Failure::from(error).code)?;
+        let fetched = call.api.fetch(request).await.map_err(|error| Failure::from(error).code)?;
         let fetched = fetched.first().ok_or(RETRY)?;
         let next = match (fetched.error, fetched.messages.last()) {
             (Some(FetchError::Damaged), _) => return Err(Code::KafkaStorageError),

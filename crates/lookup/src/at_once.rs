@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use queen_planner::consume::{Claim, ClaimFrom};
+use queen_planner_ingest::consume::{Claim, ClaimFrom};
 use queen_qlog::{Allowance, ReadError, ReadLimit, StoredRecord};
 use queen_record::ids::Offset;
 

@@ -51,7 +51,6 @@ impl Budget {
 }
 
 /// The bytes of the budget that one read holds, until this is dropped.
-#[doc(hidden)]
 pub struct Reservation<'a> {
     budget: &'a Budget,
     bytes: u64,
@@ -106,13 +105,11 @@ pub(crate) type Reserved<'a> = (Vec<StoredRecord>, Reservation<'a>);
 
 impl Reader {
     /// Lowers the bytes that all reads together may hold.
-    #[doc(hidden)]
     pub fn limit_reads(&self, bytes_max: u64) {
         self.budget.books.lock().bytes_max = bytes_max.min(BYTES_MAX);
     }
 
     /// The reservation of records that come from memory.
-    #[doc(hidden)]
     pub fn empty_reservation(&self) -> Reservation<'_> {
         self.budget.reservation()
     }
@@ -121,7 +118,6 @@ impl Reader {
     ///
     /// # Errors
     /// Damage or I/O.
-    #[doc(hidden)]
     pub fn read(
         &self,
         (log, partition): (LogId, PartitionId),
@@ -135,7 +131,6 @@ impl Reader {
     ///
     /// # Errors
     /// Damage or I/O.
-    #[doc(hidden)]
     pub fn read_sparse(
         &self,
         (log, partition): (LogId, PartitionId),

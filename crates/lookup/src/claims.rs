@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use queen_api::{escaped_len, headers_json_len};
-use queen_planner::consume::{Claim, ClaimFrom, Delivered};
+use queen_planner::consume::Delivered;
+use queen_planner_ingest::consume::{Claim, ClaimFrom};
 use queen_qlog::{Allowance, Damage, ReadError, ReadLimit, StoredRecord};
 use queen_record::compress::{content_size, has_headers};
 use queen_record::frame::FrameReader;

@@ -22,7 +22,6 @@ const READ_MESSAGES: u32 = 16_384;
 
 /// Ranges to evaluate for one group.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Scan {
     /// Names the scan in its result.
     pub ticket: u64,
@@ -48,7 +47,6 @@ impl Scan {
 
 /// Offsets of one partition.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct ScanRange {
     /// The partition.
     pub id: PartitionId,
@@ -74,7 +72,6 @@ impl ScanRange {
 
 /// The result of a [`Scan`].
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Scanned {
     /// That of the scan.
     pub ticket: u64,
@@ -84,7 +81,6 @@ pub struct Scanned {
 
 /// The result for the start of a [`ScanRange`].
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct ScannedRange {
     /// The offsets that were evaluated.
     pub offsets: Range<Offset>,

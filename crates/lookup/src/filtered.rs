@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use queen_api::escaped_len;
-use queen_planner::consume::{Claim, Delivered};
+use queen_planner::consume::Delivered;
+use queen_planner_ingest::consume::Claim;
 use queen_qlog::{Allowance, ReadLimit, StoredRecord};
 use queen_record::frame::FrameReader;
 use queen_record::ids::{Offset, TxHash};
@@ -26,7 +27,6 @@ const HEADERS_JSON_BYTES: u64 = 16;
 
 /// A read for a filtered group.
 #[derive(Debug)]
-#[non_exhaustive]
 pub enum FilterRead {
     /// Evaluates its filter.
     Scan(Scan),

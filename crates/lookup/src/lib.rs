@@ -4,8 +4,6 @@
 mod at_once;
 mod budget;
 mod claims;
-#[deprecated(note = "each item names its replacement")]
-pub mod compat;
 mod decrypt;
 mod evaluate;
 mod filtered;
@@ -13,10 +11,7 @@ mod message;
 mod overdue;
 mod record_cache;
 
-#[doc(hidden)]
 pub use budget::Reservation;
-#[expect(deprecated, reason = "released paths")]
-pub use compat::message_of;
 pub use evaluate::{Scan, ScanRange, Scanned, ScannedRange};
 pub use filtered::{FilterAnswer, FilterRead};
 pub use message::stored_message;
@@ -32,8 +27,8 @@ use hashbrown::HashMap;
 use queen_cipher::{CipherError, Vault};
 use queen_model::MessageMetadata;
 use queen_planner::consume::{AckQuestion, DeadMessage};
-use queen_planner::overlay::Original;
-use queen_planner::push::{HashQuestion, PushFacts};
+use queen_planner_ingest::overlay::Original;
+use queen_planner_ingest::push::{HashQuestion, PushFacts};
 use queen_qlog::{Damage, Qlog, ReadError, ReadLimit, SeqRange, StoredRecord};
 use queen_record::compress::decompress;
 use queen_record::frame::{Frame, FrameReader};
@@ -229,9 +224,8 @@ pub enum Found {
     },
 }
 
-/// A [`Found`], with what that type has no room for.
+/// The result of a lookup, with the metadata that dead letters need.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Answer {
     /// The result of the lookup.
     pub found: Found,
@@ -277,11 +271,6 @@ impl Reader {
 
     fn log(&self, route: QueueId, partition: PartitionId) -> LogId {
         self.qlog.log_of(route, Some(partition))
-    }
-
-    /// Like [`Reader::look_up`], but dead letters that are made from the result lack their metadata.
-    pub fn answer(&self, lookup: Lookup) -> Found {
-        self.look_up(lookup).found
     }
 
     /// Answers a question; may wait for the disk.

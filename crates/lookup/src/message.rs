@@ -13,7 +13,7 @@ pub fn stored_message(
     frame: &Frame<'_>,
     created: Micros,
 ) -> StoredMessage {
-    queen_api::build!(StoredMessage {
+    StoredMessage {
         offset,
         id: frame.id,
         transaction_id: frames.slice_ref(frame.transaction_id.as_bytes()),
@@ -22,5 +22,5 @@ pub fn stored_message(
         headers: frame.headers.into(),
         data: frames.slice_ref(frame.data),
         created,
-    })
+    }
 }

@@ -1,14 +1,13 @@
 //! What expiry by age would delete at once, although no consumer has finished it. After a restore, that is the backlog that
 //! was saved.
 
-use queen_planner::overlay::Overlay;
 use queen_planner::retention::{Cutoffs, RetentionTerms, holds};
+use queen_planner_ingest::overlay::Overlay;
 use queen_qlog::{Qlog, ReadError};
 use queen_record::ids::{Micros, Offset};
 use queen_state::{Queue, State};
 
 /// The overdue data of one queue.
-#[non_exhaustive]
 pub struct Overdue<'s> {
     /// The queue.
     pub queue: &'s Queue,

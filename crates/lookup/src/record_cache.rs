@@ -35,7 +35,6 @@ pub(crate) enum Access {
 
 /// The counters of the cache.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct CacheUsage {
     /// The memory that it holds.
     pub bytes: u64,
@@ -45,9 +44,6 @@ pub struct CacheUsage {
 
 /// The next messages of the readers that have stopped inside a record.
 pub struct Unpacked(Mutex<Windows>);
-
-// The released type has this trait, which the lock does not implement.
-impl std::panic::RefUnwindSafe for Unpacked {}
 
 impl Unpacked {
     pub(crate) fn new() -> Self {

@@ -89,7 +89,7 @@ pub fn run(
         );
         return args.write(|cursor| {
             let source = ExportSource::Backup;
-            let page = queen_views::export_page(&views, source, &selection, id, cursor.as_deref());
+            let page = queen_views::export(&views, source, &selection, id, cursor.as_deref());
             let page = page.map_err(|error| Failure::said(error.to_string()))?;
             page.map(|page| page.lines).ok_or_else(missing)
         });

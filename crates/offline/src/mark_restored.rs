@@ -8,7 +8,7 @@ use queen_cli::backup::said;
 use queen_cli::failure::Failure;
 use queen_cli::output::Output;
 use queen_cli::{counted, ended, escape, note};
-use queen_config::{Environment, NodeSettings};
+use queen_config::{Environment, Settings};
 use queen_groups::layout;
 use queen_io::{Disk, RealDisk, ScratchDisk};
 use queen_record::ids::Tenant;
@@ -31,13 +31,8 @@ pub struct Args {
     dir: PathBuf,
 }
 
-/// Runs the command.
-pub fn run(args: &Args) -> ExitCode {
-    run_with(args, &Environment::default())
-}
-
-/// The same with the settings that the node will have.
-pub fn run_with(args: &Args, environment: &Environment) -> ExitCode {
+/// Runs the command with the settings that the node will have.
+pub fn run(args: &Args, environment: &Environment) -> ExitCode {
     ended(mark_stopped(&lock::resolved(&args.dir), environment))
 }
 
@@ -92,7 +87,7 @@ fn overdue_lines(
 ) -> anyhow::Result<Vec<String>> {
     let disk: Arc<dyn Disk> = Arc::new(ScratchDisk::new(Arc::new(RealDisk), &target.dir));
     let opened = queen_doctor::start(&disk, target)?;
-    let letter_age_s = NodeSettings::read(environment)?.dlq_max_age_s;
+    let letter_age_s = Settings::read(environment)?.dlq_max_age_s;
     let found = queen_lookup::overdue(&opened.state, &opened.qlog, target.now, letter_age_s)?;
     let line = |it: &queen_lookup::Overdue<'_>| {
         let tenant = if it.queue.tenant == Tenant::DEFAULT {

@@ -14,7 +14,7 @@ use queen_cli::failure::Failure;
 use queen_cli::output::Output;
 use queen_cli::watch::watched;
 use queen_cli::{counted, ended};
-use queen_config::{Environment, NodeSettings};
+use queen_config::{Environment, Settings};
 use queen_groups::layout;
 use queen_io::{Disk, RealDisk};
 use queen_record::layout::{LANES_MAX, Layout, SHARDS_MAX, Shards};
@@ -71,7 +71,7 @@ pub fn run(args: &Args, environment: &Environment) -> ExitCode {
 }
 
 fn make(args: &Args, environment: &Environment) -> Result<ExitCode, Failure> {
-    let settings = NodeSettings::read(environment);
+    let settings = Settings::read(environment);
     let settings = settings.map_err(|error| Failure::said(queen_cli::fatal::text(&error)))?;
     let from = doctor::target(&lock::resolved(&args.from), environment)?;
     let _pinned_old = lock::pin(&from.dir)?;

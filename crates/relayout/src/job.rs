@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use queen_broker::StartError;
 use queen_broker::recover::Kind;
-use queen_doctor::{RecoveryOptions, Target, examine_with};
+use queen_doctor::{RecoveryOptions, Target, examine};
 use queen_io::Disk;
 use queen_record::hash::checksum;
 use queen_record::layout::{Layout, Shards};
@@ -243,7 +243,7 @@ fn verdict(
 ) -> Result<queen_doctor::Report, RelayoutError> {
     let dir = &target.dir;
     progress.enter(Stage::Examine, 0);
-    let report = examine_with(disk, target, RecoveryOptions::default(), progress.doctor());
+    let report = examine(disk, target, RecoveryOptions::default(), progress.doctor());
     let mut report = report.map_err(RelayoutError::io(dir, "examine"))?;
     let mark = dir.join(MARK);
     report.findings.retain(|finding| finding.file != mark);

@@ -7,7 +7,7 @@ use queen_api::{CallError, Pushes, RequestId};
 use queen_model::{Feature, Features, Refusal};
 use queen_record::ids::Tenant;
 
-use crate::prepare::{MintIds, Prepared, prepare_pushes};
+use crate::prepare::{MintIds, Prepared, prepare};
 use crate::{Growth, Node, Service};
 
 impl<N: Node> Service<N> {
@@ -34,9 +34,7 @@ impl<N: Node> Service<N> {
         ids: &MintIds<'_>,
     ) -> Result<Prepared, CallError> {
         let sealing = self.data.reader.vault().sealing(&self.data.state);
-        offload(batch.bytes(), || {
-            prepare_pushes(tenant, batch, ids, self.settings.zstd_level, sealing)
-        })
+        offload(batch.bytes(), || prepare(tenant, batch, ids, self.settings.zstd_level, sealing))
     }
 
     /// Refuses headers below cluster version 8.

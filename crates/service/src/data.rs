@@ -53,7 +53,9 @@ impl Data {
         match error {
             CleanupError::Overtaken => {}
             CleanupError::Read(error) => drop(self.damaged(error)),
-            error => tracing::warn!("cannot clean up a partition, will retry: {error}"),
+            error @ CleanupError::Message(..) => {
+                tracing::warn!("cannot clean up a partition, will retry: {error}");
+            }
         }
     }
 }

@@ -11,7 +11,7 @@ use queen_record::ids::Tenant;
 use queen_views::timeline::{EncodedEvent, encode};
 use queen_views::trace_queue::{QUEUE, keeper};
 
-use crate::{Growth, Node, Service, prepare_pushes};
+use crate::{Growth, Node, Service, prepare};
 
 /// How often a batch is sent while partitions of its events are being deleted.
 const TRIES_MAX: usize = 3;
@@ -78,17 +78,18 @@ impl<N: Node> Service<N> {
         let sealing = self.data.reader.vault().sealing(&self.data.state);
         let ids = |count| self.node.mint_ids(count);
         let level = self.settings.zstd_level;
-        let prepared = prepare_pushes(keeper(tenant), Pushes::Items(&items), &ids, level, sealing)?;
+        let prepared = prepare(keeper(tenant), Pushes::Items(&items), &ids, level, sealing)?;
         let subjects = events.iter().map(|event| event.subject).collect();
         Ok(Some(EventPush::new(tenant, subjects, prepared.parts)))
     }
 }
 
 fn message(event: &EncodedEvent) -> NewMessage<'_> {
-    queen_api::build!(NewMessage {
+    NewMessage {
         queue: QUEUE,
         partition: &event.lane,
         transaction_id: Some(&event.id),
         payload: event.body.as_bytes(),
-    })
+        ..NewMessage::default()
+    }
 }

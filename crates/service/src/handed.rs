@@ -2,7 +2,7 @@
 
 use queen_api::{PushAnswer, PushStatus};
 use queen_cycle::PartAnswer;
-use queen_planner::push::{PushPart, PushVerdict};
+use queen_planner_ingest::push::{PushPart, PushVerdict};
 use queen_record::ids::Uuid;
 use smallvec::SmallVec;
 

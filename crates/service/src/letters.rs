@@ -102,9 +102,8 @@ impl<N: Node> Service<N> {
         self.node.read_barrier(deadline).await?;
         let next = Micros(self.data.state.read().last_time().0 + 1);
         let before = *filter.to.insert(filter.to.map_or(next, |to| to.min(next)));
-        let (entries, matched) = self
-            .read(move |data| Ok(views::oldest_letters_in(&data.views, &filter, &scope)))
-            .await?;
+        let (entries, matched) =
+            self.read(move |data| Ok(views::oldest_letters(&data.views, &filter, &scope))).await?;
         let mut done =
             BulkReplayed { matched, replayed: 0, remaining: matched, before, refusal: None };
         let mut entries = entries.into_iter();
@@ -148,16 +147,15 @@ impl<N: Node> Service<N> {
     ) -> Result<Option<ReplayEnd>, CallError> {
         let items: Vec<_> = letters
             .iter()
-            .map(|(found, metadata)| {
-                queen_api::build!(NewMessage {
-                    queue,
-                    partition: &found.partition,
-                    transaction_id: Some(&found.letter.transaction_id),
-                    payload: &found.letter.payload,
-                    producer_sub: metadata.as_ref().and_then(|it| it.producer_sub.as_deref()),
-                    headers: metadata.as_ref().map(|it| it.headers.block()).unwrap_or_default(),
-                    trace_id: metadata.as_ref().and_then(|it| it.trace_id),
-                })
+            .map(|(found, metadata)| NewMessage {
+                queue,
+                partition: &found.partition,
+                transaction_id: Some(&found.letter.transaction_id),
+                payload: &found.letter.payload,
+                producer_sub: metadata.as_ref().and_then(|it| it.producer_sub.as_deref()),
+                headers: metadata.as_ref().map(|it| it.headers.block()).unwrap_or_default(),
+                trace_id: metadata.as_ref().and_then(|it| it.trace_id),
+                ..NewMessage::default()
             })
             .collect();
         let Handed { parts, minted, places } = match self.prepare(tenant, Pushes::Items(&items)) {
@@ -178,7 +176,7 @@ impl<N: Node> Service<N> {
             })
             .collect();
         transaction.copies.clone_from(&places);
-        let command = |reply| Command::Commit(Box::new(transaction), reply);
+        let command = |reply| Command::Transaction(Box::new(transaction), reply);
         Ok(match self.call(deadline, command).await? {
             TransactionOutcome::LetterGone => None,
             TransactionOutcome::KeyRefused(_) | TransactionOutcome::NotThere(_) => {
@@ -239,7 +237,6 @@ impl<N: Node> Service<N> {
     }
 
     /// Deletes the one dead letter that the request names, or else those that it would list.
-    #[doc(hidden)]
     pub async fn remove_requested(
         &self,
         request: queen_api::DeadLetterRequest,
@@ -261,9 +258,8 @@ impl<N: Node> Service<N> {
     ) -> Result<u64, CallError> {
         let (tenant, queue) = (filter.tenant, required_queue(&filter)?);
         self.node.read_barrier(deadline).await?;
-        let ids = self
-            .read(move |data| Ok(views::listed_letters_in(&data.views, &filter, &scope)))
-            .await?;
+        let ids =
+            self.read(move |data| Ok(views::listed_letters(&data.views, &filter, &scope))).await?;
         self.remove_ids((tenant, &queue), &ids, deadline).await
     }
 

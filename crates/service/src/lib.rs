@@ -44,7 +44,7 @@ use tokio::sync::{Semaphore, oneshot};
 pub use data::Data;
 use links::LinkRoom;
 pub use node::{Growth, NoResponse, Node};
-pub use prepare::{Prepared, prepare_pushes};
+pub use prepare::{Prepared, prepare};
 pub use removal::Erasing;
 
 /// Reads that run at once; each may hold some tens of megabytes.
@@ -52,7 +52,6 @@ const READS_MAX: usize = 8;
 
 /// The settings of a [`Service`]. Start from the default and set fields.
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
 pub struct Settings {
     /// Whether the node is a member of a cluster.
     pub is_member: bool,
@@ -108,7 +107,7 @@ impl<N: Node> Service<N> {
         tenant: Tenant,
         bytes: usize,
     ) -> impl Future<Output = Result<Admission, CallError>> {
-        self.admissions.take_for(tenant, bytes)
+        self.admissions.take(tenant, bytes)
     }
 
     /// Builds a command around a new reply channel, submits it and waits for the reply.

@@ -13,8 +13,8 @@ use queen_api::{CallError, NewMessage, Pushes};
 use queen_cipher::{QueueSealing, Sealing};
 use queen_cycle::{note_leaders, take_spare_parts};
 use queen_model::Refusal;
-use queen_planner::limits::{check_names, check_transaction_id};
-use queen_planner::push::{IdsOf, PushPart, PushPartItem};
+use queen_planner_ingest::limits::{check_names, check_transaction_id};
+use queen_planner_ingest::push::{IdsOf, PushPart, PushPartItem};
 use queen_record::compress::{COMPRESS_MIN, PayloadCompressor};
 use queen_record::frame::Frame;
 use queen_record::hash::tx_hash;
@@ -59,7 +59,7 @@ impl Building<'_> {
 /// # Errors
 /// Of the whole push: a refusal, for names or a transactionId over their limits; a fault, when a payload that must be
 /// sealed cannot be.
-pub fn prepare_pushes(
+pub fn prepare(
     tenant: Tenant,
     batch: Pushes<'_>,
     ids: &MintIds<'_>,
@@ -296,14 +296,15 @@ mod tests {
     use crate::tests::ids;
 
     fn item<'a>(queue: &'a str, partition: &'a str, id: Option<&'a str>) -> NewMessage<'a> {
-        queen_api::build!(NewMessage {
+        NewMessage {
             queue,
             partition,
             transaction_id: id,
             payload: b"{}",
             producer_sub: None,
             trace_id: None,
-        })
+            ..NewMessage::default()
+        }
     }
 
     fn split() -> Split<'static> {

@@ -11,8 +11,8 @@ use queen_api::{
     BatchAction, BatchAnswer, CallError, CallErrorKind, Place, PushAnswer, PushStatus, Pushes,
     RequestId,
 };
-use queen_cycle::{Command, PartAnswer, Produced};
-use queen_planner::push::{PushPart, PushVerdict, is_stored_as};
+use queen_cycle::{Command, PartAnswer, Pushed};
+use queen_planner_ingest::push::{PushPart, PushVerdict, is_stored_as};
 use queen_record::ids::{Micros, Tenant, Uuid};
 use tokio::time::Instant;
 
@@ -60,13 +60,13 @@ impl<N: Node> Service<N> {
             let repeated = lost.is_some().then(|| parts.clone());
             let left = until.saturating_duration_since(Instant::now());
             let relayed = if self.node.leader() == Place::Here {
-                let command = |reply| Command::Produce(parts, reply);
+                let command = |reply| Command::Push(parts, reply);
                 Relayed::Planned(self.call(left, command).await)
             } else {
                 fatal_future(pin!(self.relay(&parts, left))).await
             };
             match relayed {
-                Relayed::Planned(Ok(Produced { parts: mut answers, duplicates, .. })) => {
+                Relayed::Planned(Ok(Pushed { parts: mut answers, duplicates, .. })) => {
                     if let Some(parts) = repeated {
                         claim_own(&parts, &mut answers, stored_before);
                     }
@@ -112,7 +112,7 @@ impl<N: Node> Service<N> {
             Box::pin(self.require_headers(deadline)).await?;
         }
         let parts = self.prepare(tenant, batches)?.parts;
-        let command = |reply| Command::ProduceBatches(parts, action, reply);
+        let command = |reply| Command::PushBatches(parts, action, reply);
         let base_offset = |verdicts: Vec<PushVerdict>| match verdicts.first()? {
             PushVerdict::Queued { offset, .. } => Some(*offset),
             PushVerdict::Duplicate(original) => Some(original.offset),

@@ -22,10 +22,10 @@ use queen_cycle::codec::{
     Read, Unread, blob, flag, list, option, put_blob, put_list, put_option, put_verdict, text,
     uuid, verdict,
 };
-use queen_cycle::{Command, Produced};
+use queen_cycle::{Command, Pushed};
 use queen_model::Refusal;
-use queen_planner::limits::check_names;
-use queen_planner::push::{IdsOf, PushPart, PushPartItem, PushVerdict};
+use queen_planner_ingest::limits::check_names;
+use queen_planner_ingest::push::{IdsOf, PushPart, PushPartItem, PushVerdict};
 use queen_record::compress::{CONTENT_MAX, content_size, decompress};
 use queen_record::frame::FrameReader;
 use queen_record::ids::{Tenant, TxHash};
@@ -43,7 +43,7 @@ const UNPACKED_MAX: u64 = CONTENT_MAX;
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Relayed {
     /// It was planned, or failed for good.
-    Planned(Result<Produced, CallError>),
+    Planned(Result<Pushed, CallError>),
     /// Nothing was done: there is another leader.
     NotPlanned,
     /// Nothing was done: the leader encrypts the queue, and what came is not encrypted.
@@ -112,7 +112,7 @@ impl<N: Node> Service<N> {
         if !parts.iter().all(is_sealed) {
             return Relayed::Unsealed;
         }
-        Relayed::Planned(self.call(PLANNED_WITHIN, |reply| Command::Produce(parts, reply)).await)
+        Relayed::Planned(self.call(PLANNED_WITHIN, |reply| Command::Push(parts, reply)).await)
     }
 }
 
@@ -195,7 +195,7 @@ fn put_answer(out: &mut Vec<u8>, relayed: &Relayed) {
     match relayed {
         Relayed::NotPlanned => out.put_u8(0),
         Relayed::Unsealed => out.put_u8(3),
-        Relayed::Planned(Ok(Produced { parts, duplicates, .. })) => {
+        Relayed::Planned(Ok(Pushed { parts, duplicates, .. })) => {
             out.put_u8(if duplicates.is_empty() { 1 } else { 4 });
             put_list(out, parts, |out, answer| match answer {
                 Ok(verdicts) => {
@@ -227,10 +227,12 @@ fn read_answer(mut from: Bytes) -> Read<Relayed> {
     let relayed = match from.try_get_u8()? {
         0 => Relayed::NotPlanned,
         kind @ (1 | 4) => {
-            let mut produced = Produced::default();
-            produced.parts = list(from, |from| {
-                Ok(if flag(from)? { Err(refusal(from)?) } else { Ok(list(from, verdict)?) })
-            })?;
+            let mut produced = Pushed {
+                parts: list(from, |from| {
+                    Ok(if flag(from)? { Err(refusal(from)?) } else { Ok(list(from, verdict)?) })
+                })?,
+                ..Pushed::default()
+            };
             if kind == 4 {
                 produced.duplicates.extend(list(from, |from| {
                     match (from.try_get_u32_le()?, from.try_get_u32_le()?, verdict(from)?) {
@@ -319,11 +321,11 @@ fn error(from: &mut Bytes) -> Read<CallError> {
 
 #[cfg(test)]
 mod tests {
-    use queen_planner::overlay::Original;
+    use queen_planner_ingest::overlay::Original;
     use queen_record::ids::{Micros, Offset, Uuid};
 
     use super::*;
-    use crate::prepare::prepare_pushes;
+    use crate::prepare::prepare;
     use crate::tests::ids;
     use queen_api::{NewMessage, Pushes};
     use queen_cipher::Sealing;
@@ -333,19 +335,18 @@ mod tests {
     }
 
     fn prepared_of(payload: &str) -> Vec<PushPart> {
-        let item = |partition, transaction_id| {
-            queen_api::build!(NewMessage {
-                queue: "q",
-                partition,
-                transaction_id,
-                payload: payload.as_bytes(),
-                producer_sub: None,
-                trace_id: None,
-            })
+        let item = |partition, transaction_id| NewMessage {
+            queue: "q",
+            partition,
+            transaction_id,
+            payload: payload.as_bytes(),
+            producer_sub: None,
+            trace_id: None,
+            ..NewMessage::default()
         };
         let items = [item("a", Some("1")), item("a", None), item("b", None), item("a", Some("1"))];
         let batch = Pushes::Items(&items);
-        prepare_pushes(Tenant::DEFAULT, batch, &ids, 1, Sealing::PLAIN).unwrap().parts
+        prepare(Tenant::DEFAULT, batch, &ids, 1, Sealing::PLAIN).unwrap().parts
     }
 
     fn bytes_of(parts: &[PushPart]) -> Bytes {
@@ -419,7 +420,7 @@ mod tests {
             Refusal::BadRequest("no".to_owned()),
         ];
         let produced = |duplicates: &[((u32, u32), Original)]| {
-            let mut produced = Produced::default();
+            let mut produced = Pushed::default();
             produced.parts.push(Ok(vec![
                 PushVerdict::Queued { offset, id },
                 PushVerdict::Duplicate(original),

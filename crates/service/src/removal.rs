@@ -9,9 +9,9 @@ use queen_api::{
 };
 use queen_cycle::Command;
 use queen_model::{Erasure, Feature, INTERNAL_TENANT, Quota, Refusal, Removed};
+use queen_ops::kafka;
 use queen_planner::cleanup::Trim;
-use queen_planner::kafka;
-use queen_planner::limits::check_names;
+use queen_planner_ingest::limits::check_names;
 use queen_record::hash::tx_hash;
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant, Uuid};
 use queen_state::{ERASURES_NAMESPACE, QUOTAS_NAMESPACE, State};
@@ -114,8 +114,7 @@ impl<N: Node> Service<N> {
             );
             self.call(deadline, |reply| rows::command(vec![op], reply))
         };
-        let mut purged = Purged::default();
-        purged.is_repeated = stored().is_some();
+        let mut purged = Purged { is_repeated: stored().is_some(), ..Purged::default() };
         let row = row.as_deref().filter(|_| !is_dry_run);
         if let Some(row) = row.filter(|_| !purged.is_repeated) {
             store(row, (now, Removed::default()), Some(0)).await?;

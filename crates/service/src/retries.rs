@@ -86,12 +86,12 @@ fn next_step(
             })
         }));
     }
-    let command = queen_api::build!(RetryCommand {
+    let command = RetryCommand {
         tenant: *tenant,
         queue: name.clone(),
         group: group.to_owned(),
         partitions,
         delayed: delayed.into_values().collect(),
-    });
+    };
     Some((command, from))
 }

@@ -19,7 +19,7 @@ impl<N: Node> Service<N> {
     /// Moves a group's cursors; `None` without such a queue or partition.
     pub async fn seek(&self, seek: Seek, deadline: Duration) -> Result<Option<u64>, CallError> {
         let Seek { tenant, group, queue, partition, to } = seek;
-        queen_planner::limits::check_names(&queue, &group)?;
+        queen_planner_ingest::limits::check_names(&queue, &group)?;
         self.node.read_barrier(deadline).await?;
         let mut moved = 0;
         let mut from = Some(PartitionId(0));

@@ -7,7 +7,7 @@ use queen_api::{
 };
 use queen_cycle::{Command, Missing, PartAnswer, RegisterCommand, TransactionOutcome};
 use queen_model::Refusal;
-use queen_planner::limits::check_names;
+use queen_planner_ingest::limits::check_names;
 use queen_record::ids::{Micros, Tenant};
 use queen_state::QUERY_KEY_BYTES_MAX;
 
@@ -59,7 +59,7 @@ impl<N: Node> Service<N> {
         let outcome = self.call(deadline, |reply| {
             (transaction.cycle, transaction.flush_group) = (Some(cycle), group);
             (transaction.request, transaction.flush_read_at) = (request, read_at);
-            Command::Commit(Box::new(transaction), reply)
+            Command::Transaction(Box::new(transaction), reply)
         });
         Ok(match outcome.await? {
             TransactionOutcome::Committed { parts, cycle: Some(done), .. } => {

@@ -10,7 +10,7 @@ use queen_api::{
     Pushes, RequestId, Selection,
 };
 use queen_model::Partitions;
-use queen_planner::limits::REASON_BYTES_MAX;
+use queen_planner_ingest::limits::REASON_BYTES_MAX;
 use queen_record::ids::{Offset, Tenant, Uuid};
 
 use crate::{Erasing, Service};
@@ -23,7 +23,7 @@ const DEADLINE: Duration = Duration::from_secs(3);
 async fn push(service: &Service<Fake>, has_ids: bool) -> Result<Vec<PushAnswer>, CallError> {
     let items = [("a", "1"), ("b", "2"), ("a", "3")].map(|(partition, id)| {
         let transaction_id = has_ids.then_some(id);
-        queen_api::build!(NewMessage { queue: "q", partition, transaction_id, payload: b"1" })
+        NewMessage { queue: "q", partition, transaction_id, payload: b"1", ..NewMessage::default() }
     });
     let request = RequestId { id: Uuid([7; 16]), asked_before: None };
     service.push(Tenant::DEFAULT, Pushes::Items(&items), request, DEADLINE).await

@@ -5,7 +5,7 @@ use std::time::Duration;
 use queen_api::{CallError, RequestId, TimerAction, TimerChange, TimerOp, TimerResult};
 use queen_cycle::{Command, TimerChanges};
 use queen_model::Refusal;
-use queen_planner::limits::check_names;
+use queen_planner_ingest::limits::check_names;
 use queen_record::ids::Tenant;
 
 use crate::keys::{ROW_COPIES, sum_of};

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use queen_api::{CallError, NewMessage, Pushes, QueueChange, RequestId, Trace, TracesOf};
 use queen_cycle::{Command, PreparedTransaction, TransactionOutcome};
 use queen_model::{Refusal, StoredOptions};
-use queen_planner::kv::{Expiry, KvAction, KvOp};
+use queen_ops::kv::{Expiry, KvAction, KvOp};
 use queen_record::hash::tx_hash;
 use queen_record::ids::{Tenant, Uuid};
 use queen_views::trace_queue::{QUEUE, changes, keeper, place};
@@ -38,7 +38,7 @@ impl<N: Node> Service<N> {
         if bytes > max {
             return Err(Refusal::TooLarge { bytes, max }.into());
         }
-        let _room = self.admissions.take_for(tenant, bytes).await?;
+        let _room = self.admissions.take(tenant, bytes).await?;
         if let Some(change) = self.trace_queue_change(tenant) {
             self.configure_queue(change, deadline).await?;
         }
@@ -48,15 +48,14 @@ impl<N: Node> Service<N> {
         let message = Uuid(tx_hash(&of_message.1).0);
         let of_names = names.iter().map(|name| place(&TracesOf::Name(name.clone())));
         let places: Vec<(String, String)> = [of_message].into_iter().chain(of_names).collect();
-        let item = |(partition, id)| {
-            queen_api::build!(NewMessage {
-                queue: QUEUE,
-                partition,
-                transaction_id: Some(id),
-                payload: &body,
-                producer_sub: None,
-                trace_id: Some(message),
-            })
+        let item = |(partition, id)| NewMessage {
+            queue: QUEUE,
+            partition,
+            transaction_id: Some(id),
+            payload: &body,
+            producer_sub: None,
+            trace_id: Some(message),
+            ..NewMessage::default()
         };
         let items: Vec<NewMessage<'_>> =
             places.iter().map(|(partition, id)| item((partition.as_str(), id.as_str()))).collect();
@@ -79,7 +78,7 @@ impl<N: Node> Service<N> {
             transaction.is_own = true;
             transaction.kv = kv;
             transaction.request = request;
-            Command::Commit(Box::new(transaction), reply)
+            Command::Transaction(Box::new(transaction), reply)
         });
         match outcome.await? {
             TransactionOutcome::Committed { .. } => Ok(()),

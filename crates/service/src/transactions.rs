@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use queen_api::{CallError, CommitRequest, TransactionAnswer};
+use queen_api::{CallError, Transaction, TransactionAnswer};
 use queen_cycle::{Command, PartAnswer, TransactionOutcome};
 
 use crate::handed::{Handed, push_answer};
@@ -12,15 +12,15 @@ use crate::{Node, Service, timers};
 #[expect(clippy::missing_errors_doc, reason = "as `Api`")]
 impl<N: Node> Service<N> {
     /// Commits a transaction.
-    pub async fn commit(
+    pub async fn transaction(
         &self,
-        request: CommitRequest<'_>,
+        request: Transaction<'_>,
         deadline: Duration,
     ) -> Result<TransactionAnswer, CallError> {
         let idempotency =
             request.idempotency_key.map(|key| (key, self.settings.idempotency_bytes_max));
         let positions_may_pass_end = request.positions_may_pass_end;
-        let CommitRequest {
+        let Transaction {
             tenant,
             acks,
             pushes,
@@ -52,7 +52,7 @@ impl<N: Node> Service<N> {
         (transaction.kv, transaction.timers, transaction.request) = (kv, timers, request);
         (transaction.idempotency, transaction.step) = (idempotency, step);
         (transaction.positions_may_pass_end, transaction.member) = (positions_may_pass_end, member);
-        let command = |reply| Command::Commit(Box::new(transaction), reply);
+        let command = |reply| Command::Transaction(Box::new(transaction), reply);
         let outcome = self.call(deadline, command).await?;
         Ok(match outcome {
             TransactionOutcome::Committed { acks, parts, kv, timers, .. } => {

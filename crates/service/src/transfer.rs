@@ -13,7 +13,7 @@ use queen_cycle::{Command, ImportStep};
 use queen_model::{
     DlqInsert, INTERNAL_TENANT, Partitions, Patch, QUEUE_OPTIONS, Refusal, StoredOptions,
 };
-use queen_planner::limits::cut_reason;
+use queen_planner_ingest::limits::cut_reason;
 use queen_record::ids::{Micros, PartitionId, Tenant, Uuid};
 use queen_state::{IMPORTS_NAMESPACE, import_row};
 use queen_transfer::{ConsumedRuns, Kind};
@@ -103,7 +103,7 @@ impl<N: Node> Service<N> {
             )
         };
         if let Some(position) = position.filter(|_| !restarts) {
-            return Ok(Some(queen_api::build!(ImportReport { position })));
+            return Ok(Some(ImportReport { position, ..ImportReport::default() }));
         }
         let mut step = new_step(selection.tenant, selection.queue, export);
         (step.groups, step.hidden_groups) = (groups, hidden_groups);
@@ -156,23 +156,22 @@ impl<N: Node> Service<N> {
             items.iter().map(|item| Ok((item, item.check()?))).collect();
         let checked = checked.map_err(Refusal::BadRequest)?;
         let messages = checked.iter().filter(|(item, _)| item.kind == Kind::Message).map(
-            |(item, (id, metadata))| {
-                queen_api::build!(NewMessage {
-                    queue: &queue,
-                    partition: &item.partition,
-                    transaction_id: Some(&item.transaction_id),
-                    payload: item.payload(),
-                    producer_sub: metadata.producer_sub.as_deref(),
-                    trace_id: metadata.trace_id,
-                    headers: metadata.headers.block(),
-                    message_id: *id,
-                })
+            |(item, (id, metadata))| NewMessage {
+                queue: &queue,
+                partition: &item.partition,
+                transaction_id: Some(&item.transaction_id),
+                payload: item.payload(),
+                producer_sub: metadata.producer_sub.as_deref(),
+                trace_id: metadata.trace_id,
+                headers: metadata.headers.block(),
+                message_id: *id,
+                ..NewMessage::default()
             },
         );
         let Prepared { mut parts, places } =
             self.prepare(tenant, Pushes::Items(&messages.collect::<Vec<_>>()))?;
         parts.iter_mut().flat_map(|part| &mut part.items).for_each(|item| item.leader = None);
-        let mut step = queen_api::build!(ImportStep {
+        let mut step = ImportStep {
             tenant,
             export,
             from: Some(from),
@@ -180,8 +179,9 @@ impl<N: Node> Service<N> {
             parts,
             redelivers: batch.redelivers,
             reports: batch.reports,
-            known_letters: letters::known(&self.data.state, (tenant, &queue), export, &items)
-        });
+            known_letters: letters::known(&self.data.state, (tenant, &queue), export, &items),
+            ..ImportStep::default()
+        };
         let sealing = self.data.reader.vault().sealing(&self.data.state).of(tenant, &queue);
         let (mut places, mut by_offset, mut consumed) =
             (places.into_iter(), BTreeMap::new(), BTreeMap::new());
@@ -237,5 +237,5 @@ impl<N: Node> Service<N> {
 }
 
 fn new_step(tenant: Tenant, queue: String, export: Uuid) -> ImportStep {
-    queen_api::build!(ImportStep { tenant, queue, export, reports: true })
+    ImportStep { tenant, queue, export, reports: true, ..ImportStep::default() }
 }

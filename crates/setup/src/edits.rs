@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use queen_config::{Environment, NodeSettings};
+use queen_config::{Environment, Settings};
 use serde_json::{Value, json};
 
 use crate::directory::Directory;
@@ -43,8 +43,7 @@ pub(crate) fn follow_ports(directory: &Directory, plan: &mut Plan) -> Result<()>
         .and_then(|peers| peers.split_once(&own)?.1.split_once('/')?.0.parse().ok());
     plan.raft_port = raft_port.unwrap_or(plan.raft_port);
     given.retain(|name, _| name == "PORT");
-    plan.port =
-        NodeSettings::parse(&Environment::new(given)?).with_context(named)?.port.try_into()?;
+    plan.port = Settings::parse(&Environment::new(given)?).with_context(named)?.port.try_into()?;
     Ok(())
 }
 
@@ -61,7 +60,7 @@ impl Edits {
     }
 
     fn of(given: &Environment) -> Result<Self> {
-        let settings = NodeSettings::parse(given)?;
+        let settings = Settings::parse(given)?;
         let names = [
             &settings.jwt_roles_array_claim,
             &settings.jwt_role_admin,

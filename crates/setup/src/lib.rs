@@ -6,7 +6,6 @@
 mod authority;
 mod callers;
 mod certificates;
-mod compat;
 mod directory;
 mod edits;
 mod host;

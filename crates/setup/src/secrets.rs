@@ -37,8 +37,8 @@ impl Secrets {
         let folders = || hosts.iter().map(|host| host.name.folder());
         for folder in folders().chain([AUTHORITY.to_owned()]) {
             let name = format!("{folder}/{REVOKED}");
-            let mut list = Credentials::default();
-            list.revoked = directory.read_or_empty(&name)?;
+            let list =
+                Credentials { revoked: directory.read_or_empty(&name)?, ..Credentials::default() };
             list.check().context(name)?;
             secrets.revoked.extend(entries(&list.revoked));
         }

@@ -1,7 +1,7 @@
 //! A host's `queen.toml`.
 
 use anyhow::{Context, Result, anyhow, ensure};
-use queen_config::{Environment, NodeSettings};
+use queen_config::{Environment, Settings};
 use toml_edit::{Array, DocumentMut, value};
 
 use crate::plan::{Host, Plan, consists_of};
@@ -11,7 +11,7 @@ const MEMORY_BYTES_MIN: u64 = 128 << 20;
 /// The settings that all hosts of a new installation share.
 pub(crate) fn common(plan: &Plan, memory: &str) -> Result<String> {
     let given = Environment::new([("QUEEN_MEMORY_LIMIT_BYTES".to_owned(), memory.to_owned())])?;
-    let bytes = NodeSettings::read(&given).context("--memory")?.memory_limit_bytes;
+    let bytes = Settings::read(&given).context("--memory")?.memory_limit_bytes;
     ensure!(
         bytes >= MEMORY_BYTES_MIN && consists_of(memory, ". "),
         "--memory must be a size of at least 128MiB, such as 4GiB"

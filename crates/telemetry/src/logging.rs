@@ -5,19 +5,17 @@ mod queue;
 use std::io::{self, Write};
 
 use anyhow::Context;
-use queen_config::NodeSettings;
+use queen_config::Settings;
 use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::{EnvFilter, fmt};
 
-#[expect(deprecated, reason = "the path of an earlier release")]
-pub use crate::compat::start;
 pub use queue::{dropped, flush};
 
 /// Starts logging as the settings say.
 ///
 /// # Errors
 /// The filter does not parse, which the settings have checked, or the writer thread does not start.
-pub fn init(settings: &NodeSettings) -> anyhow::Result<()> {
+pub fn init(settings: &Settings) -> anyhow::Result<()> {
     let filter = EnvFilter::try_new(with_library(&settings.log_filter.0))?;
     queue::start().context("cannot start the log writer thread")?;
     let builder =

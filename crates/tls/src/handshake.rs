@@ -32,7 +32,7 @@ pub async fn starts_with_handshake(stream: &TcpStream) -> io::Result<bool> {
     Ok(first == [HANDSHAKE_RECORD])
 }
 
-/// The result of [`accept_on_socket`].
+/// The result of [`accept`].
 #[derive(Debug)]
 pub enum Handshake<S> {
     /// A client that meets the listener's policy for client certificates.
@@ -50,7 +50,7 @@ pub enum Handshake<S> {
 ///
 /// # Errors
 /// The handshake failed. `UnexpectedEof` means that the client has left.
-pub async fn accept_on_socket<S: AsyncRead + AsyncWrite + Unpin>(
+pub async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
     stream: S,
     socket: fn(&S) -> Option<&TcpStream>,
     clients: Option<&ServerTls>,

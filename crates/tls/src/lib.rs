@@ -3,15 +3,13 @@
 //! [`ServerTls`] is a listener's configuration for clients, and [`PeerTls`] is mutual TLS between nodes. Both keep their
 //! last good files in use when [`Reload::reload`] finds bad ones. A reload affects new connections only.
 //!
-//! A node announces itself with its own ALPN protocol, so [`accept_on_socket`] can serve clients and nodes on one port
+//! A node announces itself with its own ALPN protocol, so [`accept`] can serve clients and nodes on one port
 //! with unrelated certificates and CAs.
 //!
 //! The `testing` feature adds the module `testing`, which generates certificates for tests and benchmarks.
 
 #![forbid(unsafe_code)]
 
-#[deprecated(note = "each item names its replacement")]
-pub mod compat;
 mod ec_key;
 mod handshake;
 mod material;
@@ -25,9 +23,7 @@ pub mod testing;
 #[cfg(test)]
 mod tests;
 
-#[expect(deprecated, reason = "released paths")]
-pub use compat::accept;
-pub use handshake::{Handshake, accept_on_socket, starts_with_handshake};
+pub use handshake::{Handshake, accept, starts_with_handshake};
 pub use peer::{PeerMode, PeerOptions, PeerTls};
 pub use pem::{KeyPairFiles, PemFile, TlsError};
 pub use reload::{Reload, reload_every};

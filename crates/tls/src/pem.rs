@@ -66,7 +66,6 @@ impl PemFile {
     ///
     /// # Errors
     /// As [`PemFile::certificates`].
-    #[doc(hidden)]
     pub fn expiry_times_s(&self) -> Result<Vec<u64>, TlsError> {
         Ok(self.certificates()?.iter().map(|it| Validity::of([it]).until_s).collect())
     }

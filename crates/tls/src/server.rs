@@ -14,7 +14,6 @@ use crate::reload::{Files, Reload, Reloadable};
 
 /// Whether a listener asks clients for a certificate, and from which CAs.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub enum ClientCertificates {
     /// No certificate is requested.
     Ignored,

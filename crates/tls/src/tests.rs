@@ -16,7 +16,7 @@ use crate::rustls::{ClientConfig, HandshakeKind};
 use crate::testing::{Authority, Issued, LOOPBACK, Paths, TlsConnector};
 use crate::{
     ClientCertificates, Handshake, PeerMode, PeerOptions, PeerTls, Reload, ServerTls, TlsError,
-    accept_on_socket,
+    accept,
 };
 
 struct Pki {
@@ -50,7 +50,7 @@ fn server(paths: &Paths, clients: ClientCertificates) -> Result<Arc<ServerTls>, 
 async fn visit(server: &ServerTls, client: &Arc<ClientConfig>) -> io::Result<HandshakeKind> {
     let (near, far) = duplex(1 << 16);
     let serve = async {
-        let accepted = accept_on_socket(far, |_| None, Some(server), None).await;
+        let accepted = accept(far, |_| None, Some(server), None).await;
         if let Ok(Handshake::Client(mut stream)) = accepted {
             stream.write_u8(7).await.unwrap();
         }
@@ -243,7 +243,7 @@ async fn a_client_that_claims_to_be_a_node_needs_a_cluster_certificate() {
         let (near, far) = duplex(1 << 16);
         let connect = TlsConnector::from(Arc::new(client)).connect("::1".try_into().unwrap(), near);
         let (_client, accepted) =
-            tokio::join!(connect, accept_on_socket(far, |_| None, Some(&clients), Some(&peers)));
+            tokio::join!(connect, accept(far, |_| None, Some(&clients), Some(&peers)));
         let is_peer = accepted.ok().map(|accepted| matches!(accepted, Handshake::Peer(_)));
         assert_eq!(is_peer, is_node.then_some(true));
     }

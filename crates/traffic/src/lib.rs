@@ -8,6 +8,5 @@ mod stats;
 
 pub use activity::{Activity, Served, Waiting};
 pub use backlog_history::BacklogHistory;
-#[doc(hidden)]
 pub use fetches::Fetches;
 pub use stats::{HttpStats, add};

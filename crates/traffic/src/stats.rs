@@ -52,7 +52,6 @@ pub struct HttpStats {
     /// Recent backlogs.
     pub backlog: BacklogHistory,
     /// The queues that applications read by offset.
-    #[doc(hidden)]
     pub fetches: Fetches,
 }
 

@@ -10,7 +10,6 @@ const PARTITIONS_MAX: usize = 10_000;
 
 /// For each recent partition, the groups that have consumed all its messages so far.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct ConsumedRuns(BTreeMap<String, Vec<String>>);
 
 impl ConsumedRuns {

@@ -15,7 +15,6 @@ const VERSION: u32 = 1;
 /// A consumer group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct Group {
     /// Group name.
     pub name: String,
@@ -56,7 +55,6 @@ impl Group {
 /// The first line.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-#[non_exhaustive]
 pub struct Header {
     #[serde(rename = "type")]
     kind: Kind,
@@ -165,7 +163,6 @@ pub fn option_to_json(option: &QueueOption, options: &StoredOptions) -> Value {
         OptionValue::Number(number) => {
             option.number_text(number).parse().map_or(Value::Null, Value::Number)
         }
-        _ => Value::Null,
     }
 }
 

@@ -14,7 +14,6 @@ use crate::{GROUPS_MAX, Kind};
 /// A message or a dead letter.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-#[non_exhaustive]
 pub struct Item {
     /// [`Kind::Message`] or [`Kind::DeadLetter`].
     #[serde(rename = "type")]
@@ -32,13 +31,15 @@ pub struct Item {
     /// When the message was appended, or the dead letter was filed. An import ignores it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub created_at: Option<String>,
+    /// The trace ID.
     #[serde(skip_serializing_if = "Option::is_none")]
-    trace_id: Option<String>,
+    pub trace_id: Option<String>,
     /// The subject of the producer's token.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub producer_sub: Option<String>,
+    /// The headers.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    headers: BTreeMap<String, String>,
+    pub headers: BTreeMap<String, String>,
     /// The groups whose position is behind this message.
     #[serde(default, deserialize_with = "group_names", skip_serializing_if = "Vec::is_empty")]
     pub consumed_by: Vec<String>,
@@ -67,11 +68,12 @@ pub struct Item {
     /// Its retries.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retries: Option<u32>,
+    /// The payload's JSON, unless it is in `payload_text`.
     #[serde(default, deserialize_with = "even_null", skip_serializing_if = "Option::is_none")]
-    payload: Option<Box<RawValue>>,
+    pub payload: Option<Box<RawValue>>,
     /// The payload's JSON as a string, if it has line breaks.
     #[serde(skip_serializing_if = "Option::is_none")]
-    payload_text: Option<String>,
+    pub payload_text: Option<String>,
 }
 
 /// Stops at the first name that is too many, so that a long list takes no memory.

@@ -21,7 +21,6 @@ pub const GROUPS_MAX: usize = 10_000;
 /// The `type` of a line.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub enum Kind {
     /// A [`Header`].
     Export,
@@ -53,7 +52,6 @@ impl Kind {
 /// The last line, which shows that nothing is cut off.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-#[non_exhaustive]
 pub struct End {
     /// [`Kind::End`] or [`Kind::More`].
     #[serde(rename = "type")]

@@ -49,15 +49,6 @@ pub fn list_messages(
     views: &Views,
     query: &MessageQuery,
     status: Option<DeliveryStatus>,
-) -> Result<Limited<MessageList>, CallError> {
-    list_messages_in(views, query, status, &Partitions::All)
-}
-
-/// Like [`list_messages`], for the partitions of a scope.
-pub fn list_messages_in(
-    views: &Views,
-    query: &MessageQuery,
-    status: Option<DeliveryStatus>,
     scope: &Partitions,
 ) -> Result<Limited<MessageList>, CallError> {
     let depth = query.offset.saturating_add(query.limit);
@@ -329,7 +320,7 @@ fn row(
         return None;
     }
     let options = &at.queue.options;
-    let row = queen_api::build!(MessageEntry {
+    let row = MessageEntry {
         message: shown.message,
         encrypted: shown.encrypted,
         hash: shown.hash,
@@ -346,6 +337,6 @@ fn row(
         groups: tally.named_groups,
         lease_expires: status::lease_expires(at, offset, now)
             .filter(|_| status == DeliveryStatus::Processing),
-    });
+    };
     Some((row, (status, tally.queue_mode)))
 }

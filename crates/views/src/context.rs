@@ -3,7 +3,7 @@
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::RwLock;
-use queen_api::{CallError, ConsumeRequest, PopRequest, ResultLog};
+use queen_api::{CallError, PopRequest, ResultLog};
 use queen_clock::LeaderClock;
 use queen_lookup::Reader;
 use queen_model::Entry;
@@ -76,24 +76,16 @@ impl Views {
 
     /// Records that a consumer is polling, until the result is dropped.
     pub fn poll(&self, request: &PopRequest) -> Poll<'_> {
-        self.polls.begin(request, None)
-    }
-
-    /// The same, and records who it is.
-    #[doc(hidden)]
-    pub fn poll_of(&self, request: &ConsumeRequest) -> Poll<'_> {
         let holder = request.holder.as_deref().map(|it| (it, request.holder_name_bytes));
-        self.polls.begin(&request.pop, holder)
+        self.polls.begin(request, holder)
     }
 
     /// Records that the holder of a lease is alive.
-    #[doc(hidden)]
     pub fn note_renewal(&self, lease: Uuid) {
         self.polls.note_renewal(lease);
     }
 
     /// Sets where the results of jobs come from. Only the first call has an effect.
-    #[doc(hidden)]
     pub fn set_results(&self, results: Arc<dyn ResultLog>) {
         self.results.get_or_init(|| results);
     }

@@ -14,8 +14,10 @@ pub fn cursor_status(views: &Views, name: &CursorName) -> Option<CursorStatus> {
     let (now, state) = (views.clock.now(), views.state.read());
     let queue = state.queue(name.tenant, &name.queue)?;
     let id = state.partition_named(queue, &name.partition)?;
-    let mut status = CursorStatus::default();
-    status.pause = queue.pauses.covering(&name.group, Some(&name.partition));
+    let mut status = CursorStatus {
+        pause: queue.pauses.covering(&name.group, Some(&name.partition)),
+        ..CursorStatus::default()
+    };
     let group = queue.group(&name.group).filter(|it| state.cursor(id, it.number).is_some());
     let Some(group) = group else { return Some(status) };
     let at = At { state: &state, queue, id, row: state.partition(id)? };
@@ -117,7 +119,6 @@ pub fn is_suspect(
 }
 
 /// Whether the jobs that a group has just leased in a partition are independent of its others.
-#[doc(hidden)]
 #[inline]
 pub fn is_unordered(views: &Views, group: &str, (id, name): (PartitionId, &str)) -> bool {
     // The name spares most pops the lock.

@@ -27,28 +27,15 @@ const LETTER_JSON_MAX: u64 = 600;
 pub fn list_dead_letters(
     views: &Views,
     query: &DeadLetterQuery,
-) -> Result<ListedLetters, CallError> {
-    list_dead_letters_in(views, query, &Partitions::All)
-}
-
-/// Like [`list_dead_letters`], for the partitions of a scope.
-pub fn list_dead_letters_in(
-    views: &Views,
-    query: &DeadLetterQuery,
     scope: &Partitions,
 ) -> Result<ListedLetters, CallError> {
     let (entries, total) = page(views, query, scope);
     let rows = load_with_metadata(views, &entries)?.into_iter().map(dead_letter).collect();
-    Ok(queen_api::build!(ListedLetters { rows, total }))
+    Ok(ListedLetters { rows, total })
 }
 
 /// The ids of the dead letters that [`list_dead_letters`] lists. A limit of `usize::MAX` stands for all pages.
-pub fn listed_letters(views: &Views, query: &DeadLetterQuery) -> Vec<Uuid> {
-    listed_letters_in(views, query, &Partitions::All)
-}
-
-/// Like [`listed_letters`], for the partitions of a scope.
-pub fn listed_letters_in(views: &Views, query: &DeadLetterQuery, scope: &Partitions) -> Vec<Uuid> {
+pub fn listed_letters(views: &Views, query: &DeadLetterQuery, scope: &Partitions) -> Vec<Uuid> {
     if query.limit == usize::MAX {
         let (places, _) = newest(views, query, scope, &targets(views, query));
         return places.into_iter().map(|(_, id, _)| id).collect();
@@ -57,12 +44,7 @@ pub fn listed_letters_in(views: &Views, query: &DeadLetterQuery, scope: &Partiti
 }
 
 /// Up to `query.limit` matching dead letters by partition and offset, and how many match in all.
-pub fn oldest_letters(views: &Views, query: &DeadLetterQuery) -> (Vec<LetterEntry>, usize) {
-    oldest_letters_in(views, query, &Partitions::All)
-}
-
-/// Like [`oldest_letters`], for the partitions of a scope.
-pub fn oldest_letters_in(
+pub fn oldest_letters(
     views: &Views,
     query: &DeadLetterQuery,
     scope: &Partitions,
@@ -201,7 +183,7 @@ fn matches_query(
 }
 
 fn dead_letter((LoadedLetter { letter, partition }, metadata): WithMetadata) -> ListedLetter {
-    queen_api::build!(ListedLetter {
+    ListedLetter {
         id: letter.id,
         queue: letter.queue,
         partition,
@@ -216,11 +198,11 @@ fn dead_letter((LoadedLetter { letter, partition }, metadata): WithMetadata) -> 
         retries: letter.retries,
         failed: letter.failed,
         created: letter.message_id.map(created_of),
-    })
+    }
 }
 
 /// A `UUIDv7` begins with its time.
 fn created_of(id: Uuid) -> Micros {
-    let millis = queen_planner::push::tick_of(id) >> 12;
+    let millis = queen_planner_ingest::push::tick_of(id) >> 12;
     Micros(i64::try_from(millis).unwrap_or(0).saturating_mul(1000))
 }

@@ -29,7 +29,6 @@ type LetterKey = (i64, i64, [u8; 16]);
 
 /// What an export reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ExportSource {
     /// A running node. A partition ends at an open transaction, which may still commit.
     Node,
@@ -87,16 +86,6 @@ struct Source {
 
 /// A page of JSON Lines; `None` if the queue does not exist, or was deleted since the first page. `id` names a new export.
 pub fn export(
-    views: &Views,
-    selection: &Selection,
-    id: Uuid,
-    cursor: Option<&str>,
-) -> Result<Option<Vec<u8>>, CallError> {
-    Ok(export_page(views, ExportSource::Node, selection, id, cursor)?.map(|page| page.lines))
-}
-
-/// The same from either source, with the partitions that end at an open transaction.
-pub fn export_page(
     views: &Views,
     source: ExportSource,
     selection: &Selection,
@@ -162,7 +151,7 @@ pub fn export_page(
             (Kind::More, Some(serde_json::to_string(&cursor).map_err(|error| not_json(&error))?));
     }
     page.write(&end)?;
-    Ok(Some(queen_api::build!(ExportPage { lines: page.lines, incomplete: page.incomplete })))
+    Ok(Some(ExportPage { lines: page.lines, incomplete: page.incomplete }))
 }
 
 fn not_json(error: &serde_json::Error) -> CallError {
@@ -175,11 +164,12 @@ fn header(queue: &Queue, selection: &Selection, stamp: (Uuid, Micros)) -> Header
     header.groups.extend(queue.groups().filter(|group| group.subscription.is_some()).map(
         |group| {
             let filter = group.filter().map(|filter| filter.current().to_json());
-            queen_api::build!(Group {
+            Group {
                 name: group.name.to_string(),
                 conflation: group.conflates(),
-                filter
-            })
+                filter,
+                ..Group::default()
+            }
         },
     ));
     header
@@ -355,7 +345,7 @@ impl Page<'_> {
             };
             (source.at.letter, self.counts.1) =
                 (Some(key_of(&letter)), self.counts.1.saturating_add(1));
-            let item = queen_api::build!(Item {
+            let item = Item {
                 kind: Kind::DeadLetter,
                 partition,
                 offset: u64::try_from(letter.offset).ok(),
@@ -365,7 +355,8 @@ impl Page<'_> {
                 consumer_group: Some(letter.group),
                 error: Some(letter.error),
                 retries: Some(letter.retries),
-            });
+                ..Item::default()
+            };
             self.write_item(
                 item,
                 &letter.payload,
@@ -399,7 +390,7 @@ impl Page<'_> {
         let lacks = |groups: &[String], group: &String| groups.binary_search(group).is_err();
         settled_by.retain(|group| lacks(&consumed_by, group));
         source.at.pinned.retain(|it| lacks(&consumed_by, it) && lacks(&settled_by, it));
-        let item = queen_api::build!(Item {
+        let item = Item {
             partition: source.name.clone(),
             offset: Some(offset.0),
             transaction_id: text(&message.transaction_id),
@@ -411,7 +402,8 @@ impl Page<'_> {
             matched_by: exceptions.groups_at(offset),
             only_for,
             superseded,
-        });
+            ..Item::default()
+        };
         (source.at.next, self.counts.0) = (offset.0 + 1, self.counts.0.saturating_add(1));
         let metadata =
             MessageMetadata::new(message.trace_id, message.producer_sub.as_deref().map(text));

@@ -273,8 +273,7 @@ impl Reading {
     }
 
     fn fail(&mut self, error: FetchError, bounds: Bounds) {
-        self.answer =
-            queen_api::build!(FetchedMessages { messages: Vec::new(), bounds, error: Some(error) });
+        self.answer = FetchedMessages { messages: Vec::new(), bounds, error: Some(error) };
     }
 
     /// Takes the next message if there is room for it; whether there may be room for another.

@@ -14,7 +14,7 @@ mod timers;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, ControlFlow, Range};
 
-use queen_api::{CallError, JobCursor, JobEvent, JobMatch, JobPage, JobQuery, build};
+use queen_api::{CallError, JobCursor, JobEvent, JobMatch, JobPage, JobQuery};
 use queen_lookup::frames_of;
 use queen_qlog::{FoundHash, SeqRange};
 use queen_record::frame::FrameReader;
@@ -81,7 +81,7 @@ pub fn find_job(views: &Views, query: &JobQuery) -> Result<JobPage, CallError> {
         let from = match &query.cursor {
             Some(cursor) if cursor.queue > queue => continue,
             Some(cursor) if cursor.queue == queue => cursor.clone(),
-            _ => build!(JobCursor { queue, timer: Some(String::new()) }),
+            _ => JobCursor { queue, timer: Some(String::new()), ..JobCursor::default() },
         };
         step.page.next = step.scan_queue(from)?;
         if step.page.next.is_some() {
@@ -205,13 +205,14 @@ impl<'a> Step<'a> {
             id: at.id,
             log: self.views.reader.qlog().log_of(target.route(), Some(at.id)),
             hashed: at.row.hashes_start().0..at.row.next_offset().0,
-            blank: build!(JobMatch {
+            blank: JobMatch {
                 queue: target.name.to_string(),
                 partition: at.name().to_owned(),
                 partition_uuid: Some(at.row.uuid),
                 records_events: at.queue.retry.timeline,
                 retry_limit: u32::try_from(at.queue.options.retry_limit).unwrap_or(0),
-            }),
+                ..JobMatch::default()
+            },
             has_tasks: tasks::may_name_task(self.query, at.queue),
         }
     }
@@ -246,7 +247,11 @@ impl<'a> Step<'a> {
             timeline::with_events(self.views, self.query.tenant, &self.query.transaction_id, ids)?;
         for partition in &partitions {
             if partition.id != cursor.partition {
-                cursor = build!(JobCursor { queue: cursor.queue, partition: partition.id });
+                cursor = JobCursor {
+                    queue: cursor.queue,
+                    partition: partition.id,
+                    ..JobCursor::default()
+                };
             }
             let has_events = recorded.contains(&partition.id);
             if self.is_full()
@@ -333,7 +338,7 @@ impl<'a> Step<'a> {
             removed.push(Vec::new());
         }
         for timeline in removed {
-            self.add(build!(JobMatch { timeline, ..partition.blank.clone() }));
+            self.add(JobMatch { timeline, ..partition.blank.clone() });
             cursor.has_matched = true;
         }
         let examined = rest.unwrap_or(start)..end;

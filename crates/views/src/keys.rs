@@ -29,7 +29,6 @@ const REFUSING_S: u64 = 60;
 
 /// When the leader last refused the pushes of a tenant for lack of room.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct RefusedPushes {
     /// By queue and partition.
     pub partitions: Vec<(Arc<str>, String, Micros)>,
@@ -306,7 +305,7 @@ impl<'a> Entry<'a> {
     ) -> Result<KeyRow, CallError> {
         let Self { queue: keyed @ KeyedQueue { target, limits, .. }, key, sum, .. } = *self;
         let now = views.clock.now();
-        let mut row = queen_api::build!(KeyRow {
+        let mut row = KeyRow {
             queue: target.name.clone(),
             key: key.to_owned(),
             separator: limits.separator.clone().unwrap_or_default(),
@@ -324,7 +323,8 @@ impl<'a> Entry<'a> {
                 .filled_by
                 .clone()
                 .filter(|it| it == key || keyed.is_refusing(key, now)),
-        });
+            ..KeyRow::default()
+        };
         row.worker_share = keyed.share_of(key, query);
         let prefix = format!("{key}{}", row.separator);
         row.job_time = keyed.workers.job_time(key, |group| {

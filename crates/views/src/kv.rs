@@ -4,7 +4,7 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 use queen_api::{KvNamespace, KvPage, KvQuery, KvRow};
-use queen_planner::kv::READ_BYTES_MAX;
+use queen_ops::kv::READ_BYTES_MAX;
 use queen_record::ids::Tenant;
 
 use crate::Views;

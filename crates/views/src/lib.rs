@@ -10,8 +10,6 @@ pub mod arrivals;
 mod backlog;
 mod browse;
 mod changed;
-#[deprecated(note = "each item names its replacement")]
-pub mod compat;
 mod context;
 mod control;
 mod dead_letters;
@@ -64,22 +62,14 @@ mod walk;
 mod work;
 mod workers;
 
-pub use browse::{list_messages, list_messages_in};
+pub use browse::list_messages;
 pub use changed::changed;
-#[expect(deprecated, reason = "exported at their old paths")]
-pub use compat::{
-    LimitedWait, dead_letters, demands_with_waits, keys, list_keys, message, messages, search,
-    timer, timers,
-};
 pub use context::{Storage, Views};
 pub use control::{cursor_status, held_partitions, is_suspect, is_unordered, pauses};
-pub use dead_letters::{
-    list_dead_letters, list_dead_letters_in, listed_letters, listed_letters_in, oldest_letters,
-    oldest_letters_in,
-};
+pub use dead_letters::{list_dead_letters, listed_letters, oldest_letters};
 pub use demand::{demand, demands, limits, stored_limits};
 pub use depth::{busy, depth};
-pub use export::{ExportSource, export, export_page};
+pub use export::{ExportSource, export};
 pub use fetch::{Fetch, numbered_bounds, numbered_readable, offsets};
 pub use filters::{excluded_partitions, group_filter, unread, unread_by_queue};
 pub use groups::{group, groups, positions, positions_in};
@@ -93,18 +83,17 @@ pub use open_transactions::open_transactions;
 pub use outcomes::outcomes;
 pub use overview::{labels, liveness, overview};
 pub use partition_ids::{numbered, partition_numbers};
-pub use partition_lag::{partition_lag, partition_lag_in};
+pub use partition_lag::partition_lag;
 pub use polls::{Poll, consumer_activity};
 pub use previews::{consumed_in, keys_in};
 pub use queues::{queue, queues};
 pub use recent::PageLimits;
-pub use search::{search_messages, search_messages_in};
+pub use search::search_messages;
 pub use second_run::{NewGroup, new_groups};
 pub use stored_letters::{LoadedLetter, load_for_replay, load_letters};
 pub use stream_state::{query_summaries, state_partitions};
 pub use streams::query_state;
-pub use timers::{describe_timer, list_timers, timer_count};
+pub use timers::{list_timers, timer, timer_count};
 pub use traces::{trace_names, traced, traces};
 pub use usage::{NodeUsage, usage};
-#[doc(hidden)]
 pub use {work::work, workers::workers};

@@ -107,7 +107,7 @@ fn report(
             queue.letter_entry(queue.dead_letters_at(id, position..=position).next()?.letter.id)
         });
     let status = tally.status(state.is_cancelled(id, newest), letter.is_some());
-    let detail = queen_api::build!(DescribedMessage {
+    let detail = DescribedMessage {
         message: shown.message,
         encrypted: shown.encrypted,
         partition_uuid: row.uuid,
@@ -118,7 +118,7 @@ fn report(
         error: None,
         retries: letter.map_or(0, |entry| entry.header().retries),
         groups: groups.iter().map(|report| report.group.clone()).collect(),
-    });
+    };
     let mut report = MessageReport::new(detail, status, groups);
     if letter.is_none() {
         report.detail.retries = report.live_failures();

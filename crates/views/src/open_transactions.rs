@@ -56,7 +56,6 @@ pub fn open_transactions(
                 });
             found.collect()
         }
-        _ => Vec::new(),
     }
 }
 

@@ -41,7 +41,7 @@ pub fn partition_numbers(
 }
 
 fn millisecond(uuid: Uuid) -> u64 {
-    queen_planner::push::tick_of(uuid) >> 12
+    queen_planner_ingest::push::tick_of(uuid) >> 12
 }
 
 /// The partitions whose UUID has the same millisecond as this one.

@@ -14,14 +14,6 @@ use crate::{Views, backlog, lagging};
 pub fn partition_lag(
     views: &Views,
     query: &PartitionLagQuery,
-) -> Result<Limited<Vec<PartitionLag>>, CallError> {
-    partition_lag_in(views, query, &Partitions::All)
-}
-
-/// Like [`partition_lag`], for the partitions of a scope.
-pub fn partition_lag_in(
-    views: &Views,
-    query: &PartitionLagQuery,
     scope: &Partitions,
 ) -> Result<Limited<Vec<PartitionLag>>, CallError> {
     let Limited { value: rows, truncated } = lagging::select(views, query, Some(scope))?;

@@ -53,14 +53,6 @@ struct Step<'a> {
 pub fn search_messages(
     views: &Views,
     query: &SearchQuery,
-) -> Result<Option<SearchHits>, CallError> {
-    search_messages_in(views, query, &Partitions::All)
-}
-
-/// Like [`search_messages`], for the partitions of a scope.
-pub fn search_messages_in(
-    views: &Views,
-    query: &SearchQuery,
     scope: &Partitions,
 ) -> Result<Option<SearchHits>, CallError> {
     let Some(mut targets) = walk::selected(views, query.tenant, query.queue.as_deref()) else {
@@ -68,7 +60,7 @@ pub fn search_messages_in(
     };
     targets.sort_by(|a, b| a.name.cmp(&b.name));
     let count = || targets.iter().map(|target| retained(views, target, (query, scope))).sum();
-    let page = queen_api::build!(SearchHits { total: query.cursor.is_none().then(count) });
+    let page = SearchHits { total: query.cursor.is_none().then(count), ..SearchHits::default() };
     let matcher = Matcher::new(query);
     let mut step = Step { views, query, scope, matcher, page, work_bytes: 0, match_bytes: 0 };
     for target in &targets {
@@ -199,12 +191,12 @@ impl Step<'_> {
                     self.match_bytes += message.data.len()
                         + message.transaction_id.len()
                         + message.headers.block().as_bytes().len();
-                    self.page.matches.push(queen_api::build!(SearchHit {
+                    self.page.matches.push(SearchHit {
                         queue: target.name.clone(),
                         partition: partition.name.clone(),
                         partition_uuid: partition.uuid,
                         message,
-                    }));
+                    });
                 }
             }
         }

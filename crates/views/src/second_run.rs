@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use queen_api::{
-    CallError, ConsumeRequest, DeliveryStatus, PopTarget, QUEUE_MODE, SecondRun, Subscribe,
+    CallError, DeliveryStatus, PopRequest, PopTarget, QUEUE_MODE, SecondRun, Subscribe,
 };
 use queen_model::Preset;
 use queen_record::ids::{Micros, Offset, PartitionId};
@@ -53,8 +53,8 @@ pub struct NewGroup {
 }
 
 /// The groups that a pop would start on stored messages. Visits no partition.
-pub fn new_groups(views: &Views, request: &ConsumeRequest) -> Vec<NewGroup> {
-    let (pop, state) = (&request.pop, views.state.read());
+pub fn new_groups(views: &Views, request: &PopRequest) -> Vec<NewGroup> {
+    let (pop, state) = (request, views.state.read());
     let new_on = |queue: &Queue, partition: Option<&str>| {
         if queue.group(&pop.group).is_some_and(Group::is_consumer)
             || queue.retry.declared_groups_only
@@ -122,10 +122,11 @@ impl NewGroup {
                 completed.retain(|(_, newest)| first.is_some_and(|(first, _)| first <= *newest));
             }
             if !completed.is_empty() {
-                let mut run = SecondRun::default();
-                run.queue = self.target.name.to_string();
-                run.partition = name;
-                run.completed_by = completed.into_iter().map(|(group, _)| group).collect();
+                let run = SecondRun {
+                    queue: self.target.name.to_string(),
+                    partition: name,
+                    completed_by: completed.into_iter().map(|(group, _)| group).collect(),
+                };
                 return Ok(Some(run));
             }
         }

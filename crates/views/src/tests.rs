@@ -124,8 +124,8 @@ fn backlog_of(partitions: u64, groups: u64) -> Vec<Effect> {
 
 /// Allows each key one lease, and the first `named` keys two.
 fn limits(group: &str, separator: &str, named: u64, version: u64) -> Effect {
-    let mut limits = DeliveryLimits::default();
-    limits.separator = Some(separator.to_owned());
+    let mut limits =
+        DeliveryLimits { separator: Some(separator.to_owned()), ..DeliveryLimits::default() };
     limits.per_key.max_in_flight = Some(1);
     let mut own = KeyLimits::default();
     own.limit.max_in_flight = Some(2);
@@ -248,7 +248,9 @@ fn exported(views: &Views, partitions: Partitions) -> Vec<u64> {
     let mut numbers = Vec::new();
     let mut cursor: Option<String> = None;
     loop {
-        let page = crate::export(views, &selection, NIL, cursor.as_deref()).unwrap().unwrap();
+        let page =
+            crate::export(views, crate::ExportSource::Node, &selection, NIL, cursor.as_deref());
+        let page = page.unwrap().unwrap().lines;
         for line in str::from_utf8(&page).unwrap().lines() {
             let line: serde_json::Value = serde_json::from_str(line).unwrap();
             numbers.extend(line["transactionId"].as_str().map(|it| it.parse::<u64>().unwrap()));

@@ -19,7 +19,6 @@ const ROWS_MAX: usize = 500;
 
 /// An event as a message of the trace queue.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct EncodedEvent {
     /// The tenant of the job.
     pub tenant: Tenant,

@@ -14,7 +14,7 @@ use crate::Views;
 const HELD_ROWS: usize = 2000;
 
 /// A timer with its payload.
-pub fn describe_timer(
+pub fn timer(
     views: &Views,
     tenant: Tenant,
     queue: &str,

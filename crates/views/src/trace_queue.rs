@@ -14,9 +14,6 @@ use queen_record::ids::{PartitionId, Tenant, TxHash, Uuid};
 use queen_state::{Partition, Queue, State};
 use serde_json::value::RawValue;
 
-#[expect(deprecated, reason = "released paths")]
-pub use crate::compat::options;
-
 /// The queue, and the namespace of the names.
 pub const QUEUE: &str = "traces";
 /// Partitions for each way to find a trace: a search looks through one of them.

@@ -31,7 +31,6 @@ const LETTER_BYTES: u64 = 450;
 
 /// What the report needs from other parts of the node.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct NodeUsage {
     /// The member or standby for which the Raft log is held.
     pub laggard: Option<HeldBy>,
@@ -89,8 +88,7 @@ pub fn usage(views: &Views, node: &NodeUsage) -> Result<Usage, CallError> {
     }
     let all_hashes = queues.iter().map(|queue| queue.hashes).sum();
     let visits = (VISITS / queues.len().max(1) as u64).max(QUEUE_VISITS_MIN);
-    let mut usage = Usage::default();
-    usage.log_bytes = qlog.stats().bytes;
+    let mut usage = Usage { log_bytes: qlog.stats().bytes, ..Usage::default() };
     {
         let state = views.state.read();
         for tenant in state.tenants() {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use queen_api::{
     CallError, GroupWork, GroupWorkers, LeasedPartitions, QueueWork, TroubledKey, WholeQueue,
-    WorkQuery, WorkReport, build,
+    WorkQuery, WorkReport,
 };
 use queen_model::DeliveryLimits;
 use queen_record::ids::{Micros, PartitionId};
@@ -21,7 +21,6 @@ use crate::{Views, sampled};
 const LETTERS_MAX: usize = 64;
 
 /// The figures of a large queue are those of its last background walk.
-#[doc(hidden)]
 pub fn work(
     views: &Arc<Views>,
     query: &WorkQuery,
@@ -37,7 +36,8 @@ pub fn work(
     let now = views.clock.now();
     let mut queues = Vec::new();
     for sampled::Figured { target, figures } in &figured {
-        let mut row = build!(QueueWork { tenant: target.tenant, name: target.name.clone() });
+        let mut row =
+            QueueWork { tenant: target.tenant, name: target.name.clone(), ..QueueWork::default() };
         let rule = {
             let state = views.state.read();
             let Some(queue) = target.queue(&state) else { continue };
@@ -62,13 +62,13 @@ pub fn work(
         row.separator = rule.separator;
         queues.push(row);
     }
-    Ok(build!(WorkReport {
+    Ok(WorkReport {
         now,
         are_workers_known: report.is_known,
         observed_seconds: views.polls.observed_seconds(),
         age_seconds: sampled::age_seconds(&figured, now),
         queues,
-    }))
+    })
 }
 
 #[expect(clippy::cast_precision_loss, reason = "a rate")]
@@ -82,13 +82,13 @@ fn whole_queue(
     let is_unread = figures.counts.pending > 0 && !queue.groups().any(Group::is_consumer);
     let results = views.results.get();
     let (pushed, seconds) = results.map(|it| it.pushed(queue.number, now)).unwrap_or_default();
-    build!(WholeQueue {
+    WholeQueue {
         pending: figures.counts.pending,
         unread_seconds: is_unread.then(|| figures.oldest.map_or(0, |it| seconds_since(it, now))),
         dead_letters: queue.dead_letter_count(),
         pushed_per_second: pushed as f64 / observed(views, seconds) as f64,
         is_full: refused.queues.iter().any(|(it, at)| *it == queue.name && is_recent(*at, now)),
-    })
+    }
 }
 
 /// The part of a window in which this node was the leader; at least a second.
@@ -115,7 +115,8 @@ impl Subject<'_> {
         query: &WorkQuery,
     ) -> GroupWork {
         let Self { views, state, queue, group, now, .. } = self;
-        let mut work = build!(GroupWork { workers, troubled: self.troubled(figures) });
+        let mut work =
+            GroupWork { workers, troubled: self.troubled(figures), ..GroupWork::default() };
         work.troubled.retain(|it| shows(query, &queue.name, Some(&it.partition), &group.name));
         if !work.workers.is_whole {
             return work;
@@ -148,7 +149,7 @@ impl Subject<'_> {
         // A walk can be old, and the key may have recovered since.
         let walked = walked.filter_map(|id| self.key_at(id)).filter(|it| it.failure.is_some());
         for key in self.failing_keys().into_iter().chain(walked) {
-            keys.insert(key.key.clone(), build!(TroubledKey { is_failing: true, ..key }));
+            keys.insert(key.key.clone(), TroubledKey { is_failing: true, ..key });
         }
         let delayed = figures.iter().flat_map(|it| it.waits.delayed.values());
         for (id, until) in delayed.filter(|(_, until)| *until > self.now) {
@@ -189,12 +190,13 @@ impl Subject<'_> {
         let attempts = results.map(|it| it.of_key(queue.number, &group.name, key));
         let mut letters = queue.dead_letters_before(None).take(LETTERS_MAX);
         let letter = letters.find(|it| it.group == group.number && it.letter.partition == id);
-        Some(build!(TroubledKey {
+        Some(TroubledKey {
             letter_error: letter.map(|it| it.letter.error.clone()),
             key: key.to_owned(),
             partition: name.to_owned(),
             attempts: attempts.unwrap_or_default(),
             failure: failure.cloned(),
-        }))
+            ..TroubledKey::default()
+        })
     }
 }

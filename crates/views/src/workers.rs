@@ -39,7 +39,6 @@ pub(crate) fn shows(query: &WorkQuery, queue: &str, partition: Option<&str>, gro
 }
 
 /// A row for every selected group. The query's filter hides only workers and jobs.
-#[doc(hidden)]
 pub fn workers(views: &Views, query: &WorkQuery, mut leased: LeasedPartitions) -> WorkerReport {
     let now = views.clock.now();
     let mut pollers = HashMap::<(Tenant, Option<Arc<str>>, Arc<str>), Vec<Seen>>::new();
@@ -70,19 +69,19 @@ pub fn workers(views: &Views, query: &WorkQuery, mut leased: LeasedPartitions) -
             let mut roster = Roster::new(&seen, now);
             roster.add_leases(views, (&target, &group), ids.unwrap_or_default(), (query, &rule));
             let is_whole = shows(query, &target.name, None, &group);
-            groups.push(queen_api::build!(GroupWorkers {
+            groups.push(GroupWorkers {
                 tenant: target.tenant,
                 queue: target.name.clone(),
                 group,
                 is_whole,
                 has_leases: roster.has_leases,
                 workers: roster.finish(is_whole),
-            }));
+            });
         }
     }
     groups.sort_by(|a, b| (a.tenant, &a.queue, &a.group).cmp(&(b.tenant, &b.queue, &b.group)));
     let is_known = views.polls.observed_seconds() >= POLLING_US.unsigned_abs() / 1_000_000;
-    queen_api::build!(WorkerReport { now, is_known, groups })
+    WorkerReport { now, is_known, groups }
 }
 
 /// The workers of one group.
@@ -144,13 +143,13 @@ impl<'a> Roster<'a> {
                         continue;
                     }
                     let offset = if lease.conflated { lease.batch_end } else { cursor.wanted() };
-                    let job = queen_api::build!(RunningJob {
+                    let job = RunningJob {
                         partition: name.to_owned(),
                         key: rule.separator.as_ref().map(|_| rule.key_of(name).to_owned()),
                         offset: log.first(offset).min(lease.batch_end),
                         messages: log.count(offset..Offset(lease.batch_end.0 + 1)),
                         started: lease.acquired,
-                    });
+                    };
                     let origin = cursor.holder().map_or(UNNAMED, |holder| without_port(holder));
                     let name = self.names.get(origin).copied().unwrap_or(origin);
                     let contact = views.polls.last_renewal(lease.worker).unwrap_or(lease.acquired);

@@ -24,12 +24,12 @@ impl<A: Api> Scoped<'_, A> {
     }
 
     /// Needs `consume` for the group on the partition, or on the whole queue.
-    pub async fn ephemeral_consume(self, mut request: EphemeralPop) -> Result<Vec<Delivered>> {
+    pub async fn ephemeral_pop(self, mut request: EphemeralPop) -> Result<Vec<Delivered>> {
         let pop = &request.pop;
         let resource = Resource::filtered(Some(&pop.queue), pop.partition.as_deref());
         self.require(Consume, resource.group(&pop.group))?;
         request.is_confined |= !self.allows(Consume, Resource::queue(&pop.queue).group(&pop.group));
-        Ok(self.api.ephemeral_consume(request).await?)
+        Ok(self.api.ephemeral_pop(request).await?)
     }
 
     /// Needs `consume` for the group on the partition of each message.

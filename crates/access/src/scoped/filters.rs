@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use queen_api::{Api, ConsumeRequest, Filter, FilterChange, GroupDeclaration, PopTarget};
+use queen_api::{Api, Filter, FilterChange, GroupDeclaration, PopRequest, PopTarget};
 use queen_record::ids::Tenant;
 
 use super::Scoped;
@@ -82,8 +82,8 @@ impl<A: Api> Scoped<'_, A> {
 
     /// A filter applies to every partition, so a pop that would store one needs `consume` on all of them. The cycle checks this
     /// again, because the group may be deleted meanwhile.
-    pub(super) fn check_where(self, request: &ConsumeRequest) -> Result<(), Forbidden> {
-        let (pop, Some(_)) = (&request.pop, &request.group_filter) else { return Ok(()) };
+    pub(super) fn check_where(self, request: &PopRequest) -> Result<(), Forbidden> {
+        let (pop, Some(_)) = (request, &request.group_filter) else { return Ok(()) };
         let PopTarget::Partition { queue, .. } = &pop.target else { return Ok(()) };
         if self.api.group_filter(pop.tenant, queue, &pop.group).is_some() {
             return Ok(());

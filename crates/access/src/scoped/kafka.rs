@@ -12,7 +12,6 @@ use super::Scoped;
 /// The row of a group that Kafka clients use.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct KafkaGroup {
     /// Empty if its clients only commit offsets.
     pub protocol_type: String,

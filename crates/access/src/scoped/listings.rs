@@ -50,13 +50,13 @@ impl<A: Api> Scoped<'_, A> {
     }
 
     /// The cursors that the caller may read or consume.
-    pub async fn group_limited(
+    pub async fn group(
         self,
         tenant: Tenant,
         group: String,
         cursors_max: usize,
     ) -> Result<Vec<Limited<GroupOnQueue>>, Error> {
-        let mut queues = self.api.group_limited(tenant, group.clone(), cursors_max).await?;
+        let mut queues = self.api.group(tenant, group.clone(), cursors_max).await?;
         queues.retain_mut(|Limited { value: GroupOnQueue { queue, partitions, .. }, .. }| {
             let allows = |name: Option<&str>| {
                 self.sees_cursors(Resource::filtered(Some(queue), name).group(&group))
@@ -68,13 +68,13 @@ impl<A: Api> Scoped<'_, A> {
     }
 
     /// The cursors that the caller may read or consume.
-    pub async fn lagging_limited(
+    pub async fn lagging(
         self,
         tenant: Tenant,
         seconds_min: i64,
         limit: usize,
     ) -> Result<Limited<Vec<LaggingCursor>>, Error> {
-        let mut found = self.api.lagging_limited(tenant, seconds_min, self.examined(limit)).await?;
+        let mut found = self.api.lagging(tenant, seconds_min, self.examined(limit)).await?;
         found.value.retain(|row| {
             self.sees_cursors(Resource::partition(&row.queue, &row.partition).group(&row.group))
         });

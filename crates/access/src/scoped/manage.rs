@@ -127,7 +127,6 @@ impl<A: Api> Scoped<'_, A> {
     }
 
     /// Needs `manage` on the dead letter's partition, for its group. Returns 0 if it does not exist.
-    #[doc(hidden)]
     pub async fn delete_dead_letter(
         self,
         tenant: Tenant,

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use queen_api::{
-    Ack, AckAnswer, Acks, Api, CommitRequest, ConsumeRequest, Consumed, LeaseExtension, PopRequest,
-    PopTarget, PushAnswer, Pushes, Renewed, RequestId, Seek, TransactionAnswer,
+    Ack, AckAnswer, Acks, Api, LeaseExtension, PopAnswer, PopRequest, PopTarget, PushAnswer,
+    Pushes, Renewed, RequestId, Seek, Transaction, TransactionAnswer,
 };
 use queen_record::ids::{Micros, Tenant};
 
@@ -16,7 +16,7 @@ use crate::{Error, Forbidden};
 
 impl<A: Api> Scoped<'_, A> {
     /// Needs `produce` on each partition.
-    pub async fn produce(
+    pub async fn push(
         self,
         tenant: Tenant,
         batch: Pushes<'_>,
@@ -24,10 +24,10 @@ impl<A: Api> Scoped<'_, A> {
         deadline: Duration,
     ) -> Result<Vec<PushAnswer>, Error> {
         self.check_pushes(batch)?;
-        Ok(self.api.produce(tenant, batch, request, deadline).await?)
+        Ok(self.api.push(tenant, batch, request, deadline).await?)
     }
 
-    /// The source of a link by the ID of its partition. [`Scoped::commit`] checks the grant for it.
+    /// The source of a link by the ID of its partition. [`Scoped::transaction`] checks the grant for it.
     pub fn link_to(
         self,
         tenant: Tenant,
@@ -74,13 +74,13 @@ impl<A: Api> Scoped<'_, A> {
 
     /// Needs `consume` for the group on the partition, or on the whole queue. A pop by namespace or task takes only from
     /// queues that the caller may consume as a whole. The grants replace the request's filter.
-    pub async fn consume(self, mut request: ConsumeRequest) -> Result<Consumed, Error> {
-        self.check_pop(&request.pop)?;
+    pub async fn pop(self, mut request: PopRequest) -> Result<PopAnswer, Error> {
+        self.check_pop(&request)?;
         self.check_where(&request)?;
         if let Some(grants) = self.grants {
             request.filter = Some(grants.clone());
         }
-        let mut consumed = self.api.consume(request).await?;
+        let mut consumed = self.api.pop(request).await?;
         for run in &mut consumed.second_runs {
             let partition = Resource::partition(&run.queue, &run.partition);
             run.completed_by.retain(|group| self.sees_cursors(partition.group(group)));
@@ -110,14 +110,10 @@ impl<A: Api> Scoped<'_, A> {
     }
 
     /// Needs `consume` for the group on the partition of each item.
-    pub async fn acknowledge(
-        self,
-        mut acks: Acks,
-        deadline: Duration,
-    ) -> Result<Vec<AckAnswer>, Error> {
+    pub async fn ack(self, mut acks: Acks, deadline: Duration) -> Result<Vec<AckAnswer>, Error> {
         self.number_acks(acks.tenant, acks.items.iter_mut());
         self.check_acks(acks.tenant, acks.items.iter_mut().map(|item| (&*acks.group, item)))?;
-        Ok(self.api.acknowledge(acks, deadline).await?)
+        Ok(self.api.ack(acks, deadline).await?)
     }
 
     /// Clears the ID of a partition that does not exist, so that the item fails even if the partition is created meanwhile.
@@ -150,15 +146,15 @@ impl<A: Api> Scoped<'_, A> {
     }
 
     /// Needs the grants of each of its operations.
-    pub async fn commit(
+    pub async fn transaction(
         self,
-        mut transaction: CommitRequest<'_>,
+        mut transaction: Transaction<'_>,
         deadline: Duration,
     ) -> Result<TransactionAnswer, Error> {
         if transaction.step.is_some() && self.grants.is_some() {
             return Err(Forbidden("no grant covers an open transaction".to_owned()).into());
         }
-        let CommitRequest { tenant, acks, pushes, positions, kv, timers, .. } = &mut transaction;
+        let Transaction { tenant, acks, pushes, positions, kv, timers, .. } = &mut transaction;
         self.number_acks(*tenant, acks.iter_mut().map(|ack| &mut ack.item));
         self.check_acks(*tenant, acks.iter_mut().map(|ack| (&*ack.group, &mut ack.item)))?;
         self.check_pushes(*pushes)?;
@@ -175,7 +171,7 @@ impl<A: Api> Scoped<'_, A> {
         }
         self.check_keys(kv)?;
         self.check_timers(timers)?;
-        Ok(self.api.commit(transaction, deadline).await?)
+        Ok(self.api.transaction(transaction, deadline).await?)
     }
 
     /// Extends the lease only on partitions that the caller may consume. The grants replace the request's filter.

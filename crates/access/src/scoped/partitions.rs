@@ -106,7 +106,6 @@ impl<A: Api> Scoped<'_, A> {
     }
 
     /// Has only what the caller may read or consume. The grants replace the query's filter.
-    #[doc(hidden)]
     pub async fn work(self, mut query: WorkQuery) -> Result<WorkReport, Error> {
         query.filter = self.sight();
         let mut report = self.api.work(query).await?;
@@ -119,7 +118,6 @@ impl<A: Api> Scoped<'_, A> {
     }
 
     /// Whether the caller may read or consume any part of a queue.
-    #[doc(hidden)]
     pub fn sees_queue(self, queue: &str) -> bool {
         self.sees_cursors(Resource { partition: Names::Irrelevant, ..Resource::queue(queue) })
     }

@@ -18,14 +18,14 @@ use crate::grants::{Names, Resource};
 
 impl<A: Api> Scoped<'_, A> {
     /// Needs `read` on the whole queue.
-    pub async fn queue_with_totals(
+    pub async fn queue(
         self,
         tenant: Tenant,
         queue: String,
         partitions_max: usize,
     ) -> Result<Option<(QueueDetail, QueueTotals)>, Error> {
         self.require(Read, Resource::queue(&queue))?;
-        Ok(self.api.queue_with_totals(tenant, queue, partitions_max).await?)
+        Ok(self.api.queue(tenant, queue, partitions_max).await?)
     }
 
     /// Needs `read` on the whole queue. For one group, `consume` is enough.
@@ -67,31 +67,34 @@ impl<A: Api> Scoped<'_, A> {
     }
 
     /// Needs `read` on what the query and the scope select.
-    pub async fn browse_dead_letters(
+    pub async fn list_dead_letters(
         self,
         request: DeadLetterRequest,
     ) -> Result<ListedLetters, Error> {
         self.require_in(Read, letters_of(&request.query), &request.scope)?;
-        Ok(self.api.browse_dead_letters(request).await?)
+        Ok(self.api.list_dead_letters(request).await?)
     }
 
     /// Needs `read` on what the query and the scope select.
-    pub async fn browse_messages(
+    pub async fn list_messages(
         self,
         request: BrowseRequest,
     ) -> Result<Limited<MessageList>, Error> {
         let query = &request.query;
         let selected = Resource::filtered(query.queue.as_deref(), query.partition.as_deref());
         self.require_in(Read, selected, &request.scope)?;
-        Ok(self.api.browse_messages(request).await?)
+        Ok(self.api.list_messages(request).await?)
     }
 
     /// Needs `read` on what the query and the scope select.
-    pub async fn find_messages(self, request: SearchRequest) -> Result<Option<SearchHits>, Error> {
+    pub async fn search_messages(
+        self,
+        request: SearchRequest,
+    ) -> Result<Option<SearchHits>, Error> {
         let query = &request.query;
         let selected = Resource::filtered(query.queue.as_deref(), query.partition.as_deref());
         self.require_in(Read, selected, &request.scope)?;
-        Ok(self.api.find_messages(request).await?)
+        Ok(self.api.search_messages(request).await?)
     }
 
     /// Needs `read` on what the query names. Of the rest, it searches what the caller may read.
@@ -142,14 +145,11 @@ impl<A: Api> Scoped<'_, A> {
     }
 
     /// Needs `read` on each partition.
-    pub async fn fetch_messages(
-        self,
-        request: FetchRequest,
-    ) -> Result<Vec<FetchedMessages>, Error> {
+    pub async fn fetch(self, request: FetchRequest) -> Result<Vec<FetchedMessages>, Error> {
         for entry in &request.entries {
             self.require(Read, Resource::partition(&entry.queue, &entry.partition))?;
         }
-        Ok(self.api.fetch_messages(request).await?)
+        Ok(self.api.fetch(request).await?)
     }
 
     /// Needs `read` on each partition.

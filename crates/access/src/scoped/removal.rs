@@ -67,13 +67,10 @@ impl<A: Api> Scoped<'_, A> {
     }
 
     /// Needs `read` for all groups on every partition that the selection can cover.
-    pub async fn export_messages(
-        self,
-        request: ExportRequest,
-    ) -> Result<Option<ExportPage>, Error> {
+    pub async fn export(self, request: ExportRequest) -> Result<Option<ExportPage>, Error> {
         self.require_on(Read, &request.selection)?;
         let queue = request.cursor.is_none().then(|| request.selection.queue.clone());
-        let Some(mut page) = self.api.export_messages(request).await? else { return Ok(None) };
+        let Some(mut page) = self.api.export(request).await? else { return Ok(None) };
         page.lines = self.hide_filters(queue.as_deref(), page.lines)?;
         Ok(Some(page))
     }

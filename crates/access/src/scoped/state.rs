@@ -111,14 +111,14 @@ impl<A: Api> Scoped<'_, A> {
     }
 
     /// Needs `read` on the partition of the key, and on the timer's destination.
-    pub async fn describe_timer(
+    pub async fn timer(
         self,
         tenant: Tenant,
         queue: String,
         key: String,
     ) -> Result<Option<TimerDetail>, Error> {
         self.check_timer_key(Read, &queue, &key)?;
-        let timer = self.api.describe_timer(tenant, queue.clone(), key).await?;
+        let timer = self.api.timer(tenant, queue.clone(), key).await?;
         Ok(timer.filter(|it| self.allows(Read, Resource::partition(&queue, &it.row.partition))))
     }
 

@@ -44,7 +44,7 @@ impl<A: Api> Scoped<'_, A> {
     }
 
     /// Needs `consume` on the query's source and on the partition's queue, and `produce` on each destination.
-    pub async fn commit_query_cycle(
+    pub async fn commit_cycle(
         self,
         request: CycleCommit<'_>,
         deadline: Duration,
@@ -61,7 +61,7 @@ impl<A: Api> Scoped<'_, A> {
         if !self.check_source(request.tenant, request.cycle.partition)? {
             return Ok(CycleAnswer::NoPartition);
         }
-        Ok(self.api.commit_query_cycle(request, deadline).await?)
+        Ok(self.api.commit_cycle(request, deadline).await?)
     }
 
     /// Needs no grant.

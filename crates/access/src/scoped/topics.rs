@@ -42,14 +42,12 @@ fn refused(reason: impl Into<String>) -> Error {
 impl<A: Api> Scoped<'_, A> {
     /// The partitions of a topic with a valid row, and the names of the configs that Kafka clients
     /// have set. Needs no grant: call it only for a queue that the caller may read.
-    #[doc(hidden)]
     pub fn kafka_topic(self, tenant: Tenant, queue: &str) -> Option<(i32, Vec<String>)> {
         let row = Row::read(&self.api.kafka_row(tenant, &topic_key(queue))?).ok()?;
         Some((row.partitions, row.configs.into_keys().collect()))
     }
 
     /// Makes a queue a topic, or adds partitions. Needs `manage` on the whole queue.
-    #[doc(hidden)]
     pub async fn set_kafka_partitions(
         self,
         tenant: Tenant,

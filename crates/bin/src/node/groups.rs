@@ -5,8 +5,8 @@ use std::path::Path;
 
 use anyhow::{Context, ensure};
 use queen_api::Api;
-use queen_broker::{Node, NodeOptions, StorageOptions};
-use queen_config::NodeSettings;
+use queen_broker::{Node, NodeOptions};
+use queen_config::Settings;
 use queen_groups::{Placement, Record, layout, raft_address};
 use queen_io::PinnedDir;
 use queen_raft::{Member, SecurityOptions};
@@ -88,7 +88,7 @@ fn recorded_placement(node: &Node) -> anyhow::Result<Placement> {
 }
 
 /// New groups form like a new cluster, so the settings must describe the cluster as it is now.
-fn check_growth(settings: &NodeSettings, first: Option<&Node>) -> anyhow::Result<()> {
+fn check_growth(settings: &Settings, first: Option<&Node>) -> anyhow::Result<()> {
     let members = first.and_then(|node| node.api().members());
     // A node that has not joined yet gets all of its groups from the cluster.
     let Some(members) = members.filter(|members| !members.members.is_empty()) else {
@@ -111,7 +111,7 @@ fn check_growth(settings: &NodeSettings, first: Option<&Node>) -> anyhow::Result
 }
 
 /// Whether a group's directory is on the volume of the first group, and not a mount of its own.
-pub(super) fn shares_volume(settings: &NodeSettings, dir: &Path) -> bool {
+pub(super) fn shares_volume(settings: &Settings, dir: &Path) -> bool {
     // A directory that cannot be examined fails to open.
     let device = |dir: &Path| dir.metadata().ok().map(|it| it.dev());
     device(dir) == device(&layout::group_dir(Path::new(&settings.dir), 0))
@@ -119,9 +119,10 @@ pub(super) fn shares_volume(settings: &NodeSettings, dir: &Path) -> bool {
 
 /// Gives a group its ports, and its share of the budgets that the settings state for the whole process.
 pub(super) fn fit(
-    settings: &NodeSettings,
-    (options, storage): (&mut NodeOptions, &mut StorageOptions),
-    (group, count): (usize, usize),
+    settings: &Settings,
+    options: &mut NodeOptions,
+    group: usize,
+    count: usize,
 ) -> anyhow::Result<()> {
     // Rounded up, because 0 turns most of them off.
     let share = |total: &mut usize| *total = total.div_ceil(count);
@@ -132,12 +133,12 @@ pub(super) fn fit(
     wide_share(&mut options.ephemeral.bytes_max);
     wide_share(&mut options.scrub.bytes_per_second);
     wide_share(&mut options.store_scrub.rows_per_second);
-    wide_share(&mut storage.verify_bytes_per_second);
-    if storage.verify_bytes != u64::MAX {
-        wide_share(&mut storage.verify_bytes);
+    wide_share(&mut options.storage.verify_bytes_per_second);
+    if options.storage.verify_bytes != u64::MAX {
+        wide_share(&mut options.storage.verify_bytes);
     }
-    storage.has_ballast = group == 0;
-    storage.memory_limit_bytes.iter_mut().for_each(wide_share);
+    options.storage.has_ballast = group == 0;
+    options.storage.memory_limit_bytes.iter_mut().for_each(wide_share);
     let Some(cluster) = options.cluster.as_mut() else {
         return Ok(());
     };

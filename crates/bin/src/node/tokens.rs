@@ -1,7 +1,7 @@
 //! Reads the Raft token files again at an interval and on SIGHUP, so that the token can be rotated
 //! without a restart.
 
-use queen_config::{NodeSettings, Replicator, Secret};
+use queen_config::{Replicator, Secret, Settings};
 use queen_raft::Tokens;
 use tracing::info;
 
@@ -15,7 +15,7 @@ type Pair = (String, String);
 ///
 /// # Errors
 /// The thread cannot be started.
-pub(super) fn start(settings: &NodeSettings, reloads: &Reloads) -> anyhow::Result<(Tokens, Watch)> {
+pub(super) fn start(settings: &Settings, reloads: &Reloads) -> anyhow::Result<(Tokens, Watch)> {
     let (token, accept) = (settings.raft_token.clone(), settings.raft_token_accept.clone());
     let text = |secret: &Secret| secret.text().unwrap_or_default().to_owned();
     let active = (text(&token), text(&accept));

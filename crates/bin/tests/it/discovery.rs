@@ -56,10 +56,13 @@ fn the_issuer_is_enough_and_the_algorithm_narrows_it() {
 #[test]
 fn an_algorithm_without_a_matching_key_is_refused() {
     let rsa = include_str!("../../../auth/tests/keys/rsa-a.pub.pem");
-    for key in [("JWT_SECRET", "s3cr3t"), ("JWT_PUBLIC_KEY", rsa)] {
+    for (key, error) in [
+        (("JWT_SECRET", "s3cr3t"), "JWT_ALGORITHM=ES256 has no key: set JWT_PUBLIC_KEY"),
+        (("JWT_PUBLIC_KEY", rsa), "JWT_PUBLIC_KEY does not match JWT_ALGORITHM=ES256"),
+    ] {
         let output = crate::queen(&[], &[("JWT_ENABLED", "true"), ("JWT_ALGORITHM", "es256"), key]);
         let log = crate::text(&output.stderr);
         assert_eq!(output.status.code(), Some(1), "{log}");
-        assert!(log.contains("JWT_ALGORITHM=ES256 has no matching key"), "{log}");
+        assert!(log.contains(error), "{log}");
     }
 }

@@ -6,7 +6,7 @@ use foldhash::fast::FixedState;
 use queen_api::{BATCH_DEFAULT, PopTarget};
 use queen_cycle::Command;
 use queen_lookup::{Answer, Found};
-use queen_planner::push::PushPart;
+use queen_planner_ingest::push::PushPart;
 use queen_record::ids::Tenant;
 
 /// Costs in nanoseconds. Only their order of magnitude matters.
@@ -35,16 +35,16 @@ impl Load {
     pub(super) fn of(command: &Command) -> Self {
         let rows = |tenant, rows| Self::new(Some(tenant), None, rows, 0);
         match command {
-            Command::Push(queen_cycle::PushCommand { parts, .. }) | Command::Produce(parts, _) => {
+            Command::Push(parts, _) => {
                 Self::of_parts(parts.first().map(|part| part.tenant), parts, 0)
             }
-            Command::ProduceBatches(parts, action, _) => {
+            Command::PushBatches(parts, action, _) => {
                 let load = Self::of_parts(parts.first().map(|part| part.tenant), parts, 0);
                 // Like the step of a commit, it must not be overtaken by its transaction's end.
                 let is_step = matches!(action, queen_api::BatchAction::AddTo(_));
                 Self { queue: load.queue.filter(|_| !is_step), ..load }
             }
-            Command::Commit(commit, _) => {
+            Command::Transaction(commit, _) => {
                 let rows = commit.acks.len()
                     + commit.positions.len()
                     + commit.kv.len()
@@ -58,8 +58,8 @@ impl Load {
                 &step.parts,
                 step.consumed.len() + step.letters.len(),
             ),
-            Command::Consume(_, request, _) => {
-                let pop = &request.pop;
+            Command::Pop(_, request, _) => {
+                let pop = request;
                 let queue = match &pop.target {
                     PopTarget::Queue(queue) | PopTarget::Partition { queue, .. } => Some(&**queue),
                     PopTarget::Labels { .. } => None,
@@ -68,16 +68,14 @@ impl Load {
                 let partitions = pop.partitions.unwrap_or(1).min(messages);
                 Self::new(Some(pop.tenant), queue, partitions as usize, messages as usize)
             }
-            Command::Acknowledge(acks, _) => {
+            Command::Ack(acks, _) => {
                 let runs = acks.items.chunk_by(|one, next| {
                     (one.partition_id, one.partition_uuid)
                         == (next.partition_id, next.partition_uuid)
                 });
                 Self::new(Some(acks.tenant), None, runs.count(), acks.items.len())
             }
-            Command::ExtendLease(request, _) | Command::RenewLease(request, _) => {
-                rows(request.tenant, 1)
-            }
+            Command::RenewLease(request, _) => rows(request.tenant, 1),
             Command::Kv(command) => rows(command.tenant, command.ops.len()),
             Command::Timers(request, _) => rows(request.tenant, request.changes.len()),
             _ => Self::new(None, None, 1, 0),
@@ -124,7 +122,7 @@ mod tests {
     fn acks(partitions: impl Iterator<Item = u64>) -> Load {
         let ack = |id| Ack::new(String::new(), Some(PartitionId(id)), None, AckStatus::Completed);
         let acks = Acks::new(Tenant::DEFAULT, "g".to_owned(), partitions.map(ack).collect());
-        Load::of(&Command::Acknowledge(acks, oneshot::channel().0))
+        Load::of(&Command::Ack(acks, oneshot::channel().0))
     }
 
     #[test]

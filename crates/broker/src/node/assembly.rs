@@ -12,7 +12,7 @@ use queen_cycle::{Command, Cycle};
 use queen_io::{Clock, Disk};
 use queen_lookup::{FilterRead, Lookup, Reader};
 use queen_model::KINDS_VERSION;
-use queen_planner::filter::DuplicateFilter;
+use queen_planner_ingest::filter::DuplicateFilter;
 use queen_qlog::SealedLogFile;
 use queen_raft::{Cluster, ClusterParts, LocalReplicator, Replicator, Skips};
 use queen_record::ids::{EntryIndex, PartitionId, QueueId};
@@ -39,7 +39,7 @@ use crate::local::LocalNode;
 use crate::machine::Machine;
 use crate::memory::Memory;
 use crate::metrics::{BrokerMetrics, CoreMetrics, EphemeralMetrics};
-use crate::options::{ExtendedOptions, NodeOptions, NodeParts};
+use crate::options::{NodeOptions, NodeParts};
 use crate::peers::PeerRequests;
 use crate::prepare::ClockIds;
 use crate::readiness::{Moved, RoundTimer};
@@ -99,15 +99,14 @@ impl Assembly {
     #[expect(clippy::too_many_lines, reason = "one step after the other")]
     pub(crate) fn open(
         options: &NodeOptions,
-        extended: &ExtendedOptions,
         parts: NodeParts,
         recorder: &dyn Recorder,
         driver: Driver,
     ) -> Result<Self, StartError> {
-        let storage = &extended.storage;
+        let storage = &options.storage;
         let NodeParts { disk, clock, mut store, ids } = parts;
         Ballast::of(&options.dir).give_up_if_full(&*disk);
-        let account = extended.space_account.clone().unwrap_or_else(|| {
+        let account = options.space_account.clone().unwrap_or_else(|| {
             Account::new(disk.clone(), options.dir.clone(), options.space.marks())
         });
         let options = fit_to_volume(options, &account);
@@ -303,12 +302,11 @@ impl Assembly {
 
     pub(crate) fn finish(
         self,
-        extended: &ExtendedOptions,
         replicator: Box<dyn Replicator>,
         recorder: &dyn Recorder,
     ) -> Assembled {
         let Self { shared, options, driver, .. } = self;
-        let storage = &extended.storage;
+        let storage = &options.storage;
         let Data { state, reader, .. } = &*shared.data;
         let mut machine = Machine::new(state.clone(), reader.clone(), self.cycle, replicator)
             .with_observer(shared.clone());
@@ -317,7 +315,7 @@ impl Assembly {
             let inbox = shared.node.inbox.clone();
             // An inbox that is closed belongs to a node that has stopped.
             let wake = move || drop(inbox.send_now(Command::Progress));
-            let standby = Standby::new(extended.link.clone(), state.clone(), wake);
+            let standby = Standby::new(options.link.clone(), state.clone(), wake);
             shared.node.lifecycle.standby.get_or_init(|| standby.clone()).start(cluster);
             machine = machine.with_mirror(Mirror::new(standby));
         }
@@ -374,8 +372,13 @@ fn recover_directory(
     if store.can_read_rows() {
         state.keep_letters_in_store();
     }
-    let opened =
-        recover::open_into(disk, &options.dir, &options.qlog, store, (kind, state, &skips))?;
+    let opened = recover::open(
+        disk,
+        &options.dir,
+        &options.qlog,
+        store,
+        recover::Recovery { kind, state, skips },
+    )?;
     opened.qlog.use_account(account.clone());
     tell_layout(options.qlog.shards, opened.qlog.layout().shards());
     if let Some(key) = key {
@@ -407,7 +410,7 @@ fn open_vault(options: &NodeOptions, state: &State, metrics: &BrokerMetrics) -> 
 }
 
 fn service_settings(options: &NodeOptions, memory: &Memory, driver: &Driver) -> Settings {
-    queen_api::build!(Settings {
+    Settings {
         is_member: options.cluster.is_some(),
         reads_in_place: !driver.has_threads,
         zstd_level: options.broker.zstd_level,
@@ -416,7 +419,7 @@ fn service_settings(options: &NodeOptions, memory: &Memory, driver: &Driver) -> 
         traces_kept_s: options.broker.traces_kept_s,
         idempotency_bytes_max: memory.share(KEYS_SHARE),
         checkpoint_letter_bytes: memory.checkpoint_letter_bytes(),
-    })
+    }
 }
 
 /// A cycle whose duplicate filter is filled from the logs.

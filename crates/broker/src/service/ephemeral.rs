@@ -41,13 +41,7 @@ impl Broker {
     }
 }
 
-#[warn(
-    clippy::missing_trait_methods,
-    reason = "defaults are for implementations of earlier releases"
-)]
 impl EphemeralQueues for Broker {
-    queen_api::forward_superseded!(EphemeralQueues, "0.5");
-
     fn ephemeral_push(&self, push: EphemeralPush<'_>) -> Result<(), EphemeralError> {
         self.shared.check_flag(Flag::Ephemeral)?;
         // Only a consumer frees this memory, so these pushes stop one level before the durable ones.
@@ -63,7 +57,7 @@ impl EphemeralQueues for Broker {
         Ok(act(&self.shared, |engine, now| engine.push(now, push))??)
     }
 
-    async fn ephemeral_consume(
+    async fn ephemeral_pop(
         &self,
         EphemeralPop { pop, wait, is_confined, .. }: EphemeralPop,
     ) -> Result<Vec<Delivered>, EphemeralError> {

@@ -8,10 +8,6 @@ use queen_model::{Flag, Flags};
 
 use super::Broker;
 
-#[warn(
-    clippy::missing_trait_methods,
-    reason = "defaults are for implementations of earlier releases"
-)]
 impl Switches for Broker {
     async fn set_flags(
         &self,

@@ -16,7 +16,6 @@ const METRICS_DEADLINE: Duration = Duration::from_millis(200);
 
 impl Broker {
     /// Sets the number of Raft groups that share this node's memory.
-    #[doc(hidden)]
     pub fn set_raft_groups(&self, count: usize) {
         self.shared.defaults.lock().raft_groups = count;
     }

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use queen_api::{CallError, KvOp, KvOutcome, LinkError, LinkStatus, WriteHold};
 use queen_model::Flag;
-use queen_planner::draft::{Draft, Stamp};
-use queen_planner::kv::{self, KvOverlay};
+use queen_planner_ingest::draft::{Draft, Stamp};
+use queen_planner_ingest::kv::{self, KvOverlay};
 use queen_record::ids::Tenant;
 use queen_standby::Standby;
 

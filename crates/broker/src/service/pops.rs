@@ -7,8 +7,8 @@ use std::time::Duration;
 use compact_str::CompactString;
 use queen_api::offload::offload;
 use queen_api::{
-    Api, CallError, ConsumeRequest, Consumed, PopRequest, PopTarget, QUEUE_MODE, QuietClaim,
-    QuietClaimed, SecondRun,
+    Api, CallError, PopAnswer, PopRequest, PopTarget, QUEUE_MODE, QuietClaim, QuietClaimed,
+    SecondRun,
 };
 use queen_cycle::Command;
 use queen_record::ids::{Tenant, Uuid};
@@ -101,30 +101,26 @@ impl Broker {
         })
     }
 
-    pub(super) async fn pop_guarded(&self, request: ConsumeRequest) -> Result<Consumed, CallError> {
-        self.check_new_group(&request.pop)?;
+    pub(super) async fn pop_guarded(&self, request: PopRequest) -> Result<PopAnswer, CallError> {
+        self.check_new_group(&request)?;
         let (mut new, mut second_runs) = (Vec::new(), Vec::new());
         if !request.follows_write {
             new = queen_views::new_groups(&self.shared.data.views, &request);
         }
         if !new.is_empty() {
-            second_runs = Box::pin(self.second_runs(new.clone(), request.pop.group.clone())).await;
+            second_runs = Box::pin(self.second_runs(new.clone(), request.group.clone())).await;
         }
-        let (tenant, names_lease) = (request.pop.tenant, request.lease.is_some());
+        let (tenant, names_lease) = (request.tenant, request.lease.is_some());
         let token = self.tokens.fetch_add(1, Ordering::Relaxed);
-        let _poll = self.shared.data.views.poll_of(&request);
-        let (frames, waits, commits) =
-            (request.pop.frames, request.pop.wait, request.pop.commit_on_delivery);
-        let deadline = request.pop.timeout + Duration::from_millis(500);
-        let until = Instant::now() + request.pop.timeout;
+        let _poll = self.shared.data.views.poll(&request);
+        let (frames, waits, commits) = (request.frames, request.wait, request.commit_on_delivery);
+        let deadline = request.timeout + Duration::from_millis(500);
+        let until = Instant::now() + request.timeout;
         let filtered = self.filtered_group(&request);
-        let group = CompactString::new(&request.pop.group);
+        let group = CompactString::new(&request.group);
         let mut guard = PopGuard { shared: &self.shared, token, answered: false };
-        let granted = self
-            .shared
-            .service
-            .call(deadline, |reply| Command::Consume(token, request, reply))
-            .await;
+        let granted =
+            self.shared.service.call(deadline, |reply| Command::Pop(token, request, reply)).await;
         guard.answered = !matches!(granted, Err(CallError::Timeout(_)));
         let is_suspect = granted.as_ref().is_ok_and(|granted| match &granted.claims[..] {
             [only] if granted.lease.is_some() => {
@@ -154,7 +150,7 @@ impl Broker {
             // The next leader could still commit its lease.
             Err(CallError::Timeout(_)) if names_lease => Err(CallError::Forgotten),
             // A lease that comes too late is given back, so no answer in time is like an empty one. A commit cannot be.
-            Err(CallError::Timeout(_)) if !commits => Ok(Consumed::default()),
+            Err(CallError::Timeout(_)) if !commits => Ok(PopAnswer::default()),
             Err(error) => {
                 if waits && matches!(error, CallError::Internal(_)) {
                     tokio::time::sleep_until(until.min(Instant::now() + DAMAGE_PAUSE)).await;
@@ -183,8 +179,8 @@ impl Broker {
     }
 
     /// The tenant, the queue and the group of a pop, if the group has a filter or is to get one.
-    fn filtered_group(&self, request: &ConsumeRequest) -> Option<(Tenant, Arc<str>, Arc<str>)> {
-        let PopRequest { tenant, target, group, .. } = &request.pop;
+    fn filtered_group(&self, request: &PopRequest) -> Option<(Tenant, Arc<str>, Arc<str>)> {
+        let PopRequest { tenant, target, group, .. } = request;
         let (PopTarget::Queue(queue) | PopTarget::Partition { queue, .. }) = target else {
             return None;
         };

@@ -34,13 +34,7 @@ impl Broker {
     }
 }
 
-#[warn(
-    clippy::missing_trait_methods,
-    reason = "defaults are for implementations of earlier releases"
-)]
 impl Reads for Broker {
-    queen_api::forward_superseded!(Reads, "0.5");
-
     async fn queues(&self, tenant: Tenant, counts: bool) -> Result<Vec<QueueSummary>, CallError> {
         self.shared.service.read(move |data| views::queues(&data.views, tenant, counts)).await
     }
@@ -92,7 +86,7 @@ impl Reads for Broker {
     ) -> Result<Limited<Vec<PartitionLag>>, CallError> {
         self.shared.renew_reached_limits(Some(query.tenant), query.queue.clone()).await?;
         let service = &self.shared.service;
-        service.read(move |data| views::partition_lag_in(&data.views, &query, &scope)).await
+        service.read(move |data| views::partition_lag(&data.views, &query, &scope)).await
     }
 
     async fn keys(&self, query: KeyQuery) -> Result<KeyPage, CallError> {
@@ -141,12 +135,12 @@ impl Reads for Broker {
         self.shared.service.last_backup()
     }
 
-    async fn find_messages(
+    async fn search_messages(
         &self,
         SearchRequest { query, scope, .. }: SearchRequest,
     ) -> Result<Option<SearchHits>, CallError> {
         let service = &self.shared.service;
-        service.read(move |data| views::search_messages_in(&data.views, &query, &scope)).await
+        service.read(move |data| views::search_messages(&data.views, &query, &scope)).await
     }
 
     fn stored(&self, tenant: Tenant) -> Stored {
@@ -183,7 +177,7 @@ impl Reads for Broker {
         self.shared.service.read(move |data| views::liveness(&data.views, tenant)).await
     }
 
-    async fn queue_with_totals(
+    async fn queue(
         &self,
         tenant: Tenant,
         queue: String,
@@ -195,12 +189,12 @@ impl Reads for Broker {
             .await
     }
 
-    async fn browse_dead_letters(
+    async fn list_dead_letters(
         &self,
         DeadLetterRequest { query, scope, .. }: DeadLetterRequest,
     ) -> Result<ListedLetters, CallError> {
         let service = &self.shared.service;
-        service.read(move |data| views::list_dead_letters_in(&data.views, &query, &scope)).await
+        service.read(move |data| views::list_dead_letters(&data.views, &query, &scope)).await
     }
 
     async fn find_job(&self, query: queen_api::JobQuery) -> Result<queen_api::JobPage, CallError> {
@@ -222,12 +216,12 @@ impl Reads for Broker {
             .await
     }
 
-    async fn browse_messages(
+    async fn list_messages(
         &self,
         BrowseRequest { query, status, scope, .. }: BrowseRequest,
     ) -> Result<Limited<MessageList>, CallError> {
         let service = &self.shared.service;
-        service.read(move |data| views::list_messages_in(&data.views, &query, status, &scope)).await
+        service.read(move |data| views::list_messages(&data.views, &query, status, &scope)).await
     }
 
     fn partition_numbers(
@@ -250,16 +244,13 @@ impl Reads for Broker {
         self.shared.service.read(move |data| Ok(views::kv_page(&data.views, &query))).await
     }
 
-    async fn describe_timer(
+    async fn timer(
         &self,
         tenant: Tenant,
         queue: String,
         key: String,
     ) -> Result<Option<TimerDetail>, CallError> {
-        self.shared
-            .service
-            .read(move |data| views::describe_timer(&data.views, tenant, &queue, &key))
-            .await
+        self.shared.service.read(move |data| views::timer(&data.views, tenant, &queue, &key)).await
     }
 
     async fn list_timers(&self, query: TimerQuery) -> Result<TimerListing, CallError> {
@@ -335,14 +326,14 @@ impl Reads for Broker {
         let state = self.shared.data.state.read();
         let version =
             if lifecycle.cluster.get().is_none() { state.reads() } else { state.catalogue() };
-        queen_api::build!(History {
+        History {
             truncations: state.truncations().collect(),
             is_truncating: is_restoring
                 && queen_model::Features::of(version).has(queen_model::Feature::Standby),
             is_standby: lifecycle.cluster.get().is_some()
                 && state.link().is_some_and(queen_model::Link::refuses_writes),
             role_since: state.link().map(|link| link.since),
-        })
+        }
     }
 
     fn is_version_refusal_temporary(&self) -> bool {
@@ -510,7 +501,7 @@ impl Reads for Broker {
         self.shared.service.read(move |data| views::groups(&data.views, tenant)).await
     }
 
-    async fn group_limited(
+    async fn group(
         &self,
         tenant: Tenant,
         group: String,
@@ -522,7 +513,7 @@ impl Reads for Broker {
             .await
     }
 
-    async fn lagging_limited(
+    async fn lagging(
         &self,
         tenant: Tenant,
         seconds_min: i64,
@@ -562,10 +553,7 @@ impl Reads for Broker {
             .await
     }
 
-    async fn fetch_messages(
-        &self,
-        request: FetchRequest,
-    ) -> Result<Vec<FetchedMessages>, CallError> {
+    async fn fetch(&self, request: FetchRequest) -> Result<Vec<FetchedMessages>, CallError> {
         let until = Instant::now() + request.wait.min(FETCH_WAIT_MAX);
         let waits = !request.wait.is_zero();
         let earliest = self.shared.arrivals.topic_wake().map(|after| Instant::now() + after);

@@ -17,7 +17,6 @@ impl Broker {
     }
 
     /// The value of a key of the internal tenant, for the check of the placement at startup.
-    #[doc(hidden)]
     pub fn internal_value(&self, namespace: &str, key: &str) -> Option<Vec<u8>> {
         let state = self.shared.data.state.read();
         state.kv(queen_api::INTERNAL_TENANT, namespace, key).map(|row| row.value().to_vec())

@@ -60,10 +60,10 @@ impl Broker {
     }
 
     pub(super) fn refused_pushes(&self, tenant: Tenant) -> RefusedPushes {
-        let mut refused = RefusedPushes::default();
-        refused.partitions = self.shared.tallies.full_partitions(tenant);
-        refused.queues = self.shared.tallies.full_queues(tenant);
-        refused
+        RefusedPushes {
+            partitions: self.shared.tallies.full_partitions(tenant),
+            queues: self.shared.tallies.full_queues(tenant),
+        }
     }
 
     /// Only the totals are meaningful.

@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 
 use queen_broker::RetentionOptions;
 use queen_broker::api::{
-    AckStatus, Api, Consumed, DeadLetterQuery, LAGGING_DEFAULT, Label, LetterRef, MessageQuery,
-    MessageStatus, PopRequest, PopTarget, QUEUE_MODE, Reads, ReplayRequest, ReplayTo, Seek, SeekTo,
-    Subscribe,
+    AckStatus, Api, DeadLetterQuery, LAGGING_DEFAULT, Label, LetterRef, MessageQuery,
+    MessageStatus, PopAnswer, PopRequest, PopTarget, QUEUE_MODE, Reads, ReplayRequest, ReplayTo,
+    Seek, SeekTo, Subscribe,
 };
 use queen_model::OptionChanges;
 use queen_record::ids::Micros;
@@ -49,7 +49,7 @@ struct Run {
     rig: Rig,
     random: StdRng,
     pushed: u32,
-    leases: Vec<(&'static str, Consumed)>,
+    leases: Vec<(&'static str, PopAnswer)>,
 }
 
 impl Run {
@@ -140,7 +140,7 @@ impl Run {
     async fn replay(&mut self) {
         let query = DeadLetterQuery { tenant: T, limit: 1, ..DeadLetterQuery::default() };
         let api = self.rig.api();
-        for letter in api.browse_dead_letters(query.into()).await.unwrap().rows {
+        for letter in api.list_dead_letters(query.into()).await.unwrap().rows {
             let (id, to) = (LetterRef::Id(letter.id), ReplayTo::default());
             let mut request = ReplayRequest::new(T, id, to);
             request.is_group_only = letter.offset % 2 != 0;
@@ -207,10 +207,9 @@ impl Run {
     /// The same for one group.
     async fn reported_for(&self, group: &str) -> Backlog {
         let api = self.rig.api();
-        let detail =
-            api.group_limited(T, group.into(), 100).await.unwrap().remove(0).value.partitions;
+        let detail = api.group(T, group.into(), 100).await.unwrap().remove(0).value.partitions;
         let reported = backlog(detail.into_iter().map(|row| (row.partition, row.lag)));
-        let mut lagging = api.lagging_limited(T, 0, LAGGING_DEFAULT).await.unwrap().value;
+        let mut lagging = api.lagging(T, 0, LAGGING_DEFAULT).await.unwrap().value;
         lagging.retain(|row| *row.group == *group);
         assert_eq!(backlog(lagging.into_iter().map(|row| (row.partition, row.lag))), reported);
         let depth =
@@ -268,7 +267,7 @@ impl Run {
             let status = Some(MessageStatus::Pending);
             let query = MessageQuery { tenant: T, status, limit: 1, ..MessageQuery::default() };
             assert_eq!(
-                self.rig.api().browse_messages(query.into()).await.unwrap().value.page.rows,
+                self.rig.api().list_messages(query.into()).await.unwrap().value.page.rows,
                 []
             );
         } else if listed.is_empty() {
@@ -336,7 +335,7 @@ async fn the_slowest_of_several_groups_without_a_cursor_counts() {
     assert_eq!(run.reported_for_queue().await, pending(1));
 
     let query = DeadLetterQuery { tenant: T, limit: 2, ..DeadLetterQuery::default() };
-    let letters = run.rig.api().browse_dead_letters(query.into()).await.unwrap().rows;
+    let letters = run.rig.api().list_dead_letters(query.into()).await.unwrap().rows;
     assert_eq!(letters.len(), 2);
     for letter in letters {
         let (id, to) = (LetterRef::Id(letter.id), ReplayTo::default());

@@ -62,7 +62,7 @@ async fn an_exhausted_message_becomes_a_dead_letter() {
         rig.restart();
     }
     let query = DeadLetterQuery { tenant: T, limit: 10, ..Default::default() };
-    let page = rig.api().browse_dead_letters(query.into()).await.unwrap();
+    let page = rig.api().list_dead_letters(query.into()).await.unwrap();
     assert_eq!(page.total, 1);
     let letter = &page.rows[0];
     assert_eq!((&*letter.transaction_id, &*letter.error), ("poison", "boom"));

@@ -31,10 +31,10 @@ async fn a_node_with_its_clock_and_id_writes_the_published_record() {
         rig.configure(&format!("other-{n}"), queen_model::OptionChanges::default()).await;
     }
     rig.clock.set_us(CREATED_US);
-    let item = queen_broker::api::build!(NewMessage {
+    let item = NewMessage {
         payload: br#"{"orderId":8891}"#,
         ..item("orders", "Default", Some("order-8891"))
-    });
+    };
     rig.try_push(Pushes::Items(&[item])).await.unwrap();
     let record = concat!(
         "6e000000da25b6dc1ed0878c0b000000000000000100000000000000000000000000000001000000",

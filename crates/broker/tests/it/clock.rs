@@ -139,7 +139,7 @@ async fn a_step_does_not_end_a_parked_pop() {
         rig.push("other", "p", &["2"]).await;
         rig.push("q", "p", &["3"]).await;
     };
-    let parked = api.consume(PopRequest { wait: true, ..pop("q", "g", 1) }.into());
+    let parked = api.pop(PopRequest { wait: true, ..pop("q", "g", 1) });
     let (answer, ()) = tokio::join!(biased; parked, step_and_push);
     assert_eq!(answer.unwrap().claims.len(), 1);
 }

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use queen_broker::api::{
-    AckStatus, Api, CallError, CommitRequest, Consumed, CycleAnswer, DeadLetterQuery,
-    DescribedMessage, FetchEntry, FramedGroup, LetterRef, MessageQuery, NewMessage, PartitionRef,
-    PopRequest, Pushes, QUEUE_MODE, QueryCycle, Reads, Registered, Registration, ReplayEnd,
-    ReplayRequest, ReplayTo, TransactionAnswer,
+    AckStatus, Api, CallError, CycleAnswer, DeadLetterQuery, DescribedMessage, FetchEntry,
+    FramedGroup, LetterRef, MessageQuery, NewMessage, PartitionRef, PopAnswer, PopRequest, Pushes,
+    QUEUE_MODE, QueryCycle, Reads, Registered, Registration, ReplayEnd, ReplayRequest, ReplayTo,
+    Transaction, TransactionAnswer,
 };
 use queen_broker::cipher::EncryptionKey;
 use queen_io::SimDisk;
@@ -38,7 +38,7 @@ async fn rig() -> Rig {
 }
 
 /// The payloads of an answer.
-fn payloads(answer: &Consumed) -> Vec<String> {
+fn payloads(answer: &PopAnswer) -> Vec<String> {
     let messages = answer.claims.iter().flat_map(|claim| &claim.messages);
     messages.map(|message| text(&message.data)).collect()
 }
@@ -50,7 +50,7 @@ async fn detail(rig: &Rig, id: &str) -> Result<DescribedMessage, CallError> {
 
 async fn dead_payloads(rig: &Rig) -> Result<Vec<String>, CallError> {
     let query = DeadLetterQuery { tenant: T, limit: 10, ..Default::default() };
-    let page = rig.api().browse_dead_letters(query.into()).await?;
+    let page = rig.api().list_dead_letters(query.into()).await?;
     Ok(page.rows.iter().map(|letter| text(&letter.payload)).collect())
 }
 
@@ -204,7 +204,7 @@ async fn a_message_that_does_not_open_is_an_error_and_stays() {
         assert!(rig.api().health().serving);
         for commit_on_delivery in [false, true, false] {
             let request = PopRequest { commit_on_delivery, ..pop("q", QUEUE_MODE, 10) };
-            let error = rig.api().consume(request.into()).await.unwrap_err();
+            let error = rig.api().pop(request).await.unwrap_err();
             let CallError::Internal(text) = error else { panic!("{error}") };
             for part in ["queue q", "partition p", "offset 0", "QUEEN_ENCRYPTION_KEY"] {
                 assert!(text.contains(part), "{part}: {text}");
@@ -229,9 +229,9 @@ async fn a_message_that_does_not_open_is_an_error_and_stays() {
 /// The payload at an offset of the first partition, and what the message list says of it.
 async fn by_offset(rig: &Rig, offset: u64) -> Result<(String, String, bool), CallError> {
     let request = fetch(vec![FetchEntry { bytes_max: 1, ..entry("q", "p", offset) }]);
-    let fetched = rig.api().fetch_messages(request).await;
+    let fetched = rig.api().fetch(request).await;
     let query = MessageQuery { tenant: T, limit: 10, ..MessageQuery::default() };
-    let listed = rig.api().browse_messages(query.into()).await?.value.page;
+    let listed = rig.api().list_messages(query.into()).await?.value.page;
     assert_eq!(fetched.is_err(), !listed.damaged.is_empty(), "{listed:?}");
     let mut fetched = fetched?;
     let message = fetched.remove(0).messages.remove(0);
@@ -274,7 +274,7 @@ async fn an_unexpected_envelope_gives_its_lease_back() {
     // The lease goes back a moment after the answer.
     request.wait = true;
     for _ in 0..3 {
-        let error = rig.api().consume(request.clone().into()).await.unwrap_err();
+        let error = rig.api().pop(request.clone()).await.unwrap_err();
         assert!(error.to_string().contains("cannot be read"), "{error}");
     }
     is_unhealthy(&rig, "offset 0").await;
@@ -295,7 +295,7 @@ async fn what_opens_is_served_around_what_does_not() {
     let popped = rig.consume(request.clone()).await;
     assert_eq!(payloads(&popped), ["{\"id\":\"3\"}", "{\"id\":\"4\"}"]);
     is_unhealthy(&rig, "partition p").await;
-    assert!(rig.api().consume(request.into()).await.is_err(), "only the other partition is left");
+    assert!(rig.api().pop(request).await.is_err(), "only the other partition is left");
 
     // In one partition: up to the first that does not open.
     rig.push("q", "p", &["5"]).await;
@@ -306,7 +306,7 @@ async fn what_opens_is_served_around_what_does_not() {
     let popped = rig.consume(request).await;
     assert_eq!(ids(&popped), ["1", "2"]);
     rig.ack("g", &popped, &[("2", AckStatus::Completed)]).await;
-    let error = rig.api().consume(pop("q", "g", 10).into()).await.unwrap_err();
+    let error = rig.api().pop(pop("q", "g", 10)).await.unwrap_err();
     assert!(error.to_string().contains("offset"), "{error}");
 }
 
@@ -322,18 +322,19 @@ async fn every_way_in_is_encrypted() {
     let text = format!("{{\"orders\":\"{}\"}}", MARKER.repeat(100));
     let api = rig.api();
     let groups = [two_framed(false, &text)];
-    api.produce(T, Pushes::Framed(&groups, None), REQUEST, DEADLINE).await.unwrap();
-    let item = queen_broker::api::build!(NewMessage {
+    api.push(T, Pushes::Framed(&groups, None), REQUEST, DEADLINE).await.unwrap();
+    let item = NewMessage {
         queue: "q",
         partition: "p",
         transaction_id: Some("bundled"),
         payload: text.as_bytes(),
         producer_sub: Some("somebody"),
         trace_id: Some(Uuid([1; 16])),
-    });
+        ..NewMessage::default()
+    };
     let pushes = Pushes::Items(&[item]);
-    let transaction = CommitRequest::new(T, pushes, REQUEST);
-    let done = api.commit(transaction, DEADLINE).await.unwrap();
+    let transaction = Transaction::new(T, pushes, REQUEST);
+    let done = api.transaction(transaction, DEADLINE).await.unwrap();
     assert!(matches!(done, TransactionAnswer::Committed { .. }), "{done:?}");
     // What a stream writes: its cycle reads some partition of another queue.
     rig.push("source", "p", &["read"]).await;
@@ -350,15 +351,11 @@ async fn every_way_in_is_encrypted() {
         other => panic!("{other:?}"),
     };
     rig.configure("out", encrypted(true)).await;
-    let output = queen_broker::api::build!(NewMessage {
-        queue: "out",
-        transaction_id: Some("summed"),
-        ..item
-    });
+    let output = NewMessage { queue: "out", transaction_id: Some("summed"), ..item };
     let cycle = QueryCycle { query, partition: source, settle: None, ops: Vec::new() };
     let outputs = [output];
     let request = queen_api::CycleCommit::new(T, cycle, Pushes::Items(&outputs), REQUEST);
-    let done = api.commit_query_cycle(request, DEADLINE).await.unwrap();
+    let done = api.commit_cycle(request, DEADLINE).await.unwrap();
     assert!(matches!(done, CycleAnswer::Committed { .. }), "{done:?}");
     assert_eq!(payloads(&rig.pop("out", QUEUE_MODE, 10).await), [&*text]);
     let popped = rig.pop("q", QUEUE_MODE, 10).await;

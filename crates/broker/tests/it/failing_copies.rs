@@ -12,7 +12,7 @@ use futures_util::future::join_all;
 use metrics::NoopRecorder;
 use queen_archive::{Place, Progress, read_archive};
 use queen_broker::api::{Api, PurgeRequest, Pushes, Selection};
-use queen_broker::{Broker, ExtendedOptions, Node, NodeOptions, NodeParts, SpaceLimits};
+use queen_broker::{Broker, Node, NodeOptions, NodeParts, SpaceLimits};
 use queen_io::{RealDisk, SystemClock};
 use queen_model::Partitions;
 use queen_record::layout::Shards;
@@ -37,13 +37,11 @@ fn start(dir: &Path) -> Node {
     // The files are on the host's volume, however full that is.
     let space = SpaceLimits { high_percent: 100, low_percent: 100, ..SpaceLimits::default() };
     let durable_every = Duration::from_millis(50);
-    let options =
+    let mut options =
         NodeOptions { dir: dir.into(), qlog, space, durable_every, ..options(Shards::None) };
-    let mut extended = ExtendedOptions::default();
-    extended.storage.has_ballast = false;
+    options.storage.has_ballast = false;
     let (disk, clock) = (Arc::new(RealDisk), Arc::new(SystemClock::new()));
-    Node::start(&options, &extended, NodeParts { disk, clock, store, ids: None }, &NoopRecorder)
-        .unwrap()
+    Node::start(&options, NodeParts { disk, clock, store, ids: None }, &NoopRecorder).unwrap()
 }
 
 async fn backup(api: &Broker) -> Result<Vec<u8>, String> {
@@ -86,7 +84,7 @@ fn files_with(dir: &Path, text: &str) -> Vec<PathBuf> {
 
 async fn assert_has_kept_message(dir: &Path) {
     let node = start(dir);
-    let popped = node.api().consume(pinned("q", "kept", "g", 10).into()).await.unwrap();
+    let popped = node.api().pop(pinned("q", "kept", "g", 10)).await.unwrap();
     assert_eq!(ids(&popped), ["kept"], "{}", dir.display());
     node.stop().unwrap();
 }
@@ -104,7 +102,7 @@ async fn fail_call(slot: u32, call: u32, fault: i32) -> bool {
     let items =
         [("q", "kept"), ("q", "first-secret"), ("q", "second-secret"), ("gone", "third-secret")];
     let items = items.map(|(queue, name)| item(queue, name, Some(name)));
-    node.api().produce(T, Pushes::Items(&items), REQUEST, DEADLINE).await.unwrap();
+    node.api().push(T, Pushes::Items(&items), REQUEST, DEADLINE).await.unwrap();
 
     shim(&format!("{call}/{fault}"));
     let mut archives = Vec::from_iter(backup(&node.api()).await.ok());
@@ -168,7 +166,7 @@ async fn a_backup_that_finds_damage_in_the_store_stops_the_node() {
     let dir = tempfile::tempdir().unwrap();
     let node = start(dir.path());
     let items = [item("q", "damaged", None)];
-    node.api().produce(T, Pushes::Items(&items), REQUEST, DEADLINE).await.unwrap();
+    node.api().push(T, Pushes::Items(&items), REQUEST, DEADLINE).await.unwrap();
     backup(&node.api()).await.unwrap();
 
     let path = dir.path().join("store/data.mdb");

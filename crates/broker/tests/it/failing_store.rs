@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use metrics::NoopRecorder;
 use queen_broker::api::{Api, CallError, Pushes};
-use queen_broker::{ExtendedOptions, Node, NodeOptions, NodeParts, SpaceLimits};
+use queen_broker::{Node, NodeOptions, NodeParts, SpaceLimits};
 use queen_io::{RealDisk, SystemClock};
 use queen_record::layout::Shards;
 use queen_state::StoredRow;
@@ -71,11 +71,9 @@ fn start(dir: &Path, merges: &Arc<AtomicUsize>) -> Node {
     let qlog = queen_qlog::Options { prealloc_kb: 0, ..queen_qlog::Options::new(dir.join("qlog")) };
     // The files are on the host's volume, however full that is.
     let space = SpaceLimits { high_percent: 100, low_percent: 100, ..SpaceLimits::default() };
-    let options = NodeOptions { dir: dir.into(), qlog, space, ..options(Shards::None) };
-    let mut extended = ExtendedOptions::default();
-    extended.storage.has_ballast = false;
-    Node::start(&options, &extended, NodeParts { disk, clock, store, ids: None }, &NoopRecorder)
-        .unwrap()
+    let mut options = NodeOptions { dir: dir.into(), qlog, space, ..options(Shards::None) };
+    options.storage.has_ballast = false;
+    Node::start(&options, NodeParts { disk, clock, store, ids: None }, &NoopRecorder).unwrap()
 }
 
 /// Sends a command to `failing_store.c`, and returns whether the call has failed.
@@ -89,7 +87,7 @@ async fn push_until_merged(node: &Node, merges: &AtomicUsize) -> u64 {
     let mut confirmed = 0;
     while merges.load(Ordering::Relaxed) == before {
         let items = PARTITIONS.map(|partition| item("q", partition, None));
-        if let Err(error) = api.produce(T, Pushes::Items(&items), REQUEST, DEADLINE).await {
+        if let Err(error) = api.push(T, Pushes::Items(&items), REQUEST, DEADLINE).await {
             assert!(matches!(error, CallError::NotServing(_)), "{error:?}");
             break;
         }
@@ -113,7 +111,7 @@ async fn fail_call(call: u32, fault: i32) -> bool {
     node.stop().unwrap();
     let node = start(dir.path(), &merges);
     for partition in PARTITIONS {
-        let popped = node.api().consume(pinned("q", partition, "g", 100_000).into()).await.unwrap();
+        let popped = node.api().pop(pinned("q", partition, "g", 100_000)).await.unwrap();
         let stored = popped.claims[0].messages.len() as u64;
         // The push that failed may have been stored.
         assert!(

@@ -71,7 +71,7 @@ async fn timers_wait_while_the_disk_is_full() {
         // Each call is a plan, which would push what is due.
         assert!(ids(&rig.pop("q", "g", 1).await).is_empty());
     }
-    let timer = rig.api().describe_timer(T, "q".to_owned(), "timed".to_owned()).await.unwrap();
+    let timer = rig.api().timer(T, "q".to_owned(), "timed".to_owned()).await.unwrap();
     assert!(timer.is_some(), "it went without a message");
 
     fill(&rig.disk, 50);

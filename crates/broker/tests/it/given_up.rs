@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use queen_broker::api::{Ack, AckStatus, Acks};
 use queen_broker::cycle::Command;
-use queen_broker::lookup::{Found, Lookup};
+use queen_broker::lookup::{Answer, Found, Lookup};
 use queen_planner::consume::{AckQuestion, DeadMessage};
 use queen_record::ids::{Offset, PartitionId, Uuid};
 use tokio::sync::oneshot::channel;
@@ -58,7 +58,7 @@ fn their_messages_are_read_a_few_partitions_at_a_time() {
     });
     let items = (0..PARTITIONS).map(|n| ack(first.unwrap() + n)).collect();
     let (reply, mut done) = channel();
-    let command = Command::Acknowledge(Acks::new(T, "g".to_owned(), items), reply);
+    let command = Command::Ack(Acks::new(T, "g".to_owned(), items), reply);
     let (mut entry, mut open) = node.plan(11, command);
     let mut read = 0usize;
     loop {
@@ -72,7 +72,8 @@ fn their_messages_are_read_a_few_partitions_at_a_time() {
         assert!(large <= 8, "{large} partitions are read at once");
         let Some(lookup) = open.pop() else { break };
         read += usize::from(is_large(&&lookup));
-        let planned = node.plan(11 + i64::try_from(read).unwrap(), Command::Found(answer(lookup)));
+        let found = Answer { found: answer(lookup), metadata: Vec::new() };
+        let planned = node.plan(11 + i64::try_from(read).unwrap(), Command::Answer(found));
         entry = planned.0;
         open.extend(planned.1);
     }

@@ -14,7 +14,7 @@ async fn under_memory_pressure_existing_groups_drain_and_a_further_one_is_refuse
     rig.set_pressure(MemoryPressure::Hard);
     assert_eq!(ids(&rig.pop("q", "old", 1).await).len(), 1);
     assert_eq!(ids(&rig.pop("unread", "first", 1).await), ["c"]);
-    assert!(rig.api().consume(pop("q", "new", 1).into()).await.is_err());
+    assert!(rig.api().pop(pop("q", "new", 1)).await.is_err());
     rig.set_pressure(MemoryPressure::Soft);
     assert_eq!(ids(&rig.pop("q", "new", 1).await).len(), 1);
 }

@@ -1,7 +1,7 @@
 //! What a node that led before knows when it leads again, and what one that never leads keeps.
 
 use queen_model::ClockReading;
-use queen_planner::push::PushVerdict;
+use queen_planner_ingest::push::PushVerdict;
 use queen_record::ids::Micros;
 
 use crate::member::{Member, SECOND, push_command};
@@ -22,7 +22,7 @@ fn what_was_stored_while_the_log_was_asked_is_known_after_the_lead_came_back() {
     let entry = node.plan(12, input).0.unwrap();
     node.apply(&entry, true);
     let answered = answer.try_recv().unwrap().unwrap();
-    assert!(matches!(answered[0].as_ref().unwrap()[0], PushVerdict::Queued { .. }));
+    assert!(matches!(answered.parts[0].as_ref().unwrap()[0], PushVerdict::Queued { .. }));
     // The lead goes, and comes back.
     node.cycle.begin(&node.state);
     node.cycle.begin(&node.state);

@@ -1,8 +1,8 @@
 //! Dead letters that are replayed or deleted, and cursors that are moved by hand.
 
 use queen_broker::api::{
-    Ack, AckStatus, Api, CommitRequest, DeadLetterQuery, GroupAck, LetterRef, LetterSelect,
-    PartitionRef, PopRequest, Pushes, Reads, ReplayEnd, ReplayRequest, ReplayTo, SeekTo, Subscribe,
+    Ack, AckStatus, Api, DeadLetterQuery, GroupAck, LetterRef, LetterSelect, PartitionRef,
+    PopRequest, Pushes, Reads, ReplayEnd, ReplayRequest, ReplayTo, SeekTo, Subscribe, Transaction,
     TransactionAnswer,
 };
 use queen_model::OptionChanges;
@@ -21,7 +21,7 @@ async fn bury(rig: &Rig, queue: &str, id: &str) -> PartitionId {
 
 async fn letters(rig: &Rig) -> Vec<(Uuid, String)> {
     let query = DeadLetterQuery { tenant: T, limit: 100, ..DeadLetterQuery::default() };
-    let page = rig.api().browse_dead_letters(query.into()).await.unwrap();
+    let page = rig.api().list_dead_letters(query.into()).await.unwrap();
     page.rows.into_iter().map(|row| (row.id, row.transaction_id)).collect()
 }
 
@@ -70,7 +70,7 @@ async fn pages_of_many_letters_follow_each_other() {
     }
     let api = rig.api();
     let page = async |query: DeadLetterQuery| {
-        let page = api.browse_dead_letters(query.into()).await.unwrap();
+        let page = api.list_dead_letters(query.into()).await.unwrap();
         let rows = page.rows.into_iter().map(|row| (row.failed, row.id, row.queue));
         (rows.collect::<Vec<_>>(), page.total)
     };
@@ -135,7 +135,7 @@ async fn more_than_an_entry_holds_is_not_filed_at_once() {
     }
     assert!(letters(&rig).await.is_empty());
     let transaction = |lease: Option<Uuid>, from, to| {
-        let mut transaction = CommitRequest::new(T, Pushes::Items(&[]), REQUEST);
+        let mut transaction = Transaction::new(T, Pushes::Items(&[]), REQUEST);
         for (name, status) in dead(from, to) {
             let lease = lease.map(|lease| lease.to_string());
             let ack = Ack::new(name.to_owned(), Some(partition), lease, status);
@@ -143,12 +143,12 @@ async fn more_than_an_entry_holds_is_not_filed_at_once() {
         }
         transaction
     };
-    let answer = rig.api().commit(transaction(taken.lease, 0, 60), DEADLINE).await.unwrap();
+    let answer = rig.api().transaction(transaction(taken.lease, 0, 60), DEADLINE).await.unwrap();
     let TransactionAnswer::RolledBack(rollback) = answer else { panic!("{answer:?}") };
     assert!(rollback.error.contains("too large"), "{rollback:?}");
     let mut lease = taken.lease;
     for (from, to) in [(0, 30), (30, 60)] {
-        let answer = rig.api().commit(transaction(lease, from, to), DEADLINE).await.unwrap();
+        let answer = rig.api().transaction(transaction(lease, from, to), DEADLINE).await.unwrap();
         assert!(matches!(answer, TransactionAnswer::Committed { .. }), "{answer:?}");
         lease = rig.pop("q", "g", 60).await.lease;
     }

@@ -3,9 +3,7 @@
 use std::time::Duration;
 
 use queen_broker::api::usage::HeldBy;
-use queen_broker::api::{
-    Api, CallError, ConsumeRequest, LimitScope, MemoryPressure, Pushes, QueueChange,
-};
+use queen_broker::api::{Api, CallError, LimitScope, MemoryPressure, Pushes, QueueChange};
 use queen_broker::cycle::{Command, DeleteQueueCommand};
 use queen_model::{
     DeliveryLimits, Effect, INTERNAL_TENANT, KINDS_VERSION, KeyLimits, Limit, LimitField,
@@ -33,8 +31,7 @@ fn named(keys: usize) -> DeliveryLimits {
 
 /// Without a field, it removes the key.
 fn patch(key: &str, field: Option<LimitField>) -> LimitsPatch {
-    let mut patch = LimitsPatch::default();
-    patch.inherits = true;
+    let mut patch = LimitsPatch { inherits: true, ..LimitsPatch::default() };
     patch.keys.insert(key.to_owned(), field.map(|field| vec![field]));
     patch
 }
@@ -80,7 +77,8 @@ impl Member {
         let expected = patch.apply(self.limits().unwrap_or_default());
         let (reply, mut response) = channel();
         let bytes = self.run(Command::PatchLimits(scope(None), patch.into(), reply));
-        let results = [response.try_recv().unwrap()?.limits, self.limits().unwrap_or_default()];
+        let results =
+            [response.try_recv().unwrap()?.decode().limits, self.limits().unwrap_or_default()];
         assert!(results.iter().all(|limits| *limits == expected));
         Ok(bytes)
     }
@@ -146,11 +144,11 @@ fn a_fill_takes_bounded_steps_and_holds_up_only_the_pops_of_its_group() {
     items.push(item("other", "p", None));
     member.run(push_command(&items).0);
     let (reply, mut filling) = channel();
-    member.run(Command::Consume(1, pop("q", "g", 1).into(), reply));
+    member.run(Command::Pop(1, pop("q", "g", 1), reply));
     let mut elsewhere = pop("other", "g", 1);
     elsewhere.subscribe = queen_broker::api::Subscribe::New;
     let (reply, mut other) = channel();
-    member.run(Command::Consume(2, elsewhere.into(), reply));
+    member.run(Command::Pop(2, elsewhere, reply));
     assert!(other.try_recv().unwrap().is_ok());
     while let before @ ..8000 = member.cycle.limit_keys() {
         assert!(filling.try_recv().is_err());
@@ -224,9 +222,9 @@ async fn a_first_pop_finds_the_best_of_many_keys_and_short_memory_keeps_the_sche
 
     rig.restart();
     rig.set_pressure(MemoryPressure::Hard);
-    let mut after_ack = ConsumeRequest::from(pop("q", "g", 1));
+    let mut after_ack = pop("q", "g", 1);
     after_ack.follows_write = true;
-    assert_eq!(ids(&rig.api().consume(after_ack).await.unwrap()), ["35998"]);
+    assert_eq!(ids(&rig.api().pop(after_ack).await.unwrap()), ["35998"]);
     rig.patch_limits(None, urgent("30000", 1)).await;
     for expected in ["30000", "0", "1"] {
         assert_eq!(ids(&rig.pop("q", "g", 1).await), [expected]);

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use queen_broker::LeaderClock;
 use queen_broker::api::{CallError, NewMessage, Pushes};
 use queen_broker::cipher::{Sealing, Vault};
-use queen_broker::cycle::{Command, Cycle, CycleLimits, PartAnswer, PushCommand};
+use queen_broker::cycle::{Command, Cycle, CycleLimits, Pushed};
 use queen_broker::lookup::{Lookup, Reader};
-use queen_broker::prepare::{ClockIds, prepare_pushes};
+use queen_broker::prepare::{ClockIds, prepare};
 use queen_broker::recover::{self, Kind};
 use queen_io::{Disk, ManualClock, SimDisk};
 use queen_model::Entry;
-use queen_planner::draft::Stamp;
-use queen_planner::filter::DuplicateFilter;
+use queen_planner_ingest::draft::Stamp;
+use queen_planner_ingest::filter::DuplicateFilter;
 use queen_record::ids::Micros;
 use queen_state::State;
 use queen_store::DiskStore;
@@ -27,17 +27,17 @@ pub(crate) fn open_empty(qlog: &queen_qlog::Options) -> recover::Opened {
     let disk: Arc<dyn Disk> = Arc::new(SimDisk::new());
     disk.create_dir(&dir()).unwrap();
     let mut store = DiskStore::open(disk.clone(), &dir().join("store")).unwrap();
-    recover::open(&disk, &dir(), qlog, &mut store, Kind::Local).unwrap()
+    recover::open(&disk, &dir(), qlog, &mut store, recover::Recovery::new(Kind::Local)).unwrap()
 }
 
 pub(crate) fn push_command(
     items: &[NewMessage<'_>],
-) -> (Command, Receiver<Result<Vec<PartAnswer>, CallError>>) {
+) -> (Command, Receiver<Result<Pushed, CallError>>) {
     let clock = Arc::new(LeaderClock::new(Arc::new(ManualClock::new(5 * SECOND))));
     let ids = ClockIds::new(clock, Micros(0));
-    let parts = prepare_pushes(T, Pushes::Items(items), &ids, 0, Sealing::PLAIN).unwrap().parts;
+    let parts = prepare(T, Pushes::Items(items), &ids, 0, Sealing::PLAIN).unwrap().parts;
     let (reply, answer) = channel();
-    (Command::Push(PushCommand { parts, reply }), answer)
+    (Command::Push(parts, reply), answer)
 }
 
 pub(crate) struct Member {
@@ -63,8 +63,7 @@ impl Member {
         let now = Micros(seconds * SECOND);
         self.cycle.clock(now);
         let stamp = Stamp { now, entropy: &mut || 7 };
-        let planned =
-            self.cycle.plan_commands(&self.state, &self.reader, stamp, [input].into_iter());
+        let planned = self.cycle.plan(&self.state, &self.reader, stamp, [input].into_iter());
         (planned.entry.map(|(entry, _)| entry), planned.lookups)
     }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
-use queen_broker::api::{AckStatus, Api, Consumed, LeaseExtension, Reads};
+use queen_broker::api::{AckStatus, Api, LeaseExtension, PopAnswer, Reads};
 use queen_model::OptionChanges;
 use queen_record::ids::{PartitionId, Uuid};
 
@@ -169,7 +169,7 @@ async fn run(ops: Vec<Op>) {
         }
     }
     let query = queen_broker::api::DeadLetterQuery { tenant: T, limit: 1000, ..Default::default() };
-    let page = rig.api().browse_dead_letters(query.into()).await.unwrap();
+    let page = rig.api().list_dead_letters(query.into()).await.unwrap();
     let mut filed: Vec<String> = page.rows.iter().map(|row| row.transaction_id.clone()).collect();
     filed.sort();
     model.dead.sort();
@@ -199,7 +199,7 @@ async fn check_push(rig: &Rig, model: &mut Model, partition: u8, ids: &[u8]) {
     assert_eq!(statuses(&rig.push(QUEUE, &name, &texts).await), expected);
 }
 
-fn check_pop(model: &mut Model, group: usize, batch: u32, answer: &Consumed) -> Vec<Held> {
+fn check_pop(model: &mut Model, group: usize, batch: u32, answer: &PopAnswer) -> Vec<Held> {
     if answer.claims.is_empty() {
         assert!(!model.any_ready(group), "something was ready for {}", GROUPS[group]);
         return Vec::new();

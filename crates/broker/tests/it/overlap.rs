@@ -10,7 +10,7 @@ use std::time::Duration;
 use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit};
 use parking_lot::{Condvar, Mutex};
 use queen_broker::api::{Api, CallError, PopRequest, Pushes};
-use queen_broker::{ExtendedOptions, Node, NodeParts};
+use queen_broker::{Node, NodeParts};
 use queen_io::sim::Choice;
 use queen_io::{DirEntry, Disk, DiskFile, OpenMode, SimDisk};
 use queen_record::layout::Shards;
@@ -163,8 +163,7 @@ impl Overlapping {
         let disk: Arc<dyn Disk> = Arc::new(Gated(rig.disk.clone(), gate.clone()));
         let store = Box::new(DiskStore::open(disk.clone(), &dir().join("store")).unwrap());
         let parts = NodeParts { disk, clock: rig.clock.clone(), store, ids: None };
-        let node =
-            Node::start(&options(Shards::None), &ExtendedOptions::default(), parts, &in_flight);
+        let node = Node::start(&options(Shards::None), parts, &in_flight);
         let it = Self { rig, node: node.unwrap(), gate, in_flight };
         it.gate.hold(CORE);
         let alone = it.push("first").await;
@@ -184,7 +183,7 @@ impl Overlapping {
         let mut pushing = Box::pin(async move {
             let names: Vec<String> = (0..WIDE).map(|number| number.to_string()).collect();
             let items: Vec<_> = names.iter().map(|name| item("q", name, Some(id))).collect();
-            Ok(statuses(&api.produce(T, Pushes::Items(&items), REQUEST, DEADLINE).await?))
+            Ok(statuses(&api.push(T, Pushes::Items(&items), REQUEST, DEADLINE).await?))
         });
         let first =
             std::future::poll_fn(|context| Poll::Ready(pushing.as_mut().poll(context))).await;

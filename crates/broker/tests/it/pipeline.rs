@@ -12,16 +12,16 @@ use queen_broker::api::{
 use queen_broker::cipher::{Sealing, Vault};
 use queen_broker::cycle::{
     AckDoneItem, Command, Cycle, CycleLimits, DeleteGroupCommand, DeleteQueueCommand, PopGranted,
-    PreparedTransaction, PushCommand, Reply, SeekCommand,
+    PreparedTransaction, Reply, SeekCommand,
 };
 use queen_broker::lookup::Reader;
 use queen_broker::machine::Machine;
-use queen_broker::prepare::{ClockIds, prepare_pushes};
+use queen_broker::prepare::{ClockIds, prepare};
 use queen_io::ManualClock;
 use queen_model::OptionChanges;
 use queen_planner::consume::Place;
-use queen_planner::filter::DuplicateFilter;
 use queen_planner::retention::{self, Boundary, Expiry};
+use queen_planner_ingest::filter::DuplicateFilter;
 use queen_qlog::Fault;
 use queen_raft::{LocalReplicator, Proposal, Replicator, Step};
 use queen_record::ids::{EntryIndex, Micros, Offset, PartitionId};
@@ -113,10 +113,10 @@ impl Leader {
             self.counter += 1;
             self.counter << 8
         };
-        let round = self.machine.try_round_of(self.now, &mut entropy, &mut self.inputs).unwrap();
+        let round = self.machine.try_round(self.now, &mut entropy, &mut self.inputs).unwrap();
         assert!(round.damage.is_none(), "{:?}", round.damage);
-        let found = round.lookups.into_iter().map(|lookup| self.machine.reader().answer(lookup));
-        self.inputs.extend(found.map(Command::Found));
+        let found = round.lookups.into_iter().map(|lookup| self.machine.reader().look_up(lookup));
+        self.inputs.extend(found.map(Command::Answer));
     }
 
     fn settle(&mut self) {
@@ -134,16 +134,15 @@ impl Leader {
 
     fn push(&mut self, partition: &str, id: &str) {
         let items = [item("q", partition, Some(id))];
-        let parts =
-            prepare_pushes(T, Pushes::Items(&items), &self.ids, 0, Sealing::PLAIN).unwrap().parts;
-        self.send(|reply| Command::Push(PushCommand { parts, reply }));
+        let parts = prepare(T, Pushes::Items(&items), &self.ids, 0, Sealing::PLAIN).unwrap().parts;
+        self.send(|reply| Command::Push(parts, reply));
     }
 
     fn pop(&mut self, commit_on_delivery: bool, wait: bool) -> Response<PopGranted> {
         self.counter += 1;
         let (token, request) =
             (self.counter, PopRequest { commit_on_delivery, wait, ..pop("q", "g", 3) });
-        self.send(|reply| Command::Consume(token, request.into(), reply))
+        self.send(|reply| Command::Pop(token, request, reply))
     }
 
     /// Pops and commits; the first offset and the count of each claim.
@@ -157,7 +156,7 @@ impl Leader {
     fn ack(&mut self, partition: &str, id: &str, status: AckStatus) -> Response<Vec<AckDoneItem>> {
         let partition_id = Some(self.id_of(partition));
         let items = vec![Ack::new(id.to_owned(), partition_id, None, status)];
-        self.send(|reply| Command::Acknowledge(Acks::new(T, "g".into(), items), reply))
+        self.send(|reply| Command::Ack(Acks::new(T, "g".into(), items), reply))
     }
 
     fn configure(&mut self, patch: OptionChanges) {
@@ -176,7 +175,7 @@ impl Leader {
             vec![PositionSet { queue, partition, group, offset, note: None, subscribe: None }];
         let mut transaction = PreparedTransaction::new(T, Vec::new());
         transaction.positions = positions;
-        self.send(|reply| Command::Commit(Box::new(transaction), reply));
+        self.send(|reply| Command::Transaction(Box::new(transaction), reply));
     }
 
     /// Proposes to remove all applied messages of a partition, and the partition.
@@ -331,7 +330,7 @@ fn an_entry_out_of_order_is_a_node_local_failure_without_advice_to_skip_it() {
     leader.allowed.store(1, Ordering::Relaxed);
     let failure = leader
         .machine
-        .try_round_of(leader.now, &mut || 1, &mut Vec::<Command>::new())
+        .try_round(leader.now, &mut || 1, &mut Vec::<Command>::new())
         .err()
         .unwrap()
         .to_string();

@@ -1,7 +1,7 @@
 //! Quotas, one plan at a time.
 
 use metrics::Counter;
-use queen_broker::api::{Expiry, KvAction, KvOp, QueueChange, build};
+use queen_broker::api::{Expiry, KvAction, KvOp, QueueChange};
 use queen_broker::cipher::{EncryptionKey, Vault, VaultCounters};
 use queen_broker::cycle::{Command, ImportStep, KvCommand, TimerChanges};
 use queen_model::{
@@ -49,7 +49,7 @@ fn a_first_quota_counts_the_pushes_in_flight() {
 
 #[test]
 fn imported_dead_letters_count_while_they_are_in_flight() {
-    let begin = || build!(ImportStep { tenant: T, queue: "q".to_owned() });
+    let begin = || ImportStep { tenant: T, queue: "q".to_owned(), ..ImportStep::default() };
     let import = |step| Command::Import(Box::new(step), channel().0);
     let with_letter = || {
         let letter = DlqInsert {

@@ -25,18 +25,18 @@ async fn one_answer_holds_so_many_bytes_and_the_rest_is_asked_for_again() {
     push_large(&rig, 40).await;
     let entries: Vec<FetchEntry> =
         (0..40).map(|n| entry("large", &format!("p{n:02}"), 0)).collect();
-    let fetched = rig.api().fetch_messages(fetch(entries.clone())).await.unwrap();
+    let fetched = rig.api().fetch(fetch(entries.clone())).await.unwrap();
     let got = fetched.iter().take_while(|entry| entry.messages.len() == 1).count();
     assert_eq!(got, 32, "until 32 MiB are passed");
     assert!(fetched[got..].iter().all(|entry| entry.messages.is_empty()));
     assert!(fetched.iter().all(|entry| entry.bounds.high_watermark == 1 && entry.error.is_none()));
-    let fetched = rig.api().fetch_messages(fetch(entries[got..].to_vec())).await.unwrap();
+    let fetched = rig.api().fetch(fetch(entries[got..].to_vec())).await.unwrap();
     assert!(fetched.iter().all(|entry| entry.messages.len() == 1));
 
     let query = |offset| MessageQuery { tenant: T, limit: 40, offset, ..MessageQuery::default() };
     let mut found = Vec::new();
     while found.len() < 40 {
-        let page = rig.api().browse_messages(query(found.len()).into()).await.unwrap().value.page;
+        let page = rig.api().list_messages(query(found.len()).into()).await.unwrap().value.page;
         assert!((1..=16).contains(&page.rows.len()), "{}", page.rows.len());
         found.extend(page.rows.into_iter().map(|row| row.partition));
     }
@@ -50,25 +50,22 @@ async fn one_entry_holds_so_many_messages() {
     let items: Vec<(String, String)> =
         (0..10_050).map(|n| (format!("t{n}"), n.to_string())).collect();
     rig.push_payloads("q", "p", &items).await;
-    let fetched = rig
-        .api()
-        .fetch_messages(fetch(vec![entry("q", "p", 0), entry("q", "p", 0)]))
-        .await
-        .unwrap();
+    let fetched =
+        rig.api().fetch(fetch(vec![entry("q", "p", 0), entry("q", "p", 0)])).await.unwrap();
     for entry in &fetched {
         assert_eq!(entry.messages.len(), 10_000);
         assert_eq!(entry.messages.last().unwrap().offset.0, 9999);
     }
     // They are so small that their number counts: many entries do not multiply it.
-    let many = rig.api().fetch_messages(fetch(vec![entry("q", "p", 0); 1024])).await.unwrap();
+    let many = rig.api().fetch(fetch(vec![entry("q", "p", 0); 1024])).await.unwrap();
     let count: usize = many.iter().map(|entry| entry.messages.len()).sum();
     assert!((100_000..300_000).contains(&count), "{count}");
     let query =
         |offset, limit| MessageQuery { tenant: T, limit, offset, ..MessageQuery::default() };
-    let page = rig.api().browse_messages(query(9_990, 10).into()).await.unwrap().value.page;
+    let page = rig.api().list_messages(query(9_990, 10).into()).await.unwrap().value.page;
     assert_eq!(page.rows.last().unwrap().message.offset.0, 50);
     for (offset, limit) in [(MESSAGES_DEPTH_MAX, 1), (usize::MAX, usize::MAX)] {
-        let refused = rig.api().browse_messages(query(offset, limit).into()).await;
+        let refused = rig.api().list_messages(query(offset, limit).into()).await;
         assert!(matches!(refused, Err(CallError::Refused(Refusal::BadRequest(_)))), "{refused:?}");
     }
 }
@@ -84,7 +81,7 @@ async fn a_queue_with_many_partitions() {
     // The one that an estimate would not meet.
     let most = items[PARTITIONS / 2 + 7];
     items.extend(std::iter::repeat_n(most, 500));
-    rig.api().produce(T, Pushes::Items(&items), REQUEST, Duration::from_mins(1)).await.unwrap();
+    rig.api().push(T, Pushes::Items(&items), REQUEST, Duration::from_mins(1)).await.unwrap();
     let total = (PARTITIONS + 500) as u64;
 
     let api = rig.api();
@@ -111,7 +108,7 @@ async fn a_queue_with_many_partitions() {
     assert!(depth.truncated && depth.partitions.len() == 10);
 
     let query = MessageQuery { tenant: T, limit: 5, offset: 3, ..MessageQuery::default() };
-    let page = api.browse_messages(query.into()).await.unwrap().value.page;
+    let page = api.list_messages(query.into()).await.unwrap().value.page;
     let found: Vec<String> = page.rows.into_iter().map(|row| row.partition).collect();
     let expected: Vec<String> = (0..5).map(|n| format!("p{}", PARTITIONS - 4 - n)).collect();
     assert_eq!(found, expected);
@@ -163,14 +160,13 @@ async fn a_pop_delivers_what_stands_before_a_damaged_record() {
     let acked = rig.ack("g", &popped, &acks).await;
     assert!(acked.iter().all(|answer| answer.result.is_ok()), "{acked:?}");
     // Now it is the first of all.
-    let popped = rig.api().consume(pop("q", "g", 10).into()).await;
+    let popped = rig.api().pop(pop("q", "g", 10)).await;
     assert!(matches!(popped, Err(CallError::Internal(_))), "{popped:?}");
     assert!(!rig.api().health().serving);
     // One that waits is told when its time is over, or after a second: its caller asks again at once.
     let timeout = Duration::from_millis(200);
     let asked = std::time::Instant::now();
-    let popped =
-        rig.api().consume(PopRequest { wait: true, timeout, ..pop("q", "g", 10) }.into()).await;
+    let popped = rig.api().pop(PopRequest { wait: true, timeout, ..pop("q", "g", 10) }).await;
     assert!(matches!(popped, Err(CallError::Internal(_))), "{popped:?}");
     assert!(asked.elapsed() >= timeout);
 }
@@ -184,17 +180,16 @@ async fn damage_is_an_error_and_a_flag_and_never_an_empty_answer() {
     assert!(rig.api().health().serving);
     damage(&rig, &data);
     let api = rig.api();
-    let sound = api.fetch_messages(fetch(vec![entry("q", "sound", 0)])).await.unwrap();
+    let sound = api.fetch(fetch(vec![entry("q", "sound", 0)])).await.unwrap();
     assert_eq!(sound[0].messages.len(), 1);
     assert!(api.health().serving);
-    let fetched =
-        api.fetch_messages(fetch(vec![entry("q", "sound", 0), entry("q", "p", 0)])).await.unwrap();
+    let fetched = api.fetch(fetch(vec![entry("q", "sound", 0), entry("q", "p", 0)])).await.unwrap();
     assert_eq!((fetched[0].messages.len(), fetched[0].error), (1, None));
     assert_eq!((fetched[1].messages.len(), fetched[1].error), (0, Some(FetchError::Damaged)));
     let health = api.health();
     assert!(!health.serving && health.reason.is_some());
     let query = MessageQuery { tenant: T, limit: 10, ..MessageQuery::default() };
-    let page = api.browse_messages(query.into()).await.unwrap().value.page;
+    let page = api.list_messages(query.into()).await.unwrap().value.page;
     let [lost] = &*page.damaged else { panic!("{page:?}") };
     assert_eq!((page.rows.len(), &*lost.partition, lost.offsets.clone()), (1, "p", 0..2));
     assert_eq!(lost.left_out, 2, "{lost:?}");

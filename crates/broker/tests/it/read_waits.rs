@@ -19,7 +19,7 @@ fn request(entries: Vec<FetchEntry>, wait: Duration, bytes_min: u64) -> FetchReq
 
 fn waiting(rig: &Rig, request: FetchRequest) -> JoinHandle<Vec<FetchedMessages>> {
     let api = rig.api();
-    tokio::spawn(async move { api.fetch_messages(request).await.unwrap() })
+    tokio::spawn(async move { api.fetch(request).await.unwrap() })
 }
 
 fn offsets(fetched: &FetchedMessages) -> Vec<u64> {
@@ -67,7 +67,7 @@ async fn a_fetch_waits_for_as_much_as_it_asks_for() {
     assert_eq!((offsets(&fetched[0]), offsets(&fetched[1])), (vec![0, 1, 2], vec![0]));
     // What cannot become more does not wait: the entry is full.
     let full = FetchEntry { bytes_max: 1, ..entry("q", "a", 0) };
-    let fetched = rig.api().fetch_messages(request(vec![full], LONG, u64::MAX)).await.unwrap();
+    let fetched = rig.api().fetch(request(vec![full], LONG, u64::MAX)).await.unwrap();
     assert_eq!(offsets(&fetched[0]), [0]);
 }
 
@@ -85,12 +85,12 @@ async fn a_fetch_that_has_an_answer_does_not_wait() {
         (unknown, 1, Some(FetchError::UnknownQueue)),
         (beyond, 1, Some(FetchError::OffsetOutOfRange)),
     ] {
-        let fetched = rig.api().fetch_messages(request(entries, LONG, bytes_min)).await.unwrap();
+        let fetched = rig.api().fetch(request(entries, LONG, bytes_min)).await.unwrap();
         assert_eq!(fetched.last().and_then(|entry| entry.error), error);
     }
     assert!(started.elapsed() < LONG);
     let brief = request(vec![entry("q", "a", 1)], Duration::from_millis(20), 1);
-    assert_eq!(offsets(&rig.api().fetch_messages(brief).await.unwrap()[0]), [] as [u64; 0]);
+    assert_eq!(offsets(&rig.api().fetch(brief).await.unwrap()[0]), [] as [u64; 0]);
 }
 
 #[tokio::test]
@@ -173,7 +173,7 @@ async fn a_safe_time_is_never_undercut() {
         seen.push(changed(rig).await);
     }
     let entries = vec![entry("q", "a", 0), entry("q", "b", 0)];
-    let fetched = rig.api().fetch_messages(request(entries, Duration::ZERO, 1)).await.unwrap();
+    let fetched = rig.api().fetch(request(entries, Duration::ZERO, 1)).await.unwrap();
     let created =
         |partition: usize| fetched[partition].messages.iter().map(|message| message.created);
     let mut all: Vec<Micros> = created(0).chain(created(1)).collect();

@@ -109,7 +109,7 @@ async fn run(ops: Vec<Op>, dice: Dice, pages: PageLimits) {
             Op::Look(queue) => {
                 let queue = QUEUES[..2].get(queue).map(|queue| (*queue).into());
                 let query = MessageQuery { tenant: T, queue, limit: 3, ..MessageQuery::default() };
-                rig.api().browse_messages(query.into()).await.unwrap();
+                rig.api().list_messages(query.into()).await.unwrap();
             }
         }
     }
@@ -160,7 +160,7 @@ async fn check_fetch_of_all(rig: &Rig, model: &Model) -> Vec<Part> {
         for row in detail.partitions {
             let pushed = &model.pushed[&(queue, row.name.clone())];
             let request = fetch(vec![entry(queue_name, &row.name, 0)]);
-            let fetched = rig.api().fetch_messages(request).await.unwrap().pop().unwrap();
+            let fetched = rig.api().fetch(request).await.unwrap().pop().unwrap();
             assert_eq!(fetched.bounds.high_watermark, pushed.len() as u64);
             let mut messages = Vec::new();
             for ((offset, message), (id, data)) in fetched.messages.iter().enumerate().zip(pushed) {
@@ -224,7 +224,7 @@ async fn check_fetch(rig: &Rig, parts: &[Part], dice: &mut Roll) {
         .collect();
     let bytes_max = dice.maybe(|dice| dice.below(4000) as u64 + 1).unwrap_or(u64::MAX);
     let request = FetchRequest { bytes_max, ..fetch(entries.clone()) };
-    let fetched = rig.api().fetch_messages(request).await.unwrap();
+    let fetched = rig.api().fetch(request).await.unwrap();
     assert_eq!(fetched.len(), entries.len());
     let mut call_left = bytes_max;
     for (entry, found) in entries.iter().zip(fetched) {
@@ -310,7 +310,7 @@ async fn check_browse(rig: &Rig, parts: &[Part], dice: &mut Roll) {
             )
         })
         .collect();
-    let page = rig.api().browse_messages(query.clone().into()).await.unwrap().value.page;
+    let page = rig.api().list_messages(query.clone().into()).await.unwrap().value.page;
     let found: Vec<_> = page
         .rows
         .iter()
@@ -384,7 +384,7 @@ async fn check_groups(rig: &Rig, parts: &[Part]) {
     // The node's own time may be somewhat later: each of its entries and starts is, although the clock stands.
     let now = rig.clock_now();
     let listed = rig.api().groups(T).await.unwrap();
-    let lagging = rig.api().lagging_limited(T, 0, LAGGING_DEFAULT).await.unwrap().value;
+    let lagging = rig.api().lagging(T, 0, LAGGING_DEFAULT).await.unwrap().value;
     assert!(lagging.is_sorted_by_key(|row| row.oldest));
     let mut seen = 0;
     for group in [GROUPS[0], QUEUE_MODE] {

@@ -49,7 +49,7 @@ fn a_schedule_is_refused_while_a_member_cannot_read_it() {
     let (mut transaction, (reply, mut answer)) =
         (PreparedTransaction::new(T, Vec::new()), channel());
     transaction.timers = changes;
-    assert!(member.plan(3, Command::Commit(Box::new(transaction), reply)).0.is_none());
+    assert!(member.plan(3, Command::Transaction(Box::new(transaction), reply)).0.is_none());
     member.cycle.release();
     assert_eq!(answer.try_recv().unwrap().unwrap_err(), refused);
 }

@@ -20,7 +20,7 @@ async fn a_message_that_stands_for_others_is_the_one_that_is_given_up() {
     let dead = [("eur", AckStatus::DeadLetter)];
     rig.ack("screen", &taken, &dead).await;
     let query = DeadLetterQuery { tenant: T, limit: 9, ..DeadLetterQuery::default() };
-    let letters = rig.api().browse_dead_letters(query.into()).await.unwrap().rows;
+    let letters = rig.api().list_dead_letters(query.into()).await.unwrap().rows;
     let filed: Vec<_> = letters.iter().map(|row| (row.offset, &row.payload[..])).collect();
     assert_eq!(filed, [(3, &b"4"[..])]);
     assert!(ids(&rig.consume(newest()).await).is_empty());

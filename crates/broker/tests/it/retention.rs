@@ -30,7 +30,7 @@ fn window(seconds: i32) -> OptionChanges {
 }
 
 async fn read(rig: &Rig, queue: &str, offset: u64) -> FetchedMessages {
-    rig.api().fetch_messages(fetch(vec![entry(queue, "p", offset)])).await.unwrap().remove(0)
+    rig.api().fetch(fetch(vec![entry(queue, "p", offset)])).await.unwrap().remove(0)
 }
 
 async fn start(rig: &Rig, queue: &str) -> u64 {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::convert::identity;
 
-use queen_broker::api::{AckStatus, Api, Consumed, PopRequest, Reads, SeekTo};
+use queen_broker::api::{AckStatus, Api, PopAnswer, PopRequest, Reads, SeekTo};
 use queen_model::OptionChanges;
 use queen_record::ids::Micros;
 
@@ -14,7 +14,7 @@ async fn configure(rig: &Rig, delay_ms: i32, change: impl FnOnce(OptionChanges) 
     rig.configure("q", change(changes)).await;
 }
 
-async fn ack_all(rig: &Rig, popped: &Consumed, status: AckStatus) {
+async fn ack_all(rig: &Rig, popped: &PopAnswer, status: AckStatus) {
     assert!(!popped.claims.is_empty());
     for claim in &popped.claims {
         let items: Vec<_> = claim
@@ -62,12 +62,7 @@ async fn an_ack_or_a_seek_ends_a_wait() {
     rig.push("q", "p", &["1", "2"]).await;
     let popped = rig.pop("q", "g", 1).await;
     ack_all(&rig, &popped, AckStatus::Failed).await;
-    ack_all(
-        &rig,
-        &queen_broker::api::build!(Consumed { lease: None, ..popped }),
-        AckStatus::Completed,
-    )
-    .await;
+    ack_all(&rig, &PopAnswer { lease: None, ..popped }, AckStatus::Completed).await;
     ack_all(&rig, &rig.pop("q", "g", 1).await, AckStatus::Failed).await;
     rig.api().seek(seek(None, SeekTo::Time(Micros(0))), DEADLINE).await.unwrap();
     assert_eq!(ids(&rig.pop("q", "g", 9).await), ["1", "2"]);

@@ -7,16 +7,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use metrics::NoopRecorder;
 use queen_broker::api::{
-    Ack, AckAnswer, AckStatus, Acks, Api, CallError, Consumed, FetchEntry, FetchRequest,
-    FramedGroup, NewMessage, PopRequest, PopTarget, PushAnswer, PushStatus, Pushes, QueueChange,
-    QueueDetail, Reads, RequestId, Seek, SeekTo, Subscribe, TimerAction, TimerChange, TimerOp,
+    Ack, AckAnswer, AckStatus, Acks, Api, CallError, FetchEntry, FetchRequest, FramedGroup,
+    NewMessage, PopAnswer, PopRequest, PopTarget, PushAnswer, PushStatus, Pushes, QueueChange,
+    QueueDetail, Reads, RequestId, Seek, SeekTo, TimerAction, TimerChange, TimerOp,
 };
 use queen_broker::cipher::EncryptionKey;
 use queen_broker::cycle::CycleLimits;
 use queen_broker::prepare::MintIds;
 use queen_broker::{
-    Broker, BrokerOptions, ExtendedOptions, Node, NodeOptions, NodeParts, PageLimits, Readiness,
-    RetentionOptions, ScrubPace, SpaceLimits, StartError, StoreScrubPace,
+    Broker, BrokerOptions, Node, NodeOptions, NodeParts, PageLimits, Readiness, RetentionOptions,
+    ScrubPace, SpaceLimits, StartError, StoreScrubPace,
 };
 use queen_io::{Clock, Disk, ManualClock, SimDisk};
 use queen_model::OptionChanges;
@@ -126,7 +126,7 @@ impl Rig {
             pages: self.pages,
             ..options(self.shards)
         };
-        Node::start(&options, &ExtendedOptions::default(), parts, &NoopRecorder)
+        Node::start(&options, parts, &NoopRecorder)
     }
 
     /// Stops in order.
@@ -174,32 +174,30 @@ impl Rig {
     ) -> Vec<PushAnswer> {
         let items: Vec<NewMessage<'_>> = items
             .iter()
-            .map(|(id, payload)| {
-                queen_broker::api::build!(NewMessage {
-                    payload: payload.as_ref().as_bytes(),
-                    ..item(queue, partition, Some(id.as_ref()))
-                })
+            .map(|(id, payload)| NewMessage {
+                payload: payload.as_ref().as_bytes(),
+                ..item(queue, partition, Some(id.as_ref()))
             })
             .collect();
         self.try_push(Pushes::Items(&items)).await.unwrap()
     }
 
     pub(crate) async fn try_push(&self, batch: Pushes<'_>) -> Result<Vec<PushAnswer>, CallError> {
-        self.api().produce(T, batch, REQUEST, DEADLINE).await
+        self.api().push(T, batch, REQUEST, DEADLINE).await
     }
 
-    pub(crate) async fn pop(&self, queue: &str, group: &str, batch: u32) -> Consumed {
+    pub(crate) async fn pop(&self, queue: &str, group: &str, batch: u32) -> PopAnswer {
         self.consume(pop(queue, group, batch)).await
     }
 
-    pub(crate) async fn consume(&self, request: PopRequest) -> Consumed {
-        self.api().consume(request.into()).await.unwrap()
+    pub(crate) async fn consume(&self, request: PopRequest) -> PopAnswer {
+        self.api().pop(request).await.unwrap()
     }
 
     /// Starts a pop that waits for a message.
-    pub(crate) fn waiting(&self, request: PopRequest) -> JoinHandle<Consumed> {
+    pub(crate) fn waiting(&self, request: PopRequest) -> JoinHandle<PopAnswer> {
         let (api, request) = (self.api(), PopRequest { wait: true, ..request });
-        tokio::spawn(async move { api.consume(request.into()).await.unwrap() })
+        tokio::spawn(async move { api.pop(request).await.unwrap() })
     }
 
     /// Waits until the node has taken everything that was sent to it before.
@@ -214,7 +212,7 @@ impl Rig {
     pub(crate) async fn ack(
         &self,
         group: &str,
-        popped: &Consumed,
+        popped: &PopAnswer,
         items: &[(&str, AckStatus)],
     ) -> Vec<AckAnswer> {
         self.ack_in(group, popped.lease, popped.claims[0].partition_id, items).await
@@ -233,7 +231,7 @@ impl Rig {
                 .with_error(Some("boom".to_owned()))
         };
         let items = items.iter().map(ack).collect();
-        self.api().acknowledge(Acks::new(T, group.to_owned(), items), DEADLINE).await.unwrap()
+        self.api().ack(Acks::new(T, group.to_owned(), items), DEADLINE).await.unwrap()
     }
 
     pub(crate) async fn configure(&self, queue: &str, patch: OptionChanges) {
@@ -246,7 +244,7 @@ impl Rig {
     }
 
     pub(crate) async fn detail(&self, queue: &str) -> QueueDetail {
-        self.api().queue_with_totals(T, queue.to_owned(), 100).await.unwrap().unwrap().0
+        self.api().queue(T, queue.to_owned(), 100).await.unwrap().unwrap().0
     }
 
     /// The error of a start that is refused.
@@ -291,26 +289,18 @@ pub(crate) fn options(shards: Shards) -> NodeOptions {
         space: SpaceLimits::default(),
         cluster: None,
         skips: Vec::new(),
+        storage: queen_broker::StorageOptions::default(),
+        security: queen_raft::SecurityOptions::default(),
+        link: queen_broker::standby::LinkOptions::default(),
+        space_account: None,
         digest_every: Duration::ZERO,
     }
 }
 
 pub(crate) fn pop(queue: &str, group: &str, batch: u32) -> PopRequest {
-    PopRequest {
-        tenant: T,
-        target: PopTarget::Queue(queue.to_owned()),
-        group: group.to_owned(),
-        batch: Some(batch),
-        partitions: Some(1),
-        autopilot: false,
-        wait: false,
-        timeout: Duration::from_secs(20),
-        lease_seconds: None,
-        commit_on_delivery: false,
-        subscribe: Subscribe::All,
-        conflation: None,
-        frames: false,
-    }
+    let target = PopTarget::Queue(queue.to_owned());
+    let plain = PopRequest::new(T, target, group.to_owned(), Duration::from_secs(20));
+    PopRequest { batch: Some(batch), partitions: Some(1), ..plain }
 }
 
 /// A pop of one partition.
@@ -322,14 +312,15 @@ pub(crate) fn pinned(queue: &str, partition: &str, group: &str, batch: u32) -> P
 /// A message with the payload `1`.
 pub(crate) fn item<'a>(queue: &'a str, partition: &'a str, id: Option<&'a str>) -> NewMessage<'a> {
     let (producer_sub, trace_id) = (None, None);
-    queen_broker::api::build!(NewMessage {
+    NewMessage {
         queue,
         partition,
         transaction_id: id,
         payload: b"1",
         producer_sub,
-        trace_id
-    })
+        trace_id,
+        ..NewMessage::default()
+    }
 }
 
 /// Messages for the queue `q`, framed and compressed as a client does it.
@@ -383,7 +374,7 @@ pub(crate) fn text(bytes: &[u8]) -> String {
 }
 
 /// The transactionIds of an answer.
-pub(crate) fn ids(answer: &Consumed) -> Vec<String> {
+pub(crate) fn ids(answer: &PopAnswer) -> Vec<String> {
     let messages = answer.claims.iter().flat_map(|claim| &claim.messages);
     messages.map(|message| text(&message.transaction_id)).collect()
 }

@@ -18,7 +18,7 @@ async fn deletes_of_one_group_and_queue_may_meet() {
         let group = |metadata| api.delete_group(T, "g".into(), None, metadata, DEADLINE);
         let on_queue = || api.delete_group(T, "g".into(), Some("q".into()), true, DEADLINE);
         let queue = || api.delete_queue(T, "q".into(), DEADLINE);
-        let popped = || api.consume(pop("q", "g", 1).into());
+        let popped = || api.pop(pop("q", "g", 1));
         let answered = tokio::try_join!(
             group(true),
             group(round % 2 == 0),
@@ -162,7 +162,7 @@ async fn dead_letters_outlive_their_group_and_are_filed_on_demand() {
     rig.api().delete_group(T, "g".into(), None, true, DEADLINE).await.unwrap();
     rig.restart();
     let query = DeadLetterQuery { tenant: T, limit: 10, ..Default::default() };
-    let page = rig.api().browse_dead_letters(query.into()).await.unwrap();
+    let page = rig.api().list_dead_letters(query.into()).await.unwrap();
     assert_eq!(page.rows.iter().map(|row| &*row.transaction_id).collect::<Vec<_>>(), ["filed"]);
 }
 
@@ -195,7 +195,7 @@ async fn repeats_name_the_next_message_and_names_are_limited_on_every_call() {
 
     let long = "g".repeat(412);
     let item = Ack::new("same".into(), Some(partition), None, AckStatus::Completed);
-    let acked = rig.api().acknowledge(Acks::new(T, long.clone(), vec![item]), DEADLINE).await;
+    let acked = rig.api().ack(Acks::new(T, long.clone(), vec![item]), DEADLINE).await;
     assert!(matches!(acked, Err(CallError::Refused(_))), "{acked:?}");
     let deleted = rig.api().delete_group(T, long, None, true, DEADLINE).await;
     assert!(matches!(deleted, Err(CallError::Refused(_))), "{deleted:?}");
@@ -221,6 +221,6 @@ async fn trap_t8_the_longest_names_reach_the_checkpoint_and_longer_ones_reach_no
     let longer = partition + "x";
     let pushed = rig.try_push(Pushes::Items(&[item(&queue, &longer, Some("a"))])).await;
     assert!(matches!(pushed, Err(CallError::Refused(_))), "{pushed:?}");
-    let popped = rig.api().consume(pop(&queue, &(group + "x"), 1).into()).await;
+    let popped = rig.api().pop(pop(&queue, &(group + "x"), 1)).await;
     assert!(matches!(popped, Err(CallError::Refused(_))), "{popped:?}");
 }

@@ -1,9 +1,9 @@
 //! Transactions: all of it or nothing, whatever guard fails.
 
 use queen_broker::api::{
-    Ack, AckStatus, Api, CommitRequest, Consumed, Expiry, GroupAck, KvAction, KvLost, KvOp,
-    KvOutcome, KvResult, NewMessage, Number, PositionSet, PushStatus, Pushes, QUEUE_MODE, Reads,
-    RollbackReason, TransactionAnswer,
+    Ack, AckStatus, Api, Expiry, GroupAck, KvAction, KvLost, KvOp, KvOutcome, KvResult, NewMessage,
+    Number, PopAnswer, PositionSet, PushStatus, Pushes, QUEUE_MODE, Reads, RollbackReason,
+    Transaction, TransactionAnswer,
 };
 use queen_model::OptionChanges;
 use queen_record::ids::Offset;
@@ -21,7 +21,7 @@ struct Parts {
 
 impl Parts {
     /// Acknowledges the first `count` messages of the answer's first claim.
-    fn ack(mut self, group: &str, answer: &Consumed, count: usize, status: AckStatus) -> Self {
+    fn ack(mut self, group: &str, answer: &PopAnswer, count: usize, status: AckStatus) -> Self {
         let claim = &answer.claims[0];
         for message in &claim.messages[..count] {
             let item = Ack::new(
@@ -63,11 +63,11 @@ impl Parts {
             .iter()
             .map(|(queue, partition, id)| item(queue, partition, Some(id)))
             .collect();
-        let mut transaction = CommitRequest::new(T, Pushes::Items(&items), REQUEST);
+        let mut transaction = Transaction::new(T, Pushes::Items(&items), REQUEST);
         transaction.acks = self.acks;
         transaction.positions = self.positions;
         transaction.kv = self.keys;
-        rig.api().commit(transaction, DEADLINE).await.unwrap()
+        rig.api().transaction(transaction, DEADLINE).await.unwrap()
     }
 }
 

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use queen_lookup::{FilterRead, LookupError, Reader, Scan, ScanRange, Scanned, ScannedRange};
 use queen_model::{Effect, Entry, Evaluated};
-use queen_planner::draft::Draft;
+use queen_planner_ingest::draft::Draft;
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant};
 use queen_state::{Cursor, Group, GroupFilter, Queue, State};
 

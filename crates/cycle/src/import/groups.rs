@@ -7,11 +7,11 @@ use std::collections::BTreeSet;
 
 use queen_api::{ImportReport, QUEUE_MODE};
 use queen_model::{Effect, Refusal};
-use queen_planner::catalog::{Catalog, GroupTerms};
-use queen_planner::consume::Start;
-use queen_planner::draft::{Draft, Route};
-use queen_planner::limits::check_names;
-use queen_planner::overlay::QueueView;
+use queen_planner_ingest::catalog::{Catalog, GroupTerms};
+use queen_planner_ingest::consume::Start;
+use queen_planner_ingest::draft::{Draft, Route};
+use queen_planner_ingest::limits::check_names;
+use queen_planner_ingest::overlay::QueueView;
 use queen_record::hash::tx_hash;
 use queen_state::{Group, Queue, State};
 

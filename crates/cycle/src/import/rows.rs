@@ -7,8 +7,9 @@
 use std::collections::BTreeSet;
 
 use queen_model::INTERNAL_TENANT;
-use queen_planner::draft::Draft;
-use queen_planner::kv::{self, Expiry, KvAction, KvOp, KvResult};
+use queen_ops::kv::{Expiry, KvAction, KvOp, KvResult};
+use queen_planner_ingest::draft::Draft;
+use queen_planner_ingest::kv;
 use queen_record::ids::{Micros, TxHash, Uuid};
 use queen_state::{IMPORTS_NAMESPACE, State, import_row};
 

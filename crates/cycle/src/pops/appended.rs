@@ -10,9 +10,10 @@ use bytes::Bytes;
 use queen_api::PopTarget;
 use queen_lookup::{ClaimRead, ClaimRoom, Reader, Weight};
 use queen_model::{Append, AppendPayload, Effect};
-use queen_planner::consume::{Claim, ClaimRequest, EngineGroup};
-use queen_planner::draft::Draft;
-use queen_planner::overlay::QueueView;
+use queen_planner::consume::{ClaimRequest, EngineGroup};
+use queen_planner_ingest::consume::Claim;
+use queen_planner_ingest::draft::Draft;
+use queen_planner_ingest::overlay::QueueView;
 use queen_qlog::StoredRecord;
 use queen_record::compress::has_headers;
 use queen_record::ids::{EntryIndex, Offset, PartitionId};
@@ -136,7 +137,7 @@ impl Pops {
         draft: &Draft<'_>,
         token: u64,
     ) {
-        let pop = self.pending.get(&token).filter(|pop| pop.may_ride && !draft.is_empty());
+        let pop = self.pending.get(&token).filter(|pop| pop.request.may_wait && !draft.is_empty());
         if let Some(Place::Group(group)) = pop.and_then(PendingPop::place) {
             cx.engine.set_waiting(group, true);
             self.riding.push((group, token));
@@ -209,7 +210,7 @@ impl Pops {
         let Some(mut pop) = self.pending.remove(&token) else { return (0, 0) };
         let sizes = self.sizes(cx, state, group, &mut pop);
         let is_framed = pop.request.frames;
-        let (per_partition, shares_partitions) = (pop.per_partition, pop.shares_partitions);
+        let (per_partition, shares_partitions) = (pop.per_partition, pop.request.shares_partitions);
         let pinned_start = pop.pinned_start();
         self.pending.insert(token, pop);
         let partitions_max = sizes.partitions as usize;

@@ -9,12 +9,11 @@ use queen_api::{
 use queen_lookup::{
     ClaimAnswer, ClaimLookup, ClaimRead, ClaimRoom, FilterRead, Lookup, Reader, Weight,
 };
-use queen_planner::catalog::Catalog;
-use queen_planner::consume::{
-    Claim, ClaimFrom, ClaimRequest, Delivered, EngineGroup, LeaseTerms, Start, Taken,
-};
-use queen_planner::draft::Draft;
-use queen_planner::overlay::QueueView;
+use queen_planner::consume::{ClaimRequest, Delivered, EngineGroup, LeaseTerms, Taken};
+use queen_planner_ingest::catalog::Catalog;
+use queen_planner_ingest::consume::{Claim, ClaimFrom, Start};
+use queen_planner_ingest::draft::Draft;
+use queen_planner_ingest::overlay::QueueView;
 use queen_qlog::{Damage, StoredRecord};
 use queen_record::ids::Micros;
 use queen_state::State;
@@ -204,7 +203,7 @@ impl Pops {
             };
             let found = match &request.target {
                 PopTarget::Queue(_) | PopTarget::Labels { .. } => {
-                    let asked = asked.sharing_partitions(pop.shares_partitions);
+                    let asked = asked.sharing_partitions(pop.request.shares_partitions);
                     cx.engine.claim_any(state, &cx.overlay, group, asked, pop.per_partition)
                 }
                 PopTarget::Partition { queue, partition } => {
@@ -212,7 +211,7 @@ impl Pops {
                     let id = queue.and_then(|queue| state.partition_named(queue, partition));
                     let messages_max = asked.messages_max.min(pop.per_partition);
                     let asked = ClaimRequest { messages_max, ..asked };
-                    let asked = asked.sharing_partitions(pop.shares_partitions);
+                    let asked = asked.sharing_partitions(pop.request.shares_partitions);
                     let claim = id.and_then(|id| {
                         cx.engine.claim_pinned(state, &cx.overlay, group, id, asked)
                     });
@@ -368,7 +367,7 @@ impl Pops {
             return Attempt::Taken;
         }
         if let Some(pop) = self.forget_pop(cx, token) {
-            if let Some(allows) = &pop.allows_spares {
+            if let Some(allows) = &pop.request.allows_spares {
                 let is_allowed = |group: &EngineGroup| cx.engine.allows_spare_leases(state, *group);
                 allows.store(pop.groups.iter().all(is_allowed), Ordering::Relaxed);
             }
@@ -389,10 +388,10 @@ impl Pops {
         let Some(pop) = self.pending.get(&token) else { return granted };
         granted.chosen = pop.chosen;
         let commits = pop.request.commit_on_delivery;
-        let (asked_s, holder) = (pop.request.lease_seconds, pop.holder.clone());
+        let (asked_s, holder) = (pop.request.lease_seconds, pop.request.holder.clone());
         let by_labels = matches!(pop.request.target, PopTarget::Labels { .. });
         let now = draft.now();
-        granted.lease = (!commits).then(|| pop.lease.unwrap_or_else(|| draft.mint()));
+        granted.lease = (!commits).then(|| pop.request.lease.unwrap_or_else(|| draft.mint()));
         granted.claims.reserve_exact(claims.len());
         let mut last = LastOf::default();
         for PendingClaim { group, claim, sealed, read } in claims {

@@ -2,8 +2,8 @@
 
 use queen_api::{PopRequest, PopTarget};
 use queen_model::Refusal;
-use queen_planner::draft::Draft;
-use queen_planner::limits::check_names;
+use queen_planner_ingest::draft::Draft;
+use queen_planner_ingest::limits::check_names;
 use queen_state::State;
 use smallvec::SmallVec;
 

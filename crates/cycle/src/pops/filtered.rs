@@ -5,8 +5,8 @@ use std::sync::Arc;
 use queen_api::{CallError, PartitionFilter, PopRequest, PopTarget, WantedFilter};
 use queen_lookup::Reader;
 use queen_model::Refusal;
-use queen_planner::draft::Draft;
-use queen_planner::limits::check_names;
+use queen_planner_ingest::draft::Draft;
+use queen_planner_ingest::limits::check_names;
 use queen_record::ids::{Micros, PartitionId};
 use queen_state::{GroupFilter, State};
 
@@ -27,13 +27,13 @@ impl Pops {
         token: u64,
     ) -> bool {
         let pop = self.pending.get(&token).filter(|pop| pop.filtered_since.is_some());
-        let Some(PendingPop { request, groups, filtered_since, wanted, .. }) = pop else {
+        let Some(PendingPop { request, groups, filtered_since, .. }) = pop else {
             return false;
         };
         let stored = filter_of(cx, state, request);
         let stored = stored.filter(|stored| Some(stored.created()) == *filtered_since);
         if let Some(stored) = &stored
-            && wanted.as_ref().is_none_or(|wanted| wanted.filter == *stored.current())
+            && request.group_filter.as_ref().is_none_or(|wanted| wanted.filter == *stored.current())
         {
             return false;
         }

@@ -2,10 +2,11 @@
 
 use queen_api::{PartitionFilter, PopRequest, PopTarget, QUEUE_MODE};
 use queen_model::Refusal;
-use queen_planner::catalog::Catalog;
-use queen_planner::consume::{EngineGroup, Start};
-use queen_planner::draft::Draft;
-use queen_planner::limits::check_names;
+use queen_planner::consume::EngineGroup;
+use queen_planner_ingest::catalog::Catalog;
+use queen_planner_ingest::consume::Start;
+use queen_planner_ingest::draft::Draft;
+use queen_planner_ingest::limits::check_names;
 use queen_state::State;
 use smallvec::SmallVec;
 
@@ -17,7 +18,7 @@ pub(super) fn enter(
     cx: &mut Context,
     state: &State,
     draft: &mut Draft<'_>,
-    (request, is_default_start): (&PopRequest, bool),
+    request: &PopRequest,
     filter: Option<&dyn PartitionFilter>,
 ) -> Result<SmallVec<[EngineGroup; 1]>, Refusal> {
     let tenant = request.tenant;
@@ -50,7 +51,7 @@ pub(super) fn enter(
         if registers && !(is_pinned && missing) && !is_confined {
             let mut terms = terms_of(request, draft.now());
             let by_labels = matches!(request.target, PopTarget::Labels { .. });
-            if by_labels && is_default_start && is_recommended(cx, state, tenant, queue) {
+            if by_labels && request.is_default_start && is_recommended(cx, state, tenant, queue) {
                 terms.start = Start::All;
             }
             let plan = cx.plans.current();

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use queen_model::{DeliveryLimits, LimitsPatch};
+use queen_ops::kv::{Expiry, KvAction};
 use queen_planner::consume::KeyChanges;
-use queen_planner::kv::{Expiry, KvAction};
 use queen_record::hash::tx_hash;
 use queen_state::{decode_limits, limit_chunk_of, limit_chunk_row};
 

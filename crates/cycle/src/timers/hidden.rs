@@ -4,8 +4,8 @@
 
 use std::collections::BTreeSet;
 
-use queen_planner::kafka::{NAMESPACE, hidden_in, topic_key};
-use queen_planner::push::PushPart;
+use queen_ops::kafka::{NAMESPACE, hidden_in, topic_key};
+use queen_planner_ingest::push::PushPart;
 use queen_record::hash::queue_id;
 use queen_record::ids::{Micros, QueueId};
 use queen_state::State;

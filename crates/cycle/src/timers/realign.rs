@@ -4,8 +4,8 @@
 //! either, so each new leader also walks the timers once. It writes only the rows that are wrong.
 
 use queen_clock::Calendar;
-use queen_planner::draft::Draft;
-use queen_planner::timer::{self, Pending};
+use queen_planner_ingest::draft::Draft;
+use queen_planner_ingest::timer::{self, Pending};
 use queen_record::ids::Micros;
 use queen_state::{State, TimerPlace};
 

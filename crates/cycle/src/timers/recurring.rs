@@ -13,8 +13,9 @@
 use queen_api::CallError;
 use queen_clock::Calendar;
 use queen_model::{Feature, Refusal, TimerSchedule};
-use queen_planner::draft::Draft;
-use queen_planner::timer::{self, Pending, TimerAction, TimerChange};
+use queen_ops::timer::{TimerAction, TimerChange};
+use queen_planner_ingest::draft::Draft;
+use queen_planner_ingest::timer::{self, Pending};
 use queen_record::ids::{Micros, Tenant};
 use queen_state::State;
 use queen_time::{Schedule, ScheduleError, occurrence_id, occurrence_time};
@@ -139,8 +140,8 @@ pub(super) fn advance_timer(
 #[cfg(test)]
 mod tests {
     use queen_model::Features;
-    use queen_planner::filter::DuplicateFilter;
-    use queen_planner::timer::TimerOp;
+    use queen_ops::timer::TimerOp;
+    use queen_planner_ingest::filter::DuplicateFilter;
 
     use super::*;
     use crate::{Cycle, CycleLimits};

@@ -4,9 +4,9 @@ use queen_api::{
     GroupAck, IdempotencyKey, PositionSet, QueryCycle, RequestMember, Rollback, TransactionStep,
 };
 use queen_model::OpenTransactionId;
-use queen_planner::kv::KvOp;
-use queen_planner::push::PushPart;
-use queen_planner::timer::TimerChange;
+use queen_ops::kv::KvOp;
+use queen_ops::timer::TimerChange;
+use queen_planner_ingest::push::PushPart;
 use queen_record::ids::{Micros, Tenant};
 
 use super::Writes;
@@ -14,7 +14,6 @@ use crate::{ReplayedLetter, RequestId};
 
 /// A transaction whose pushes are ready to be planned.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct PreparedTransaction {
     /// Whether it stores the broker's own data, which no switch refuses.
     pub is_own: bool,

@@ -7,11 +7,11 @@ use std::collections::BTreeSet;
 use queen_api::{Rollback, RollbackReason};
 use queen_lookup::{Known, Lookup};
 use queen_model::{Refusal, RefusalKind};
-use queen_planner::caps::Earlier;
 use queen_planner::consume::Passes;
-use queen_planner::draft::Draft;
-use queen_planner::overlay::Original;
-use queen_planner::push::{PushContext, PushJudged, PushPart};
+use queen_planner_ingest::caps::Earlier;
+use queen_planner_ingest::draft::Draft;
+use queen_planner_ingest::overlay::Original;
+use queen_planner_ingest::push::{PushContext, PushJudged, PushPart};
 use queen_record::hash::queue_id;
 use queen_state::State;
 

@@ -15,7 +15,6 @@ pub(super) const FIRST_READ: usize = usize::MAX / 2;
 
 /// What a transaction adds to the disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Writes {
     /// The bytes of its payloads and values, without the renewals of locks.
     pub payload_bytes: usize,

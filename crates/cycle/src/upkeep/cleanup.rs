@@ -2,8 +2,8 @@
 
 use queen_model::{Feature, Refusal};
 use queen_planner::cleanup::{Compacted, CompactionStep, Trim};
-use queen_planner::draft::Draft;
 use queen_planner::retention::{Cause, RetentionContext};
+use queen_planner_ingest::draft::Draft;
 use queen_record::ids::PartitionId;
 use queen_state::State;
 

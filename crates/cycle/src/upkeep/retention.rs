@@ -1,7 +1,7 @@
 //! Retention in the cycle: what was proposed is judged at the end of a plan, after everything else is in it.
 
-use queen_planner::draft::Draft;
 use queen_planner::retention::{Dropped, Judged, Proposal, RetentionContext};
+use queen_planner_ingest::draft::Draft;
 use queen_state::State;
 
 use super::Upkeep;

@@ -19,7 +19,7 @@ fn pushed(rows: &QueueRows, name: &str) -> u64 {
 }
 
 fn steps(history: &QueueHistory, range: (u32, u32), width: u32) -> Vec<(u32, u64)> {
-    let steps = history.read_limited(range, width).unwrap().0;
+    let steps = history.read(range, width).unwrap().0;
     steps.into_iter().map(|(minute, rows)| (minute, pushed(&rows, "a"))).collect()
 }
 
@@ -61,7 +61,7 @@ fn of_many_queues_the_busiest_keep_their_names() {
     all.extend(rows(&["a"], 9));
     history.add(1, all.clone()).unwrap();
     history.add(1, all).unwrap();
-    let found = history.read_limited((0, 9), 1).unwrap().0.remove(0).1;
+    let found = history.read((0, 9), 1).unwrap().0.remove(0).1;
     assert_eq!((found.len(), pushed(&found, "a")), (QUEUES_MAX, 18));
     let sum: u64 = found.values().map(|row| row.count(QueueCount::PushMessages)).sum();
     assert_eq!(sum, 12 * QUEUES_MAX as u64 + 18);

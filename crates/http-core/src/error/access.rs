@@ -30,7 +30,6 @@ impl From<Rejected> for ApiError {
             Rejected::Revoked => {
                 Self::new(StatusCode::UNAUTHORIZED, Shape::Bare, "Token has been revoked")
             }
-            _ => Denied::Claims.into(),
         }
     }
 }

@@ -53,7 +53,7 @@ async fn signatures<A: Api>(call: &Call<'_, A>) -> Handled {
         limit: usize::try_from(limit).unwrap_or(1),
         ..DeadLetterQuery::default()
     };
-    let page = call.api()?.browse_dead_letters(query.into()).await?;
+    let page = call.api()?.list_dead_letters(query.into()).await?;
     let letters = &page.rows;
     let sample = wide(letters.len());
     let failed = || letters.iter().map(|letter| letter.failed);

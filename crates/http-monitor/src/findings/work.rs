@@ -7,7 +7,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use queen_api::{
-    Api, HeldGroup, KeyQuery, Pause, QueueWork, StopQuery, StuckPartition, WorkReport, build,
+    Api, HeldGroup, KeyQuery, Pause, QueueWork, StopQuery, StuckPartition, WorkReport,
 };
 use queen_http_core::call::Call;
 use queen_http_core::error::ApiError;
@@ -62,7 +62,8 @@ pub(super) async fn judge<A: Api>(
         };
         let is_full = queue.whole.is_some_and(|it| it.is_full) && queue.separator.is_some();
         if is_full && lookups.next().is_some() {
-            let query = build!(KeyQuery { tenant, queue: Some(name.to_owned()), limit: 20 });
+            let query =
+                KeyQuery { tenant, queue: Some(name.to_owned()), limit: 20, ..KeyQuery::default() };
             let rows = api.keys(query).await?.rows;
             evidence.filled_by = rows.into_iter().find_map(|row| row.queue_filled_by);
         }
@@ -70,7 +71,7 @@ pub(super) async fn judge<A: Api>(
     }
     let only = report.queues.first().filter(|_| report.queues.len() == 1);
     let queue = only.map(|queue| queue.name.to_string());
-    let query = build!(StopQuery { tenant: Some(tenant), queue, limit: STOPS_MAX });
+    let query = StopQuery { tenant: Some(tenant), queue, limit: STOPS_MAX, ..StopQuery::default() };
     for held in api.held_partitions(&query) {
         all.get_mut(&*held.queue).into_iter().for_each(|it| it.held.push(held.clone()));
     }

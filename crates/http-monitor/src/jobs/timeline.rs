@@ -104,7 +104,7 @@ fn text(event: &JobEvent) -> String {
             }
             _ => format!("{delivery} is not recorded"),
         },
-        kind => kind.name().to_owned(),
+        kind @ JobEventKind::Trace => kind.name().to_owned(),
     };
     match event.error.as_deref() {
         None | Some("") => format!("{what}."),

@@ -10,9 +10,6 @@ use queen_record::ids::Micros;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-#[expect(deprecated, reason = "a released path")]
-pub use crate::compat::result_fields;
-
 /// Bytes of an element's names and numbers at most.
 const ELEMENT_BYTES: u64 = 256;
 /// Bytes of one in a JSON text at most.

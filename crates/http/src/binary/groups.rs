@@ -115,7 +115,7 @@ fn check_frames(frames: &[u8], count: u32, limits: HeaderLimits) -> Result<(), A
     for frame in FrameReader::new(frames) {
         let frame = frame.map_err(|error| match error {
             InvalidFrame::Headers(_) => ApiError::bad_request(error.to_string()),
-            _ => bad(&error.to_string()),
+            InvalidFrame::Layout(_) => bad(&error.to_string()),
         })?;
         if !frame.headers.is_empty() {
             queen_http_core::headers::check_block(limits, frame.headers)?;

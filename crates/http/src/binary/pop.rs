@@ -12,7 +12,7 @@
 
 use bytes::{Bytes, BytesMut};
 use hyper::StatusCode;
-use queen_api::{Consumed, FramedClaim};
+use queen_api::{FramedClaim, PopAnswer};
 use queen_http_core::error::{self, Answer};
 use queen_http_core::json::Json;
 use queen_http_core::shared::wide;
@@ -25,7 +25,7 @@ const CONTENT_TYPE: &str = "application/x-queen-pop";
 pub(crate) fn framed_answer(
     queue: &str,
     group: &str,
-    answer: &Consumed,
+    answer: &PopAnswer,
     claims: &[FramedClaim],
     own: Json,
 ) -> Answer {

@@ -91,14 +91,15 @@ impl BinaryPush {
                 };
                 let payload = take_blob(&mut reader, "a payload")?;
                 check_json(payload)?;
-                items.push(queen_api::build!(NewMessage {
+                items.push(NewMessage {
                     queue,
                     partition,
                     transaction_id: id.filter(|id| !id.is_empty()),
                     payload,
                     producer_sub: None,
                     trace_id: None,
-                }));
+                    ..NewMessage::default()
+                });
             }
         }
         if !reader.rest().is_empty() {

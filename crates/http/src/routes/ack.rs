@@ -79,7 +79,7 @@ pub(super) async fn run<A: Api>(
     let ids: Vec<String> = listed.iter().map(|item| item.transaction_id.clone()).collect();
     let mut acks = Acks::new(call.tenant, group, items);
     acks.request = Some(call.request);
-    let answers = call.api()?.acknowledge(acks, call.deadline()).await?;
+    let answers = call.api()?.ack(acks, call.deadline()).await?;
     count(call, &answers);
     let mut response = if wants_counts {
         error::ok(render_counts(&answers))

@@ -75,7 +75,7 @@ async fn list<A: Api>(call: &Call<'_, A>) -> Handled {
         offset,
     };
     let Limited { value: MessageList { page, statuses, .. }, truncated } =
-        api.browse_messages(queen_api::build!(BrowseRequest { query, status, scope })).await?;
+        api.list_messages(BrowseRequest { query, status, scope }).await?;
     let damaged = page.damaged.iter().map(damaged_len).sum::<u64>();
     let bytes = page.rows.iter().map(json_len).sum::<u64>() + damaged + 256;
     let room = call.room(bytes).await?;

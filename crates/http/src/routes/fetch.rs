@@ -60,7 +60,7 @@ async fn fetch<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
     // The dashboard asks for one message, and `queen tail` only watches.
     let is_reader = request.entries.iter().any(|entry| entry.bytes_max > 1)
         && call.headers.get(USER_AGENT).is_none_or(|it| !it.as_bytes().starts_with(b"queen/"));
-    let fetched = call.api()?.fetch_messages(request).await?;
+    let fetched = call.api()?.fetch(request).await?;
     let read = names.iter().zip(&fetched).filter(|(_, it)| is_reader && it.error.is_none());
     let queues: BTreeSet<_> = read.map(|((queue, _), _)| queue).collect();
     for queue in queues {

@@ -8,9 +8,8 @@ use std::time::Duration;
 use hyper::header::{HeaderName, HeaderValue};
 use queen_api::offload::offload;
 use queen_api::{
-    Api, BATCH_MAX, CallError, Chosen, ClaimedMessages, ConsumeRequest, Consumed, FramedClaim,
-    MESSAGE_JSON_MAX, PopRequest, PopTarget, QUEUE_MODE, SecondRun, Subscribe, WantedFilter,
-    escaped_len,
+    Api, BATCH_MAX, CallError, Chosen, ClaimedMessages, FramedClaim, MESSAGE_JSON_MAX, PopAnswer,
+    PopRequest, PopTarget, QUEUE_MODE, SecondRun, Subscribe, WantedFilter, escaped_len,
 };
 use queen_http_core::call::Call;
 use queen_http_core::error::{self, Answer, ApiError, Handled};
@@ -179,7 +178,7 @@ pub(super) fn ended(query: &Query<'_>) -> Answer {
 
 pub(super) async fn deliver<A: Api>(
     call: &Call<'_, A>,
-    request: PopRequest,
+    mut request: PopRequest,
     follows_write: bool,
     lease: Option<Uuid>,
 ) -> Handled {
@@ -193,8 +192,7 @@ pub(super) async fn deliver<A: Api>(
     call.some_room().await?;
     let queues = &call.options.stats.queues;
     let waiting = (request.wait && !queue.is_empty()).then(|| queues.waits(call.tenant, &queue));
-    let mut request = ConsumeRequest::from(request);
-    request.is_default_start = request.pop.subscribe == Subscribe::New && !names_start(&call.query);
+    request.is_default_start = request.subscribe == Subscribe::New && !names_start(&call.query);
     (request.follows_write, request.lease) = (follows_write, lease);
     let Abilities { shares_partitions, takes_spares, may_wait } = abilities(call)?;
     let allows_spares = takes_spares.then(Arc::<AtomicBool>::default);
@@ -203,7 +201,7 @@ pub(super) async fn deliver<A: Api>(
     (request.holder, request.holder_name_bytes) =
         (holder::describe(call), holder::name_bytes(call));
     (request.group_filter, request.per_partition) = (wanted, per_partition);
-    let answer = call.api()?.consume(request).await;
+    let answer = call.api()?.pop(request).await;
     if matches!(answer, Err(queen_access::Error::Broker(CallError::Forgotten))) {
         return Err(pop_keys::outcome_unknown());
     }
@@ -269,7 +267,7 @@ fn warn_of_second_run(group: &str, run: &SecondRun) {
 }
 
 /// Bytes of an answer at most.
-fn json_len(queue: &str, group: &str, answer: &Consumed) -> u64 {
+fn json_len(queue: &str, group: &str, answer: &PopAnswer) -> u64 {
     let group_len = escaped_len(group);
     let claim = |claim: &ClaimedMessages| {
         let fields = MESSAGE_JSON_MAX + escaped_len(&*claim.partition) + group_len;
@@ -282,13 +280,13 @@ fn json_len(queue: &str, group: &str, answer: &Consumed) -> u64 {
 }
 
 /// Bytes of the records of a framed answer.
-fn framed_len(answer: &Consumed) -> u64 {
+fn framed_len(answer: &PopAnswer) -> u64 {
     let records = answer.records.iter().flat_map(|claim| &claim.records);
     records.map(|record| wide(record.payload.len()) + 32).sum()
 }
 
 /// What an answer says beside its messages.
-fn own_keys<'j>(json: &'j mut Json, answer: &Consumed, policy: Policy) -> &'j mut Json {
+fn own_keys<'j>(json: &'j mut Json, answer: &PopAnswer, policy: Policy) -> &'j mut Json {
     if policy.conflates {
         json.field("conflation").bool(true);
     }
@@ -361,7 +359,7 @@ struct Policy {
 }
 
 impl Policy {
-    fn of(asked: Option<bool>, answer: &Consumed, allows_spares: bool) -> Self {
+    fn of(asked: Option<bool>, answer: &PopAnswer, allows_spares: bool) -> Self {
         let conflates = answer.conflates;
         Self { conflates, conflicts: asked.is_some_and(|asked| asked != conflates), allows_spares }
     }
@@ -392,23 +390,23 @@ pub(super) fn request<A>(call: &Call<'_, A>, target: PopTarget) -> Result<PopReq
         ));
     }
     let subscribe = subscribe(query, &group, call.options.subscribe_default)?;
+    let wait =
+        query.boolean("wait")?.unwrap_or(false) && !matches!(target, PopTarget::Labels { .. });
+    let autopilot = query.boolean("autopilot")?.unwrap_or(false);
+    let timeout = timeout(query.integer("timeout")?, call.options.default_timeout)
+        .saturating_sub(call.waited)
+        .max(Duration::from_millis(1));
     Ok(PopRequest {
-        tenant: call.tenant,
-        wait: query.boolean("wait")?.unwrap_or(false)
-            && !matches!(target, PopTarget::Labels { .. }),
-        autopilot: query.boolean("autopilot")?.unwrap_or(false),
-        target,
-        group,
+        wait,
+        autopilot,
         batch,
         partitions,
-        timeout: timeout(query.integer("timeout")?, call.options.default_timeout)
-            .saturating_sub(call.waited)
-            .max(Duration::from_millis(1)),
         lease_seconds: lease_seconds.map(|seconds| i32::try_from(seconds).unwrap_or(i32::MAX)),
         commit_on_delivery,
         subscribe,
         conflation,
         frames: query.boolean("frames")?.unwrap_or(false),
+        ..PopRequest::new(call.tenant, target, group, timeout)
     })
 }
 
@@ -465,7 +463,7 @@ fn subscribe(
     })
 }
 
-fn render(queue: &str, group: &str, answer: &Consumed, policy: Policy) -> Json {
+fn render(queue: &str, group: &str, answer: &PopAnswer, policy: Policy) -> Json {
     let mut json = Json::with_capacity(256 + answer.claims.iter().map(claim_bytes).sum::<usize>());
     json.raw("{").field("success").bool(true).field("queue").string(queue);
     if let Some(first) = answer.claims.first() {
@@ -508,7 +506,7 @@ fn write_or_repeat<K: PartialEq>(
 fn render_claim(
     json: &mut Json,
     claim: &ClaimedMessages,
-    (answer, group): (&Consumed, &str),
+    (answer, group): (&PopAnswer, &str),
     shared: &mut SharedFields,
 ) {
     let (leased, mut of_push) = (answer.lease.as_ref(), None);

@@ -88,7 +88,7 @@ async fn binary<A: Api>(call: &Call<'_, A>, body: &Bytes) -> Handled {
             let room = call.mirror_room(bytes).await?;
             let batch = Pushes::Framed(&groups, call.sub);
             let (request, deadline) = (call.request, call.push_deadline());
-            let answers = call.api()?.produce(call.tenant, batch, request, deadline).await?;
+            let answers = call.api()?.push(call.tenant, batch, request, deadline).await?;
             encryption::check_pushes(call, batch);
             HiddenPartition::of(call, batch, &[]).warn();
             wait_to_render(call, answers.len(), push.wants_counts()).await;
@@ -120,7 +120,7 @@ async fn store<A: Api>(
     let room = call.mirror_room(bytes).await?;
     let batch = Pushes::Items(&items);
     let (request, deadline) = (call.request, call.push_deadline());
-    let answers = call.api()?.produce(call.tenant, batch, request, deadline).await?;
+    let answers = call.api()?.push(call.tenant, batch, request, deadline).await?;
     encryption::check_pushes(call, batch);
     HiddenPartition::of(call, batch, &[]).warn();
     wait_to_render(call, answers.len(), counts).await;

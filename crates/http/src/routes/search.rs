@@ -69,7 +69,7 @@ async fn search<A: Api>(call: &Call<'_, A>) -> Handled {
         (query.queue.as_deref(), None),
         Purpose::Read,
     )?;
-    let page = call.api()?.find_messages(SearchRequest::new(query, scope)).await?;
+    let page = call.api()?.search_messages(SearchRequest::new(query, scope)).await?;
     let page = page.ok_or_else(|| ApiError::not_found("Queue not found"))?;
     let messages = page.matches.iter().map(|found| FoundMessage {
         queue: &found.queue,

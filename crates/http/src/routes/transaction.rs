@@ -10,9 +10,9 @@ use bytes::Bytes;
 use hyper::StatusCode;
 use queen_api::offload::offload;
 use queen_api::{
-    AckDone, Api, CommitRequest, GroupAck, KvOp, KvRefused, KvResult, Link, NewMessage, PushAnswer,
-    PushStatus, Pushes, RequestMember, Rollback, RollbackReason, TimerAction, TimerChange,
-    TimerResult, TransactionAnswer, escaped_len,
+    AckDone, Api, GroupAck, KvOp, KvRefused, KvResult, Link, NewMessage, PushAnswer, PushStatus,
+    Pushes, RequestMember, Rollback, RollbackReason, TimerAction, TimerChange, TimerResult,
+    Transaction, TransactionAnswer, escaped_len,
 };
 use queen_history::queues::QueueCount;
 use queen_http_core::budget::Room;
@@ -135,10 +135,10 @@ async fn run_as<A: Api>(
     encryption::check_pushes(call, pushes);
     encryption::check_timers(call, &timers);
     let hidden = HiddenPartition::of(call, pushes, &timers);
-    let mut request = CommitRequest::new(call.tenant, pushes, call.request);
+    let mut request = Transaction::new(call.tenant, pushes, call.request);
     (request.acks, request.positions, request.kv, request.timers) = (acks, positions, kv, timers);
     (request.idempotency_key, request.member) = (idempotency_key, member);
-    let answer = call.api()?.commit(request, call.deadline()).await;
+    let answer = call.api()?.transaction(request, call.deadline()).await;
     let answer = answer.map_err(key::error)?;
     Ok(match answer {
         TransactionAnswer::RolledBack(rollback) => rolled_back(&id, &rollback),

@@ -29,7 +29,6 @@ pub(super) type Transport = Either<TimedStream, Box<ServerStream<BufReader<Timed
 
 /// The TLS of a node's HTTP port, and of its requests to other nodes. The default is no TLS.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct HttpTls {
     /// The configuration for clients; without it, they use plain HTTP.
     pub clients: Option<Arc<ServerTls>>,
@@ -81,7 +80,7 @@ impl HttpTls {
             return Ok(Opened { transport: Either::Left(stream), may_forward });
         }
         let stream = BufReader::with_capacity(READ_BUFFER_BYTES, stream);
-        let handshake = queen_tls::accept_on_socket(
+        let handshake = queen_tls::accept(
             stream,
             |it| Some(it.get_ref().socket()),
             self.clients.as_deref(),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use queen_api::{
-    AckStatus, Chosen, Consumed, FramedClaim, FramedGroup, FramedRecord, PushAnswer, PushStatus,
+    AckStatus, Chosen, FramedClaim, FramedGroup, FramedRecord, PopAnswer, PushAnswer, PushStatus,
 };
 use queen_record::ids::{Micros, Offset, PartitionId, Uuid};
 use serde_json::json;
@@ -126,11 +126,12 @@ async fn a_framed_pop_is_the_published_example() {
         last: Offset(11),
         records: vec![record],
     };
-    let answer = queen_api::build!(Consumed {
+    let answer = PopAnswer {
         lease,
         records: vec![claim],
-        chosen: Some(Chosen { batch: 100, partitions: 1 })
-    });
+        chosen: Some(Chosen { batch: 100, partitions: 1 }),
+        ..PopAnswer::default()
+    };
     node.fake.pops.lock().unwrap().push_back(Pop::Answer(Ok(answer)));
     let request = "GET /api/v1/pop/queue/orders?frames=true&autopilot=true&consumerGroup=billing \
                    HTTP/1.1\r\nHost: queen\r\nConnection: close\r\n\r\n";

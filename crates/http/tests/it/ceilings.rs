@@ -115,9 +115,10 @@ async fn who_does_not_read_makes_way_for_who_does() {
     const BYTES: usize = 100 << 20;
 
     let node = Node::start().await;
-    *node.fake.reads.fetched.lock().unwrap() = vec![queen_api::build!(FetchedMessages {
-        messages: vec![message(0, "t", vec![b'1'; BYTES])]
-    })];
+    *node.fake.reads.fetched.lock().unwrap() = vec![FetchedMessages {
+        messages: vec![message(0, "t", vec![b'1'; BYTES])],
+        ..FetchedMessages::default()
+    }];
     let head = format!(
         "POST /api/v1/fetch HTTP/1.1\r\nHost: q\r\nContent-Length: {}\r\n\r\n",
         FETCH.len()

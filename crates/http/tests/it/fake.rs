@@ -8,14 +8,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use queen_api::{
     Ack, AckAnswer, AckDone, Acks, Admission, Api, Backup, BatchSettled, BulkReplayRequest,
-    BulkReplayed, CallError, ClusterStats, CommitRequest, Compared, Configured, ConsumeRequest,
-    Consumed, CycleAnswer, CycleCommit, CycleDone, DeadLetterRequest, DemotionToken, Extended,
-    FramedGroup, GroupAck, GroupDeleted, Health, KvOp, KvOutcome, KvResult, LeaseExtension,
-    LetterRef, LetterSelect, LinkChange, LinkError, LinkStatus, Members, MembersChange,
-    MembersError, MemoryPressure, Place, PopRequest, PositionSet, PushAnswer, PushStatus, Pushes,
-    QueryCycle, QueueChange, QuietClaim, QuietClaimed, Registered, Registration, Replay,
-    ReplayRequest, ReplayTo, RequestId, Seek, StoredMessage, StuckPartitions, TimerChange,
-    TimerResult, Trace, TransactionAnswer, WriteHold,
+    BulkReplayed, CallError, ClusterStats, Compared, Configured, CycleAnswer, CycleCommit,
+    CycleDone, DeadLetterRequest, DemotionToken, Extended, FramedGroup, GroupAck, GroupDeleted,
+    Health, KvOp, KvOutcome, KvResult, LeaseExtension, LetterRef, LetterSelect, LinkChange,
+    LinkError, LinkStatus, Members, MembersChange, MembersError, MemoryPressure, Place, PopAnswer,
+    PopRequest, PositionSet, PushAnswer, PushStatus, Pushes, QueryCycle, QueueChange, QuietClaim,
+    QuietClaimed, Registered, Registration, Replay, ReplayRequest, ReplayTo, RequestId, Seek,
+    StoredMessage, StuckPartitions, TimerChange, TimerResult, Trace, Transaction,
+    TransactionAnswer, WriteHold,
 };
 use queen_model::{KINDS_VERSION, RetryPolicy, StoredOptions};
 use queen_record::ids::{Micros, Offset, Tenant, Uuid};
@@ -42,7 +42,7 @@ pub(crate) fn message(
     transaction_id: &'static str,
     data: impl Into<Bytes>,
 ) -> StoredMessage {
-    queen_api::build!(StoredMessage {
+    StoredMessage {
         offset: Offset(offset),
         id: ID,
         transaction_id: transaction_id.into(),
@@ -50,12 +50,13 @@ pub(crate) fn message(
         producer_sub: None,
         data: data.into(),
         created: AT,
-    })
+        ..StoredMessage::default()
+    }
 }
 
 /// What a pop does.
 pub(crate) enum Pop {
-    Answer(Result<Consumed, CallError>),
+    Answer(Result<PopAnswer, CallError>),
     /// Parks until it is released or dropped; the sender is dropped with the call.
     Park {
         started: oneshot::Sender<()>,
@@ -156,10 +157,7 @@ macro_rules! unscripted {
 }
 pub(crate) use unscripted;
 
-#[warn(clippy::missing_trait_methods, reason = "the tests must not run the defaults")]
 impl Api for Fake {
-    queen_api::forward_superseded!(Api, "0.5");
-
     unscripted! {
         [async] retry_in(queen_api::Selection, String, Duration) -> Called<Option<queen_api::Retried>> = Ok(None);
         [async] assign_history_id(Duration) -> Called<Uuid> = Ok(Uuid([1; 16]));
@@ -219,7 +217,7 @@ impl Api for Fake {
             && matches!(&*self.place.lock().unwrap(), None | Some(Place::Here))
     }
 
-    async fn admit_for(&self, _: Tenant, bytes: usize) -> Called<Admission> {
+    async fn admit(&self, _: Tenant, bytes: usize) -> Called<Admission> {
         let is_late = {
             let mut admitted = self.admitted.lock().unwrap();
             admitted.push(bytes);
@@ -235,7 +233,7 @@ impl Api for Fake {
         Ok(Backup { index: 7, bytes, pieces })
     }
 
-    async fn produce(
+    async fn push(
         &self,
         tenant: Tenant,
         batch: Pushes<'_>,
@@ -268,9 +266,9 @@ impl Api for Fake {
         Ok((0..items.len() as u64).map(answer).collect())
     }
 
-    async fn commit(
+    async fn transaction(
         &self,
-        transaction: CommitRequest<'_>,
+        transaction: Transaction<'_>,
         _: Duration,
     ) -> Called<TransactionAnswer> {
         let (items, count) = match transaction.pushes {
@@ -300,27 +298,23 @@ impl Api for Fake {
         self.ends.lock().unwrap().pop_front().unwrap_or(Ok(committed))
     }
 
-    async fn consume(&self, request: ConsumeRequest) -> Called<Consumed> {
-        self.popped.lock().unwrap().push(request.pop);
+    async fn pop(&self, request: PopRequest) -> Called<PopAnswer> {
+        self.popped.lock().unwrap().push(request);
         let scripted = self.pops.lock().unwrap().pop_front();
         match scripted {
-            None => Ok(Consumed::default()),
+            None => Ok(PopAnswer::default()),
             Some(Pop::Answer(answer)) => answer,
             Some(Pop::Panic) => panic!("as the test wants"),
             Some(Pop::Park { started, release, gone }) => {
                 started.send(()).ok();
                 release.await.ok();
                 drop(gone);
-                Ok(Consumed::default())
+                Ok(PopAnswer::default())
             }
         }
     }
 
-    async fn acknowledge(
-        &self,
-        Acks { group, items, .. }: Acks,
-        _: Duration,
-    ) -> Called<Vec<AckAnswer>> {
+    async fn ack(&self, Acks { group, items, .. }: Acks, _: Duration) -> Called<Vec<AckAnswer>> {
         let count = items.len();
         self.acked.lock().unwrap().push((group, items));
         if let Some(scripted) = self.acks.lock().unwrap().pop_front() {
@@ -368,14 +362,14 @@ impl Api for Fake {
     }
 
     unscripted! {
-        [async] produce_batches(Tenant, Pushes<'_>, queen_api::BatchAction, Duration) -> Called<Vec<queen_api::BatchAnswer>> = Ok(Vec::new());
-        [async] export_messages(queen_api::ExportRequest) -> Called<Option<queen_api::ExportPage>> = Ok(None);
+        [async] push_batches(Tenant, Pushes<'_>, queen_api::BatchAction, Duration) -> Called<Vec<queen_api::BatchAnswer>> = Ok(Vec::new());
+        [async] export(queen_api::ExportRequest) -> Called<Option<queen_api::ExportPage>> = Ok(None);
         [async] unread_by_queue(Tenant) -> Called<std::collections::BTreeMap<String, u64>> = Ok(std::collections::BTreeMap::new());
         [] excluded_partitions(Tenant, &str, &[&str]) -> Vec<bool> = Vec::new();
         [] kv_expiry(Tenant, &str, &str, u64) -> Option<Micros> = None;
     }
 
-    async fn commit_query_cycle(
+    async fn commit_cycle(
         &self,
         CycleCommit { cycle, pushes, .. }: CycleCommit<'_>,
         _: Duration,

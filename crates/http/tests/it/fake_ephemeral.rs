@@ -42,10 +42,7 @@ pub(crate) const OPTIONS: EphemeralOptions = EphemeralOptions {
     window: None,
 };
 
-#[warn(clippy::missing_trait_methods, reason = "the tests must not run the defaults")]
 impl EphemeralQueues for Fake {
-    queen_api::forward_superseded!(EphemeralQueues, "0.5");
-
     fn ephemeral_give_back(&self, _: &Pop, _: &[Delivered]) {}
 
     fn ephemeral_push(&self, push: EphemeralPush<'_>) -> Ended<()> {
@@ -55,7 +52,7 @@ impl EphemeralQueues for Fake {
         self.ephemeral.refusals.lock().unwrap().pop_front().map_or(Ok(()), Err)
     }
 
-    async fn ephemeral_consume(&self, request: EphemeralPop) -> Ended<Vec<Delivered>> {
+    async fn ephemeral_pop(&self, request: EphemeralPop) -> Ended<Vec<Delivered>> {
         self.ephemeral.popped.lock().unwrap().push((request.pop, request.wait));
         Ok(self.ephemeral.messages.lock().unwrap().clone())
     }

@@ -75,10 +75,7 @@ fn narrow(partition: &mut Option<String>, scope: Partitions) {
     }
 }
 
-#[warn(clippy::missing_trait_methods, reason = "the tests must not run the defaults")]
 impl Reads for Fake {
-    queen_api::forward_superseded!(Reads, "0.5");
-
     unscripted! {
         [async] keys(KeyQuery) -> Called<KeyPage> = Err(CallError::Internal("the fake has no keys".to_owned()));
         [async] keys_in(Selection) -> Called<Limited<Vec<String>>> = Ok(Limited { value: Vec::new(), truncated: false });
@@ -123,12 +120,7 @@ impl Reads for Fake {
         Ok(self.reads.keys.lock().unwrap().clone().unwrap_or(none))
     }
 
-    async fn describe_timer(
-        &self,
-        _: Tenant,
-        queue: String,
-        key: String,
-    ) -> Called<Option<TimerDetail>> {
+    async fn timer(&self, _: Tenant, queue: String, key: String) -> Called<Option<TimerDetail>> {
         self.reads.timer_queries.lock().unwrap().push((queue, key));
         Ok(self.reads.timers.lock().unwrap().rows.first().cloned().map(Into::into))
     }
@@ -143,7 +135,7 @@ impl Reads for Fake {
         Ok(7)
     }
 
-    async fn queue_with_totals(
+    async fn queue(
         &self,
         _: Tenant,
         _: String,
@@ -154,7 +146,7 @@ impl Reads for Fake {
         Ok(self.reads.queue.lock().unwrap().clone().map(|detail| (detail, totals)))
     }
 
-    async fn browse_dead_letters(&self, request: DeadLetterRequest) -> Called<ListedLetters> {
+    async fn list_dead_letters(&self, request: DeadLetterRequest) -> Called<ListedLetters> {
         let DeadLetterRequest { mut query, scope, .. } = request;
         narrow(&mut query.partition, scope);
         self.reads.letter_queries.lock().unwrap().push(query);
@@ -171,7 +163,7 @@ impl Reads for Fake {
         Ok(self.reads.message.lock().unwrap().clone().map(Into::into))
     }
 
-    async fn browse_messages(&self, request: BrowseRequest) -> Called<Limited<MessageList>> {
+    async fn list_messages(&self, request: BrowseRequest) -> Called<Limited<MessageList>> {
         let mut query = MessageQuery { status: request.status.map(Into::into), ..request.query };
         narrow(&mut query.partition, request.scope);
         self.reads.page_queries.lock().unwrap().push(query);
@@ -235,16 +227,11 @@ impl Reads for Fake {
         Ok(self.reads.groups.lock().unwrap().clone())
     }
 
-    async fn group_limited(
-        &self,
-        _: Tenant,
-        _: String,
-        _: usize,
-    ) -> Called<Vec<Limited<GroupOnQueue>>> {
+    async fn group(&self, _: Tenant, _: String, _: usize) -> Called<Vec<Limited<GroupOnQueue>>> {
         Ok(self.reads.group.lock().unwrap().iter().cloned().map(Limited::whole).collect())
     }
 
-    async fn lagging_limited(
+    async fn lagging(
         &self,
         _: Tenant,
         seconds_min: i64,
@@ -264,7 +251,7 @@ impl Reads for Fake {
         Ok(self.reads.positions.lock().unwrap().clone())
     }
 
-    async fn fetch_messages(&self, request: FetchRequest) -> Called<Vec<FetchedMessages>> {
+    async fn fetch(&self, request: FetchRequest) -> Called<Vec<FetchedMessages>> {
         self.reads.fetches.lock().unwrap().push(request);
         Ok(self.reads.fetched.lock().unwrap().clone())
     }
@@ -302,7 +289,7 @@ impl Reads for Fake {
         [] is_storage_full() -> bool = false;
         [async] explain_lag(LagRequest) -> Called<Limited<Vec<PartitionLag>>> =
             Ok(Limited::whole(Vec::new()));
-        [async] find_messages(SearchRequest) -> Called<Option<SearchHits>> = Ok(None);
+        [async] search_messages(SearchRequest) -> Called<Option<SearchHits>> = Ok(None);
         [async] locate_letter(Tenant, LetterRef) -> Called<Option<LetterOrigin>> = Ok(None);
         [] partition_names(Tenant, PartitionId) -> Option<(String, String)> = None;
         [] is_consumer(Tenant, &str, &str) -> bool = true;

@@ -15,7 +15,6 @@ pub(crate) struct FakeSwitches {
     pub(crate) calls: Mutex<Vec<Vec<(Flag, bool)>>>,
 }
 
-#[warn(clippy::missing_trait_methods, reason = "the tests must not run the defaults")]
 impl Switches for Fake {
     async fn set_flags(&self, set: Vec<(Flag, bool)>, _: Duration) -> Result<Flags, CallError> {
         let mut flags = self.switches.flags.lock().unwrap();

@@ -26,7 +26,6 @@ mod node;
 mod offset_reads;
 mod page;
 mod reads;
-mod released;
 mod streams;
 mod sums;
 mod switches;

@@ -16,15 +16,11 @@ async fn fetch_answers_entry_by_entry() {
     let node = Node::start().await;
     let bounds = Bounds { log_start: 2, high_watermark: 9 };
     let message = |offset| message(offset, "t\"", "{\"n\": 1}");
-    let failed = |error| queen_api::build!(FetchedMessages { error: Some(error) });
+    let failed = |error| FetchedMessages { error: Some(error), ..FetchedMessages::default() };
     *node.fake.reads.fetched.lock().unwrap() = vec![
-        queen_api::build!(FetchedMessages {
-            messages: vec![message(7), message(8)],
-            bounds,
-            error: None
-        }),
+        FetchedMessages { messages: vec![message(7), message(8)], bounds, error: None },
         failed(FetchError::UnknownQueue),
-        queen_api::build!(FetchedMessages { bounds, ..failed(FetchError::OffsetOutOfRange) }),
+        FetchedMessages { bounds, ..failed(FetchError::OffsetOutOfRange) },
     ];
     let body = r#"{"entries":[{"queue":"orders","partition":"p","offset":7,"maxBytes":5},
         {"queue":"none","partition":12.50,"offset":null,"maxBytes":-1},

@@ -87,7 +87,7 @@ async fn the_queue_detail_shows_pending_gross() {
 #[tokio::test]
 async fn dead_letters() {
     let node = Node::start().await;
-    let letter = queen_api::build!(ListedLetter {
+    let letter = ListedLetter {
         id: ID,
         queue: "orders".into(),
         partition: "Default".into(),
@@ -101,9 +101,9 @@ async fn dead_letters() {
         retries: 2,
         failed: AT,
         created: None,
-    });
-    *node.fake.reads.letters.lock().unwrap() =
-        queen_api::build!(ListedLetters { rows: vec![letter], total: 9 });
+        ..ListedLetter::default()
+    };
+    *node.fake.reads.letters.lock().unwrap() = ListedLetters { rows: vec![letter], total: 9 };
     let path = "/api/v1/dlq?queue=orders&consumerGroup=g&partition=&limit=5000&offset=-1\
                 &from=2026-10-02&to=2026-10-02T09:14:03.512887Z";
     let answer = node.get(path).await.json();
@@ -134,7 +134,7 @@ async fn a_message_with_its_groups() {
     let message = message(1, "t/1", "null");
     let group =
         MessageGroup { name: QUEUE_MODE.into(), committed: 1, consumed: true, lease_expires: None };
-    *node.fake.reads.message.lock().unwrap() = Some(queen_api::build!(DescribedMessage {
+    *node.fake.reads.message.lock().unwrap() = Some(DescribedMessage {
         message,
         encrypted: true,
         partition_uuid: ID,
@@ -145,7 +145,7 @@ async fn a_message_with_its_groups() {
         error: None,
         retries: 0,
         groups: vec![group],
-    }));
+    });
     let answer = node.get(path).await.json();
     assert_eq!(
         answer["consumerGroups"],

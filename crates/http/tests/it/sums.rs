@@ -108,11 +108,8 @@ async fn sums_by_label_and_over_all() {
 #[tokio::test]
 async fn the_message_list() {
     let node = Node::start().await;
-    let message = queen_api::build!(StoredMessage {
-        producer_sub: Some("sub".into()),
-        ..message(17, "t", "{ }")
-    });
-    let row = queen_api::build!(MessageEntry {
+    let message = StoredMessage { producer_sub: Some("sub".into()), ..message(17, "t", "{ }") };
+    let row = MessageEntry {
         message,
         encrypted: false,
         hash: TxHash([0xab; 16]),
@@ -128,7 +125,7 @@ async fn the_message_list() {
         consumed_by: 1,
         groups: 2,
         lease_expires: Some(AT),
-    });
+    };
     let damaged = vec![DamagedMessages {
         queue: "q".into(),
         partition: "\"".into(),
@@ -137,11 +134,11 @@ async fn the_message_list() {
         left_out: 1,
         reason: "byte 7".into(),
     }];
-    *node.fake.reads.page.lock().unwrap() = queen_api::build!(MessageEntries {
+    *node.fake.reads.page.lock().unwrap() = MessageEntries {
         rows: vec![row],
         damaged,
-        mode: ConsumeMode { queue_mode: true, groups: 2 }
-    });
+        mode: ConsumeMode { queue_mode: true, groups: 2 },
+    };
     let path = "/api/v1/messages?queue=q&partition=&status=dead_letter&limit=5000&offset=-3\
                 &from=2026-10-02&namespace=n";
     assert_eq!(

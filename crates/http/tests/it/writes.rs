@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use queen_api::{
-    AckAnswer, AckDone, AckStatus, Chosen, ClaimedMessages, Consumed, Extended, PopRequest,
+    AckAnswer, AckDone, AckStatus, Chosen, ClaimedMessages, Extended, PopAnswer, PopRequest,
     PopTarget, PushAnswer, PushStatus, QUEUE_MODE, StoredMessage, Subscribe,
 };
 use queen_model::{Patch, Refusal};
@@ -76,12 +76,12 @@ async fn an_empty_push_is_made() {
 }
 
 fn claim(id: u64, partition: &str, messages: Vec<StoredMessage>) -> ClaimedMessages {
-    queen_api::build!(ClaimedMessages {
+    ClaimedMessages {
         partition_id: PartitionId(id),
         partition: partition.into(),
         attempt: 2,
-        messages
-    })
+        messages,
+    }
 }
 
 #[tokio::test]
@@ -91,7 +91,7 @@ async fn a_pop_answer_holds_payloads_byte_for_byte() {
         claim(4, "c/42", vec![message(0, "t\"1", r#"{ "a" : 1.0 }"#), message(1, "t\"1", "")]),
         claim(5, "p", vec![message(9, "t\"1", "7")]),
     ];
-    let answer = queen_api::build!(Consumed { lease: Some(ID), claims });
+    let answer = PopAnswer { lease: Some(ID), claims, ..PopAnswer::default() };
     node.fake.pops.lock().unwrap().push_back(Pop::Answer(Ok(answer)));
     let reply = node.get("/api/v1/pop/queue/orders?consumerGroup=b+1&batch=10").await;
     assert_eq!(reply.status, 200, "{reply:?}");
@@ -115,10 +115,11 @@ async fn a_pop_answer_holds_payloads_byte_for_byte() {
 #[tokio::test]
 async fn a_pop_without_a_lease_and_with_autopilot() {
     let node = Node::start().await;
-    let answer = queen_api::build!(Consumed {
+    let answer = PopAnswer {
         claims: vec![claim(4, "p", vec![message(0, "t\"1", "1")])],
-        chosen: Some(Chosen { batch: 7, partitions: 64 })
-    });
+        chosen: Some(Chosen { batch: 7, partitions: 64 }),
+        ..PopAnswer::default()
+    };
     node.fake.pops.lock().unwrap().push_back(Pop::Answer(Ok(answer)));
     let path = "/api/v1/pop/queue/q?autoAck=true&autopilot=true&batch=7";
     let answer = node.get(path).await.json();
@@ -142,7 +143,7 @@ async fn a_policy_of_newest_only_is_echoed_also_when_nothing_is_there() {
         ("", true, Some(json!(true)), None),
     ];
     for (query, conflates, conflation, conflict) in rows {
-        let answer = queen_api::build!(Consumed { conflates });
+        let answer = PopAnswer { conflates, ..PopAnswer::default() };
         node.fake.pops.lock().unwrap().push_back(Pop::Answer(Ok(answer)));
         let reply = node.get(&format!("/api/v1/pop/queue/q?consumerGroup=g&{query}")).await;
         assert_eq!(reply.status, 200, "{query}");
@@ -157,7 +158,8 @@ async fn a_policy_of_newest_only_is_echoed_also_when_nothing_is_there() {
 #[tokio::test]
 async fn a_pop_by_labels_names_one_and_does_not_wait() {
     let node = Node::start().await;
-    let request = popped(&node, "/api/v1/pop?namespace=billing&task=&wait=true").await;
+    assert_eq!(node.get("/api/v1/pop?namespace=billing&task=&wait=true").await.status, 204);
+    let request = node.fake.popped.lock().unwrap().pop().unwrap();
     let target = PopTarget::Labels { namespace: Some("billing".into()), task: None };
     assert_eq!((request.target, request.wait), (target, false));
     let expected = json!({"success":false,"error":"namespace or task is required","messages":[]});
@@ -172,30 +174,21 @@ async fn an_empty_pop_has_no_body_at_all() {
     assert!(!reply.head.contains("content-"), "{reply:?}");
 }
 
-async fn popped(node: &Node, path: &str) -> PopRequest {
+/// Checks the parameters that the broker gets for a pop, apart from the consumer's description.
+async fn assert_pop(node: &Node, path: &str, expected: &PopRequest) {
     assert_eq!(node.get(path).await.status, 204, "{path}");
-    node.fake.popped.lock().unwrap().pop().unwrap()
+    let popped = node.fake.popped.lock().unwrap().pop().unwrap();
+    let popped = PopRequest { holder: None, ..popped };
+    assert_eq!(format!("{popped:?}"), format!("{expected:?}"), "{path}");
 }
 
 #[tokio::test]
 async fn pop_parameters_and_their_clamps() {
     let node = Node::start().await;
-    let plain = PopRequest {
-        tenant: Tenant::DEFAULT,
-        target: PopTarget::Queue("q".into()),
-        group: QUEUE_MODE.into(),
-        batch: None,
-        partitions: None,
-        autopilot: false,
-        wait: false,
-        timeout: Duration::from_secs(30),
-        lease_seconds: None,
-        commit_on_delivery: false,
-        subscribe: Subscribe::All,
-        conflation: None,
-        frames: false,
-    };
-    assert_eq!(popped(&node, "/api/v1/pop/queue/q?x=1&frames=false&task=t").await, plain);
+    let target = PopTarget::Queue("q".into());
+    let plain =
+        PopRequest::new(Tenant::DEFAULT, target, QUEUE_MODE.into(), Duration::from_secs(30));
+    assert_pop(&node, "/api/v1/pop/queue/q?x=1&frames=false&task=t", &plain).await;
     let path = "/api/v1/pop/queue/q/partition/a%2Fb?consumerGroup=g&wait=true&timeout=1500\
                 &leaseSeconds=9&subscriptionMode=from_beginning&commitOnDelivery=false\
                 &autopilot=true&conflation=false";
@@ -209,7 +202,7 @@ async fn pop_parameters_and_their_clamps() {
         conflation: Some(false),
         ..plain.clone()
     };
-    assert_eq!(popped(&node, path).await, expected);
+    assert_pop(&node, path, &expected).await;
     let path = "/api/v1/pop/queue/q?batch=9223372036854775808&partitions=0&timeout=-1\
                 &leaseSeconds=99999999999999999999";
     let expected = PopRequest {
@@ -219,7 +212,7 @@ async fn pop_parameters_and_their_clamps() {
         lease_seconds: Some(i32::MAX),
         ..plain.clone()
     };
-    assert_eq!(popped(&node, path).await, expected);
+    assert_pop(&node, path, &expected).await;
     let path = "/api/v1/pop/queue/q?batch=-4&partitions=65&timeout=999999999&leaseSeconds=0";
     let expected = PopRequest {
         batch: Some(1),
@@ -227,11 +220,11 @@ async fn pop_parameters_and_their_clamps() {
         timeout: Duration::from_mins(1),
         ..plain.clone()
     };
-    assert_eq!(popped(&node, path).await, expected);
+    assert_pop(&node, path, &expected).await;
     let path = "/api/v1/pop/queue/q?consumerGroup=g&subscriptionFrom=1970-01-01T00:00:01Z";
     let expected =
         PopRequest { group: "g".into(), subscribe: Subscribe::At(Micros(1_000_000)), ..plain };
-    assert_eq!(popped(&node, path).await, expected);
+    assert_pop(&node, path, &expected).await;
 }
 
 #[tokio::test]
@@ -352,10 +345,11 @@ async fn requests_and_messages_are_counted() {
     let node = Node::start().await;
     let body = r#"{"items":[{"queue":"q","payload":1},{"queue":"q","payload":2}]}"#;
     node.post("/api/v1/push", body).await;
-    let answer = queen_api::build!(Consumed {
+    let answer = PopAnswer {
         claims: vec![claim(4, "p", vec![message(0, "t\"1", "1")])],
-        chosen: Some(Chosen { batch: 7, partitions: 64 })
-    });
+        chosen: Some(Chosen { batch: 7, partitions: 64 }),
+        ..PopAnswer::default()
+    };
     node.fake.pops.lock().unwrap().push_back(Pop::Answer(Ok(answer)));
     node.get("/api/v1/pop/queue/q").await;
     node.post("/api/v1/ack", r#"{"transactionId":"a","partitionId":"4"}"#).await;

@@ -39,7 +39,6 @@ pub type TopicId = [u8; 16];
 
 /// A fetch, with what tells a topic from an earlier one of the same name.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct FetchTopics {
     pub fetch: Fetch,
     /// One for each topic from version 13 on, where the names are empty.
@@ -76,7 +75,6 @@ pub(super) fn fetch(from: &mut Reader) -> Read<Incoming> {
 }
 
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct EpochQuery {
     pub index: i32,
     /// From the client's metadata.
@@ -94,7 +92,6 @@ pub(super) fn offset_for_leader_epoch(from: &mut Reader) -> Read<Incoming> {
 }
 
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct ListOffsets {
     /// Whether the latest offset is the last stable one.
     pub reads_committed: bool,

@@ -52,7 +52,6 @@ pub(super) fn commit(from: &mut Reader) -> Read<Incoming> {
 
 /// Each filter that is empty selects everything.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct ListTransactions {
     pub states: Vec<String>,
     pub producers: Vec<i64>,

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use metrics::NoopRecorder;
 use queen_api::{DynApi, Reads};
-use queen_broker::{BrokerOptions, ExtendedOptions, Node, NodeOptions, NodeParts};
+use queen_broker::{BrokerOptions, Node, NodeOptions, NodeParts};
 use queen_io::{Disk, ManualClock, SimDisk};
 use queen_store::DiskStore;
 use serde_json::json;
@@ -49,11 +49,15 @@ fn start() -> Node {
         space: Default::default(),
         cluster: None,
         skips: Vec::new(),
+        storage: queen_broker::StorageOptions::default(),
+        security: queen_raft::SecurityOptions::default(),
+        link: queen_broker::standby::LinkOptions::default(),
+        space_account: None,
         digest_every: Duration::ZERO,
     };
     let clock = Arc::new(ManualClock::new(1_800_000_000_000_000));
     let parts = NodeParts { disk, clock, store, ids: None };
-    Node::start(&options, &ExtendedOptions::default(), parts, &NoopRecorder).unwrap()
+    Node::start(&options, parts, &NoopRecorder).unwrap()
 }
 
 /// A group whose leader's name is `writer`, repeated `size` times.

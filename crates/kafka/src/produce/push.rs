@@ -64,13 +64,13 @@ async fn push(call: &Call<'_>, accepted: &[Accepted]) -> Vec<Outcome> {
     let items = items_of(call, accepted.iter().map(|batch| &batch.records));
     let pushed = async {
         let batch = Pushes::Items(&items);
-        let _admitted = call.api.admit_for(call.tenant, batch.bytes()).await?;
+        let _admitted = call.api.admit(call.tenant, batch.bytes()).await?;
         if let Some(id) = accepted.first().and_then(|batch| batch.transaction) {
             return call.rows().step((id, TransactionStep::Add), batch, Vec::new(), None).await;
         }
         Ok(call
             .api
-            .produce(call.tenant, batch, rows::request_id(), call.server.options.write_timeout)
+            .push(call.tenant, batch, rows::request_id(), call.server.options.write_timeout)
             .await?)
     };
     let (results, mut first) = (pushed.await, 0);
@@ -139,8 +139,8 @@ pub(super) async fn push_each(
     let items = items_of(call, batches.iter().copied());
     let answers = async {
         let (pushes, timeout) = (Pushes::Items(&items), call.server.options.write_timeout);
-        let _admitted = call.api.admit_for(call.tenant, pushes.bytes()).await?;
-        call.api.produce_batches(call.tenant, pushes, action, timeout).await
+        let _admitted = call.api.admit(call.tenant, pushes.bytes()).await?;
+        call.api.push_batches(call.tenant, pushes, action, timeout).await
     };
     let answers = answers.await;
     let topics = || batches.chunk_by(|one, next| one.topic == next.topic);

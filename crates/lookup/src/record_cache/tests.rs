@@ -1,6 +1,6 @@
 //! The cache's contents and its misses, for several patterns of access.
 
-use queen_planner::consume::{Claim, ClaimFrom};
+use queen_planner_ingest::consume::{Claim, ClaimFrom};
 use queen_record::frame::{Frame, FrameReader};
 use queen_record::ids::{EntryIndex, Micros, QueueId, Uuid};
 

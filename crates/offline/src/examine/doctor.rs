@@ -9,10 +9,10 @@ use queen_cli::failure::Failure;
 use queen_cli::output::Output;
 use queen_cli::table::{Column, Table, or_dash};
 use queen_cli::watch::watched;
-use queen_config::{Environment, NodeSettings};
+use queen_config::{Environment, Settings};
 use queen_doctor::{
     Figures, Finding, Progress, RecoveryOptions, Report, Severity, Stage, StoreKind, Target,
-    Verdict, examine_with,
+    Verdict, examine,
 };
 use queen_io::{Clock, RealDisk, SystemClock};
 use queen_record::ids::Micros;
@@ -58,7 +58,7 @@ pub(super) fn run(args: &Args, environment: &Environment) -> Result<ExitCode, Fa
 /// The settings are wrong.
 pub(crate) fn target(dir: &Path, environment: &Environment) -> Result<Target, Failure> {
     let said = |error: anyhow::Error| Failure::said(queen_cli::fatal::text(&error));
-    let settings = NodeSettings::read(environment).map_err(said)?;
+    let settings = Settings::read(environment).map_err(said)?;
     Ok(Target {
         dir: dir.to_path_buf(),
         store: StoreKind::Lmdb,
@@ -98,7 +98,7 @@ pub(crate) fn examine_watched(
     group: usize,
 ) -> std::io::Result<Report> {
     let skips = environment.skips_in(group).map_err(std::io::Error::other)?;
-    let settings = NodeSettings::read(environment).map_err(std::io::Error::other)?;
+    let settings = Settings::read(environment).map_err(std::io::Error::other)?;
     let progress = Progress::new();
     let shown = progress.clone();
     watched(
@@ -110,7 +110,7 @@ pub(crate) fn examine_watched(
                 damage_accepted: &settings.damage_accepted_in(group),
                 skips: &skips,
             };
-            examine_with(&disk, target, options, &progress)
+            examine(&disk, target, options, &progress)
         },
     )
 }

@@ -183,7 +183,7 @@ async fn remove_names(
     }
     for (group, patch) in limits {
         let scope = LimitScope::new(tenant, name.to_owned(), group);
-        service.ask(|reply| Command::PatchLimitsEncoded(scope, Box::new(patch), reply)).await?;
+        service.ask(|reply| Command::PatchLimits(scope, Box::new(patch), reply)).await?;
     }
     Some(())
 }
@@ -200,8 +200,8 @@ fn key_removal(
         Some(_) if matches!(partitions, Partitions::One(_)) => false,
         Some(separator) => partitions.covers(&format!("{key}{separator}")) && !exists(key),
     });
-    let mut patch = LimitsPatch::default();
-    patch.keys = covered.map(|key| (key, None)).collect();
+    let patch =
+        LimitsPatch { keys: covered.map(|key| (key, None)).collect(), ..LimitsPatch::default() };
     (!patch.keys.is_empty()).then_some(patch)
 }
 

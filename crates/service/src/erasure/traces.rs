@@ -12,7 +12,7 @@ use queen_views::trace_queue::{QUEUE, keeper, subject};
 use tokio::task::yield_now;
 
 use super::rows::{self, Scope};
-use crate::prepare::prepare_pushes;
+use crate::prepare::prepare;
 use crate::{Node, Service};
 
 /// Longer than any name, so that no search finds the message.
@@ -118,18 +118,19 @@ async fn remove_names(
 
 async fn push_filler(service: &Service<impl Node>, keeper: Tenant, partition: &str) -> Option<()> {
     let id = "-".repeat(FILLER_ID_BYTES);
-    let item = queen_api::build!(NewMessage {
+    let item = NewMessage {
         queue: QUEUE,
         partition,
         transaction_id: Some(&id),
-        payload: b"{}"
-    });
+        payload: b"{}",
+        ..NewMessage::default()
+    };
     let sealing = service.data.reader.vault().sealing(&service.data.state);
     let ids = |count| service.node.mint_ids(count);
-    let prepared = prepare_pushes(keeper, Pushes::Items(&[item]), &ids, 0, sealing);
+    let prepared = prepare(keeper, Pushes::Items(&[item]), &ids, 0, sealing);
     let parts = prepared
         .inspect_err(|error| tracing::warn!("cannot erase traces, will retry: {error}"))
         .ok()?
         .parts;
-    service.ask(|reply| Command::Produce(parts, reply)).await.map(drop)
+    service.ask(|reply| Command::Push(parts, reply)).await.map(drop)
 }

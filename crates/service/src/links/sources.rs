@@ -66,7 +66,7 @@ impl LinkRoom {
                 Attempt::Read(sources) => return Ok((sources, admission)),
                 Attempt::NeedsRoom(bytes) => {
                     drop(admission);
-                    admission = self.admissions.take_for(tenant, bytes).await?;
+                    admission = self.admissions.take(tenant, bytes).await?;
                 }
             }
         }

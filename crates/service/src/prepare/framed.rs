@@ -2,7 +2,7 @@
 
 use queen_api::{CallError, FramedGroup, NewMessage};
 use queen_model::Refusal;
-use queen_planner::push::{IdsOf, PushPart, PushPartItem};
+use queen_planner_ingest::push::{IdsOf, PushPart, PushPartItem};
 use queen_record::compress::mark_headers;
 use queen_record::frame::{FLAG_HEADERS, Frame, FrameReader, any_has_headers};
 use queen_record::hash::tx_hash;
@@ -66,14 +66,15 @@ fn restamp(
     frame: &Frame<'_>,
     sub: Option<&str>,
 ) -> Result<(), CallError> {
-    let item = queen_api::build!(NewMessage {
+    let item = NewMessage {
         queue: &group.queue,
         partition: &group.partition,
         transaction_id: Some(frame.transaction_id),
         payload: frame.data,
         producer_sub: sub,
         headers: frame.headers,
-    });
+        ..NewMessage::default()
+    };
     add(part, &mut building.frames, building.sealing, &item, frame.id)
 }
 

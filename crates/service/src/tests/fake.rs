@@ -11,12 +11,12 @@ use queen_api::admission::AdmissionSeries;
 use queen_api::{CallError, Imported, KvOutcome, Place};
 use queen_cipher::Vault;
 use queen_clock::LeaderClock;
-use queen_cycle::{Command, PartAnswer, Produced};
+use queen_cycle::{Command, PartAnswer, Pushed};
 use queen_io::{ManualClock, SimDisk};
 use queen_lookup::Reader;
 use queen_model::{DlqInsert, KINDS_VERSION};
-use queen_planner::overlay::Original;
-use queen_planner::push::{PushPart, PushPartItem, PushVerdict};
+use queen_planner_ingest::overlay::Original;
+use queen_planner_ingest::push::{PushPart, PushPartItem, PushVerdict};
 use queen_qlog::{Damage, DurablePoint, Qlog};
 use queen_record::ids::{Micros, Offset, TxHash, Uuid};
 use queen_state::State;
@@ -101,8 +101,8 @@ impl Fake {
 }
 
 impl Core {
-    fn produce(&mut self, parts: &[PushPart]) -> Result<Produced, CallError> {
-        let (fault, mut produced) = (self.faults.pop_front(), Produced::default());
+    fn produce(&mut self, parts: &[PushPart]) -> Result<Pushed, CallError> {
+        let (fault, mut produced) = (self.faults.pop_front(), Pushed::default());
         if fault != Some(Fault::LostBefore) {
             produced.parts = parts.iter().map(|part| PartAnswer::Ok(self.store(part))).collect();
         }
@@ -139,7 +139,7 @@ impl Node for Fake {
         let core = &mut *self.core.lock();
         core.commands += 1;
         match command {
-            Command::Produce(parts, reply) => reply.send(core.produce(&parts)).unwrap(),
+            Command::Push(parts, reply) => reply.send(core.produce(&parts)).unwrap(),
             Command::Kv(keys) => keys.reply.send(Ok(KvOutcome::Done(Vec::new()))).unwrap(),
             Command::Import(step, reply) => {
                 core.letters.extend(step.letters.into_iter().map(|(letter, ..)| letter));

@@ -138,15 +138,14 @@ mod tests {
         state.apply(state.applied().next(), 1, &fixtures::first_entry(failed, effects)).unwrap();
         let state = RwLock::new(state);
         for (exported_at, visits) in [(4500, 10), (0, 4510), (4505, 5000), (9000, 4510)] {
-            let item = |n: u64| {
-                queen_api::build!(Item {
-                    kind: Kind::DeadLetter,
-                    partition: "p".into(),
-                    offset: Some(exported_at + n),
-                    transaction_id: (4500 + n).to_string(),
-                    message_id: Some(id(4500 + n).to_string()),
-                    consumer_group: Some("g".into()),
-                })
+            let item = |n: u64| Item {
+                kind: Kind::DeadLetter,
+                partition: "p".into(),
+                offset: Some(exported_at + n),
+                transaction_id: (4500 + n).to_string(),
+                message_id: Some(id(4500 + n).to_string()),
+                consumer_group: Some("g".into()),
+                ..Item::default()
             };
             let items: Vec<_> = (0..10).map(item).collect();
             let expected = (4500..4510).map(id).enumerate().collect();

@@ -3,11 +3,10 @@
 use std::time::Duration;
 
 use queen_broker::api::{
-    CallError, NewMessage, PopRequest, PopTarget, Pushes, Subscribe, TimerAction, TimerChange,
-    TimerOp,
+    CallError, NewMessage, PopRequest, PopTarget, Pushes, TimerAction, TimerChange, TimerOp,
 };
 use queen_broker::cipher::Sealing;
-use queen_broker::prepare::{MintIds, Prepared, prepare_pushes};
+use queen_broker::prepare::{MintIds, Prepared, prepare};
 use queen_record::ids::Tenant;
 use tokio::sync::oneshot::Receiver;
 
@@ -28,21 +27,9 @@ pub fn ready<T>(mut answer: Answer<T>) -> Result<T, String> {
 
 /// A pop that does not wait, and leases for as long as the queue says.
 pub fn pop(queue: &str, group: &str, batch: u32, partitions: u32) -> PopRequest {
-    PopRequest {
-        tenant: Tenant::DEFAULT,
-        target: PopTarget::Queue(queue.to_owned()),
-        group: group.to_owned(),
-        batch: Some(batch),
-        partitions: Some(partitions),
-        autopilot: false,
-        wait: false,
-        timeout: Duration::ZERO,
-        lease_seconds: None,
-        commit_on_delivery: false,
-        subscribe: Subscribe::All,
-        conflation: None,
-        frames: false,
-    }
+    let target = PopTarget::Queue(queue.to_owned());
+    let plain = PopRequest::new(Tenant::DEFAULT, target, group.to_owned(), Duration::ZERO);
+    PopRequest { batch: Some(batch), partitions: Some(partitions), ..plain }
 }
 
 /// A message with these fields, and no others.
@@ -53,14 +40,15 @@ pub fn message<'a>(
     payload: &'a [u8],
 ) -> NewMessage<'a> {
     let transaction_id = Some(id);
-    queen_broker::api::build!(NewMessage {
+    NewMessage {
         queue,
         partition,
         transaction_id,
         payload,
         producer_sub: None,
-        trace_id: None
-    })
+        trace_id: None,
+        ..NewMessage::default()
+    }
 }
 
 /// Frames messages for a push.
@@ -72,7 +60,7 @@ pub fn framed<'a>(
     messages: impl Iterator<Item = NewMessage<'a>>,
 ) -> Result<Prepared, String> {
     let items: Vec<_> = messages.collect();
-    prepare_pushes(Tenant::DEFAULT, Pushes::Items(&items), ids, 1, Sealing::PLAIN)
+    prepare(Tenant::DEFAULT, Pushes::Items(&items), ids, 1, Sealing::PLAIN)
         .map_err(|refused| refused.to_string())
 }
 

@@ -10,12 +10,12 @@ use queen_broker::api::{
 };
 use queen_broker::cycle::{
     AckDoneItem, Command, DeleteGroupCommand, DeleteQueueCommand, PartAnswer, PopGranted,
-    PreparedTransaction, PushCommand, SeekCommand, TransactionOutcome,
+    PreparedTransaction, Pushed, SeekCommand, TransactionOutcome,
 };
 use queen_broker::prepare::Prepared;
 use queen_model::OptionChanges;
 use queen_planner::consume::Place as SeekPlace;
-use queen_planner::push::PushVerdict;
+use queen_planner_ingest::push::PushVerdict;
 use queen_qlog::ReadLimit;
 use queen_record::hash::queue_id;
 use queen_record::ids::{Offset, PartitionId, Tenant, Uuid};
@@ -62,7 +62,7 @@ struct Popping {
 }
 
 enum Waiting {
-    Push(Vec<Item>, Vec<(u32, u32)>, Answer<Vec<PartAnswer>>),
+    Push(Vec<Item>, Vec<(u32, u32)>, Answer<Pushed>),
     Pop(Popping, Answer<PopGranted>),
     Ack(Held, Vec<AckStatus>, Answer<Vec<AckDoneItem>>),
     Transaction(Box<Bundle>, Answer<TransactionOutcome>),
@@ -70,7 +70,7 @@ enum Waiting {
     Configure(String, Answer<queen_broker::api::Configured>),
     DeleteQueue(String, Answer<bool>),
     DeleteGroup(String, String, Answer<queen_broker::api::GroupDeleted>),
-    Extend(Answer<queen_broker::api::Extended>),
+    Extend(Answer<queen_broker::api::Renewed>),
     Keys(Vec<String>, Answer<KvOutcome>),
 }
 
@@ -107,7 +107,7 @@ impl Client {
     pub fn push(&mut self, node: &mut SimNode, items: Vec<Item>) -> Result<(), String> {
         let prepared = framed(node, &items)?;
         let (reply, answer) = channel();
-        node.send(Command::Push(PushCommand { parts: prepared.parts, reply }));
+        node.send(Command::Push(prepared.parts, reply));
         self.waiting.push(Waiting::Push(items, prepared.places, answer));
         Ok(())
     }
@@ -127,7 +127,7 @@ impl Client {
             PopRequest { commit_on_delivery: commit, ..calls::pop(queue, group, batch, 2) };
         let (reply, answer) = channel();
         let token = node.token();
-        node.send(Command::Consume(token, request.into(), reply));
+        node.send(Command::Pop(token, request, reply));
         let sent_at = node.applied();
         let of = |place: &Place| place.queue == queue && place.group == group;
         node.history.end(sent_at, |what| matches!(what, What::NoCursor(place) if of(place)));
@@ -147,7 +147,7 @@ impl Client {
         end_lease(node, &held.place);
         let (reply, answer) = channel();
         let (tenant, group) = (Tenant::DEFAULT, held.place.group.clone());
-        node.send(Command::Acknowledge(Acks::new(tenant, group, items), reply));
+        node.send(Command::Ack(Acks::new(tenant, group, items), reply));
         self.waiting.push(Waiting::Ack(held, statuses, answer));
     }
 
@@ -193,7 +193,7 @@ impl Client {
         let mut transaction = PreparedTransaction::new(Tenant::DEFAULT, prepared.parts);
         transaction.acks = acks;
         (transaction.kv, transaction.step) = (kv, self.step.take());
-        node.send(Command::Commit(Box::new(transaction), reply));
+        node.send(Command::Transaction(Box::new(transaction), reply));
         let places = prepared.places;
         let bundle = Bundle { held, items, places, keys, refused: spoiled };
         self.waiting.push(Waiting::Transaction(Box::new(bundle), answer));
@@ -225,7 +225,7 @@ impl Client {
         let (reply, answer) = channel();
         let lease = held.lease.map(|lease| lease.to_string()).unwrap_or_default();
         let extension = LeaseExtension::new(Tenant::DEFAULT, lease, seconds);
-        node.send(Command::ExtendLease(extension, reply));
+        node.send(Command::RenewLease(extension, reply));
         self.waiting.push(Waiting::Extend(answer));
     }
 
@@ -283,7 +283,7 @@ impl Client {
     fn take(&mut self, node: &mut SimNode, waiting: Waiting) -> Result<(), String> {
         match waiting {
             Waiting::Push(items, places, answer) => {
-                self.pushed(node, &items, &places, &ready(answer)?)
+                self.pushed(node, &items, &places, &ready(answer)?.parts)
             }
             Waiting::Pop(popping, answer) => self.popped(node, &popping, ready(answer)?),
             Waiting::Ack(held, statuses, answer) => acked(node, &held, &statuses, &ready(answer)?),
@@ -314,7 +314,7 @@ impl Client {
                 }
                 Ok(())
             }
-            Waiting::Extend(answer) => match ready(answer)?.renewed {
+            Waiting::Extend(answer) => match ready(answer)?.extended.renewed {
                 0 => Err("a live lease was not extended".to_owned()),
                 _ => Ok(()),
             },

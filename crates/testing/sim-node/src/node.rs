@@ -23,7 +23,7 @@ use queen_broker::retention::{Scanner, ScannerOptions};
 use queen_broker::stepped::Cut;
 use queen_io::{Disk, ManualClock, SimDisk};
 use queen_model::Entry;
-use queen_planner::filter::DuplicateFilter;
+use queen_planner_ingest::filter::DuplicateFilter;
 use queen_qlog::{DurablePoint, Qlog};
 use queen_raft::{LocalReplicator, Replicator};
 use queen_reclaim::{Pass, Reclaimer, StateView};
@@ -109,8 +109,9 @@ pub fn open(disk: &SimDisk, setup: &Setup) -> Result<Bare, String> {
     // A node loads an LMDB file with the same plain reads.
     let mut image = ImageStore::of_file(shared.clone(), &lmdb::path());
     let loaded: &mut dyn Checkpoint = if lmdb::is_on(disk) { &mut image } else { &mut store };
-    let opened = recover::open(&shared, dir, &setup.qlog(), loaded, Kind::Local)
-        .map_err(|error| error.to_string())?;
+    let opened =
+        recover::open(&shared, dir, &setup.qlog(), loaded, recover::Recovery::new(Kind::Local))
+            .map_err(|error| error.to_string())?;
     Ok(Bare { store, opened })
 }
 
@@ -383,11 +384,11 @@ impl SimNode {
         let before = self.sent.lock().calls.len();
         let proposed = self.applied() + self.machine.in_flight() as u64;
         let rng = &mut self.rng;
-        let round = self.machine.round_of(Micros(self.now), &mut || rng.draw(), &mut self.inputs);
+        let round = self.machine.round(Micros(self.now), &mut || rng.draw(), &mut self.inputs);
         for (at, calls) in (1..).zip(self.sent.lock().calls.iter().skip(before)) {
             self.history.sent.push((*calls, proposed + at));
         }
-        let round = round?;
+        let round = round.map_err(|error| error.to_string())?;
         if let Some(damage) = round.damage {
             return Err(format!("damage met while serving: {damage}"));
         }

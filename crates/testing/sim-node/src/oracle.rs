@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use queen_broker::cipher::EncryptionKey;
 use queen_broker::recover::warm_filter;
-use queen_doctor::{Progress, RecoveryOptions, Report, Severity, StoreKind, Verdict, examine_with};
+use queen_doctor::{Progress, RecoveryOptions, Report, Severity, StoreKind, Verdict, examine};
 use queen_io::{Disk, SimDisk};
 use queen_qlog::{ReadLimit, SeqRange, StoredRecord};
 use queen_record::compress::decompress;
@@ -288,7 +288,7 @@ pub fn check_doctor_with(disk: &SimDisk, key: Option<EncryptionKey>) -> Result<R
     let store = if lmdb::is_on(disk) { StoreKind::Lmdb } else { StoreKind::Plain };
     let disk: Arc<dyn Disk> = Arc::new(disk.clone());
     let target = target(store, key, EPOCH);
-    let report = examine_with(&disk, &target, RecoveryOptions::default(), &Progress::new())
+    let report = examine(&disk, &target, RecoveryOptions::default(), &Progress::new())
         .map_err(|error| format!("O9 the doctor cannot read: {error}"))?;
     match report.findings.iter().find(|found| found.severity <= Severity::Damage) {
         Some(found) => Err(format!("O9 the doctor reports {found:?}")),

@@ -15,8 +15,7 @@ pub mod variant;
 
 use std::process::ExitCode;
 
-pub use queen_sim_node::{age, client, damage, history, node, oracle, rng, workload};
-use queen_sim_node::{calls, compaction};
+use queen_sim_node::{calls, client, compaction, history, node, oracle, rng, workload};
 
 /// The exit code of a program of this crate, whose run passed, failed, or could not be made.
 #[expect(clippy::print_stdout, reason = "the programs talk to the person who called them")]

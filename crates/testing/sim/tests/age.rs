@@ -1,7 +1,7 @@
 //! A short version of the months that `cargo xtask age` lets pass.
 #![allow(clippy::unwrap_used, reason = "a test may fail loudly")]
 
-use queen_sim::age::{AgeOptions, run, scratch};
+use queen_sim_node::age::{AgeOptions, run, scratch};
 
 const SEED: u64 = 1;
 

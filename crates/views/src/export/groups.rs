@@ -75,8 +75,10 @@ pub(super) fn pinned_in_empty_partitions(
             }
         }
     }
-    groups.into_iter().map(|(name, partitions)| {
-        queen_api::build!(ExportedGroup { name, partitions: Some(partitions) })
+    groups.into_iter().map(|(name, partitions)| ExportedGroup {
+        name,
+        partitions: Some(partitions),
+        ..ExportedGroup::default()
     })
 }
 

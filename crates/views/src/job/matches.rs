@@ -5,8 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use queen_api::{
-    CallError, DeliveryStatus, GroupReport, JobBlocker, JobDeadLetter, JobMatch, JobWait,
-    LagReason, build,
+    CallError, DeliveryStatus, GroupReport, JobBlocker, JobDeadLetter, JobMatch, JobWait, LagReason,
 };
 use queen_record::ids::{Micros, Offset, Uuid};
 use queen_state::{Group, LetterEntry};
@@ -51,7 +50,7 @@ impl Step<'_> {
         // One hold, so that the statuses agree with the dead letters.
         backlog::some(self.views, target, &[partition.id], |backlogs| {
             let At { state, id, row, .. } = backlogs.at;
-            let mut found = build!(JobMatch { offset, ..partition.blank.clone() });
+            let mut found = JobMatch { offset, ..partition.blank.clone() };
             let letters = self.letters_at(backlogs.at, position);
             let is_stored = |offset: &Offset| {
                 *offset >= row.log_start()
@@ -88,13 +87,13 @@ impl Step<'_> {
             let Some(error) = load_error(self.views, entry)? else { continue };
             let (shown, _) = error.split_at(error.floor_char_boundary(ERROR_BYTES_MAX));
             let letter = entry.header();
-            found.dead_letters.push(build!(JobDeadLetter {
+            found.dead_letters.push(JobDeadLetter {
                 id: letter.id,
                 group: entry.group().to_owned(),
                 error: shown.to_owned(),
                 retries: letter.retries,
                 at: letter.failed,
-            }));
+            });
         }
         Ok(Some(found))
     }
@@ -230,7 +229,7 @@ impl Step<'_> {
                 // The grant that shows this job covers the other: they share partition and group.
                 wait.blocked_by = blocker.filter(is_shown).map(|offset| {
                     let last_failure = attempts(at, group, offset).last_failure;
-                    build!(JobBlocker { offset, last_failure })
+                    JobBlocker { offset, last_failure, ..JobBlocker::default() }
                 });
                 report.wait = Some(wait);
             }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-use queen_api::{CallError, DuplicateOf, JobMatch, JobTimer, build};
+use queen_api::{CallError, DuplicateOf, JobMatch, JobTimer};
 use queen_model::QueueOptions;
 use queen_record::hash::tx_hash;
 use queen_record::ids::{Micros, Offset};
@@ -17,16 +17,18 @@ const COMPARED_MAX: u64 = 4 * STEP;
 
 fn timer_match(queue: &str, stored: &StoredTimer<'_>, shows_key: bool) -> (JobMatch, JobTimer) {
     let view = &stored.view;
-    let timer = build!(JobTimer {
+    let timer = JobTimer {
         key: shows_key.then(|| view.key.to_owned()),
         transaction_id: view.transaction_id.to_owned(),
         due: view.due,
-    });
-    let job = build!(JobMatch {
+        ..JobTimer::default()
+    };
+    let job = JobMatch {
         queue: queue.to_owned(),
         partition: view.partition.to_owned(),
         created: Some(view.created),
-    });
+        ..JobMatch::default()
+    };
     (job, timer)
 }
 

@@ -13,8 +13,8 @@ use metrics::NoopRecorder;
 use queen_api::Api;
 use queen_broker::cycle::CycleLimits;
 use queen_broker::{
-    BrokerOptions, ExtendedOptions, Node, NodeOptions, NodeParts, PageLimits, Readiness, ScrubPace,
-    SpaceLimits, StoreScrubPace,
+    BrokerOptions, Node, NodeOptions, NodeParts, PageLimits, Readiness, ScrubPace, SpaceLimits,
+    StoreScrubPace,
 };
 use queen_front::serve;
 use queen_http::{
@@ -50,21 +50,13 @@ impl Served {
         Self::with_options(volume, &node_options(PathBuf::from("/data"), space))
     }
 
-    pub(super) fn with_options(volume: &Volume, options: &NodeOptions) -> Self {
-        Self::with_extended_options(volume, options, &ExtendedOptions::default())
-    }
-
-    pub(crate) fn with_extended_options(
-        volume: &Volume,
-        options: &NodeOptions,
-        extended: &ExtendedOptions,
-    ) -> Self {
+    pub(crate) fn with_options(volume: &Volume, options: &NodeOptions) -> Self {
         let dir = &options.dir;
         let disk: Arc<dyn Disk> = Arc::new(volume.clone());
         disk.create_dir(dir).unwrap();
         let store = Box::new(DiskStore::open(disk.clone(), &dir.join("store")).unwrap());
         let parts = NodeParts { disk, clock: Arc::new(SystemClock::new()), store, ids: None };
-        let node = Node::start(options, extended, parts, &NoopRecorder).unwrap();
+        let node = Node::start(options, parts, &NoopRecorder).unwrap();
         let runtime = Runtime::new().unwrap();
         let member = options.cluster.as_ref().map(|cluster| &*cluster.peers[&cluster.node].http);
         let listener =
@@ -176,6 +168,10 @@ pub(crate) fn node_options(dir: PathBuf, space: SpaceLimits) -> NodeOptions {
     NodeOptions {
         cluster: None,
         skips: Vec::new(),
+        storage: queen_broker::StorageOptions::default(),
+        security: queen_raft::SecurityOptions::default(),
+        link: queen_broker::standby::LinkOptions::default(),
+        space_account: None,
         digest_every: Duration::ZERO,
         reclaim: queen_reclaim::Options::new(MIB),
         encryption_key: None,

@@ -33,7 +33,7 @@ pub(super) fn append(dir: &Path, effect: Effect, edit_bytes: fn(&mut [u8])) -> u
     let mut store = ImageStore::open(disk.clone(), &dir.join("store")).unwrap();
     let options = queen_qlog::Options::new(dir.join("qlog"));
     let Opened { state, qlog, cut, last_term, .. } =
-        recover::open(&disk, dir, &options, &mut store, kind).unwrap();
+        recover::open(&disk, dir, &options, &mut store, recover::Recovery::new(kind)).unwrap();
     let now = Micros(state.last_now().0 + 1);
     let entry = Entry {
         now,

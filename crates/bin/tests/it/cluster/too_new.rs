@@ -6,7 +6,6 @@ use std::sync::Arc;
 use queen_broker::recover::{self, Kind};
 use queen_io::{Disk, RealDisk};
 use queen_model::{Effect, KINDS_VERSION};
-use queen_raft::Skips;
 use queen_record::hash::checksum;
 use queen_store::ImageStore;
 use serde_json::Value;
@@ -63,9 +62,12 @@ fn last_entry_for_next_release(dir: &Path) -> u64 {
     let disk: Arc<dyn Disk> = Arc::new(RealDisk);
     let mut store = ImageStore::open(disk.clone(), &dir.join("store")).unwrap();
     let qlog = queen_qlog::Options::new(dir.join("qlog"));
-    let how = (Kind::of(&*disk, dir).unwrap(), NEXT, &Skips::default());
+    let how = recover::Recovery {
+        state: queen_state::State::reading(NEXT),
+        ..recover::Recovery::new(Kind::of(&*disk, dir).unwrap())
+    };
     assert!(queen_raft::skipped(&*disk, dir).unwrap().is_empty());
-    recover::open_as(&disk, dir, &qlog, &mut store, how).unwrap().cut.last.0
+    recover::open(&disk, dir, &qlog, &mut store, how).unwrap().cut.last.0
 }
 
 #[test]

@@ -48,7 +48,6 @@ fn check_options_except(left_out: &str) {
             OptionValue::Number(default) => json!(default + 1000 + position),
             _ if let OptionRange::OneOf([_, second, ..]) = option.range => json!(second),
             OptionValue::Text(_) => json!(option.name),
-            other => panic!("choose a value of {} that is not {other:?}", option.name),
         };
         options.insert(option.name.to_owned(), value);
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use queen_broker::{ExtendedOptions, NodeOptions, SpaceLimits};
+use queen_broker::{NodeOptions, SpaceLimits};
 use queen_raft::Member;
 use queen_testkit::ports::Ports;
 use serde_json::json;
@@ -28,7 +28,7 @@ fn start_third(trio: &Trio, volume: &Volume, version: u32) -> Served {
     cluster.catalogue = version;
     let defaults = node_options("/data".into(), SpaceLimits::default());
     let options = NodeOptions { cluster: Some(cluster), ..defaults };
-    Served::with_extended_options(volume, &options, &ExtendedOptions::default())
+    Served::with_options(volume, &options)
 }
 
 #[test]

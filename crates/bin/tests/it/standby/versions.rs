@@ -1,6 +1,6 @@
 //! A source that supports an older cluster version than its standby.
 
-use queen_broker::{ExtendedOptions, NodeOptions, SpaceLimits};
+use queen_broker::{NodeOptions, SpaceLimits};
 use queen_model::KINDS_VERSION;
 use queen_testkit::ports::Ports;
 use serde_json::json;
@@ -17,16 +17,15 @@ use crate::commands::run;
 fn start_source(volume: &Volume, ports: &[Ports], standby: &Site, version: u32) -> Served {
     let mut cluster = member_options(0, ports);
     cluster.catalogue = version;
-    let options = NodeOptions {
+    let mut options = NodeOptions {
         cluster: Some(cluster),
         ..node_options("/data".into(), SpaceLimits::default())
     };
-    let mut extended = ExtendedOptions::default();
-    extended.link.token = "link token 0".into();
-    extended.link.sources = vec![standby.raft(0)];
-    extended.link.source_token = "link token 1".into();
-    extended.link.placement = queen_groups::Placement::new(1, "").unwrap().text_of(0);
-    Served::with_extended_options(volume, &options, &extended)
+    options.link.token = "link token 0".into();
+    options.link.sources = vec![standby.raft(0)];
+    options.link.source_token = "link token 1".into();
+    options.link.placement = queen_groups::Placement::new(1, "").unwrap().text_of(0);
+    Served::with_options(volume, &options)
 }
 
 #[test]

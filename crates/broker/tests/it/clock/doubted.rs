@@ -41,7 +41,7 @@ async fn store(rig: &Rig, sample: &str) {
             rig.configure(&queue(kind), options().retry_limit(0)).await;
             rig.push(&queue(kind), "p", &["2"]).await;
         }
-        rig.api().acknowledge(Acks::new(T, "g".to_owned(), vec![ack]), DEADLINE).await.unwrap();
+        rig.api().ack(Acks::new(T, "g".to_owned(), vec![ack]), DEADLINE).await.unwrap();
     }
     let mut change = timer("t", i64::from(seconds) * 1_000_000, "1");
     change.op.queue = queue("timer");
@@ -61,7 +61,7 @@ async fn assert_ended(rig: &Rig, sample: &str, has_ended: bool) {
     assert_eq!(put(rig, sample, 1, 0).await.is_some(), has_ended, "{sample} key");
     let is_removed = async || {
         let request = fetch(vec![entry(&queue("retention"), "p", 0)]);
-        rig.api().fetch_messages(request).await.unwrap()[0].bounds.log_start == 1
+        rig.api().fetch(request).await.unwrap()[0].bounds.log_start == 1
     };
     let until = Instant::now() + DEADLINE;
     while is_removed().await != has_ended {

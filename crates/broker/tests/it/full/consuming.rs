@@ -1,8 +1,8 @@
 //! Failures, dead letters, commits and locks while pushes are refused.
 
 use queen_broker::api::{
-    Ack, AckStatus, Api, CallError, CommitRequest, Consumed, CursorName, Expiry, GroupAck,
-    KvAction, KvOp, KvOutcome, KvResult, Pushes, Reads, TransactionAnswer, kafka,
+    Ack, AckStatus, Api, CallError, CursorName, Expiry, GroupAck, KvAction, KvOp, KvOutcome,
+    KvResult, PopAnswer, Pushes, Reads, Transaction, TransactionAnswer, kafka,
 };
 use queen_io::Space;
 use queen_model::{Failure, LOCK_NAMESPACE, OptionChanges};
@@ -105,14 +105,14 @@ async fn dead_letters_are_admitted_by_their_stored_size() {
 
 async fn commit(
     rig: &Rig,
-    popped: &[Consumed],
+    popped: &[PopAnswer],
     status: AckStatus,
     follow_up: Option<&str>,
 ) -> Result<(), CallError> {
     let mut message = item("out", "p", None);
     message.payload = follow_up.unwrap_or_default().as_bytes();
     let pushes = Vec::from_iter(follow_up.map(|_| message));
-    let mut request = CommitRequest::new(T, Pushes::Items(&pushes), REQUEST);
+    let mut request = Transaction::new(T, Pushes::Items(&pushes), REQUEST);
     for popped in popped {
         let claim = &popped.claims[0];
         for message in &claim.messages {
@@ -122,7 +122,7 @@ async fn commit(
             request.acks.push(GroupAck::new("g".to_owned(), ack));
         }
     }
-    let answer = rig.api().commit(request, DEADLINE).await?;
+    let answer = rig.api().transaction(request, DEADLINE).await?;
     assert!(matches!(answer, TransactionAnswer::Committed { .. }), "{answer:?}");
     Ok(())
 }

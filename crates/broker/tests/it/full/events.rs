@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use queen_broker::api::usage::HeldBy;
-use queen_broker::api::{AckStatus, Api, CommitRequest, Pushes, QueueChange};
+use queen_broker::api::{AckStatus, Api, Pushes, QueueChange, Transaction};
 use queen_io::Space;
 use queen_model::OptionChanges;
 use queen_record::ids::{Tenant, Uuid};
@@ -52,7 +52,7 @@ async fn a_queue_that_resembles_the_trace_queue_is_an_ordinary_one() {
     rig.api().configure_queue(change, DEADLINE).await.unwrap();
     let items = [item("traces", "e01", None)];
     rig.api()
-        .commit(CommitRequest::new(tenant, Pushes::Items(&items), REQUEST), DEADLINE)
+        .transaction(Transaction::new(tenant, Pushes::Items(&items), REQUEST), DEADLINE)
         .await
         .unwrap();
     let queues = rig.api().usage().await.unwrap().queues;

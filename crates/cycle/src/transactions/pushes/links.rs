@@ -5,7 +5,7 @@
 //! partitions share, so only its message ID shows that it is the same record.
 
 use queen_kafka_wire::record_id;
-use queen_planner::push::{PushContext, PushFacts, PushJudged, PushPart, PushPartItem};
+use queen_planner_ingest::push::{PushContext, PushFacts, PushJudged, PushPart, PushPartItem};
 use queen_record::frame::FrameReader;
 use queen_record::hash::tx_hash;
 use queen_record::ids::Micros;

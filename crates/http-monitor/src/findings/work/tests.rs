@@ -14,13 +14,14 @@ const NOW: Micros = Micros(1_000_000_000_000);
 
 /// Ten jobs in ten partitions, which have waited so long.
 fn backlog(seconds: u64) -> GroupWork {
-    build!(GroupWork {
-        workers: build!(GroupWorkers { group: "g".into(), is_whole: true }),
+    GroupWork {
+        workers: GroupWorkers { group: "g".into(), is_whole: true, ..GroupWorkers::default() },
         lag: 10,
-        demand: build!(Demand { ready: 10 }),
+        demand: Demand { ready: 10, ..Demand::default() },
         wait_seconds: seconds,
         ready_seconds: seconds,
-    })
+        ..GroupWork::default()
+    }
 }
 
 fn seen(mut group: GroupWork, seconds_ago: i64) -> GroupWork {
@@ -29,20 +30,29 @@ fn seen(mut group: GroupWork, seconds_ago: i64) -> GroupWork {
 }
 
 fn running(mut group: GroupWork, seconds: i64) -> GroupWork {
-    let job =
-        build!(RunningJob { partition: "acme/1".into(), started: NOW.plus_seconds(-seconds) });
-    group.workers.workers.push(build!(Worker { is_live: true, leases: 1, jobs: vec![job] }));
+    let job = RunningJob {
+        partition: "acme/1".into(),
+        started: NOW.plus_seconds(-seconds),
+        ..RunningJob::default()
+    };
+    group.workers.workers.push(Worker {
+        is_live: true,
+        leases: 1,
+        jobs: vec![job],
+        ..Worker::default()
+    });
     group.workers.has_leases = true;
     group
 }
 
 fn queue(group: GroupWork) -> QueueWork {
-    build!(QueueWork {
+    QueueWork {
         name: "q".into(),
         separator: Some("/".into()),
         whole: Some(WholeQueue::default()),
         groups: vec![group],
-    })
+        ..QueueWork::default()
+    }
 }
 
 fn known() -> Evidence<'static> {
@@ -59,7 +69,12 @@ fn judged(queue: &QueueWork, evidence: &Evidence<'_>) -> String {
 }
 
 fn failing(key: &str) -> TroubledKey {
-    build!(TroubledKey { key: key.into(), partition: format!("{key}/1"), is_failing: true })
+    TroubledKey {
+        key: key.into(),
+        partition: format!("{key}/1"),
+        is_failing: true,
+        ..TroubledKey::default()
+    }
 }
 
 #[test]
@@ -85,8 +100,8 @@ fn a_wait_fires_only_after_15_minutes() {
 
 #[test]
 fn no_worker_is_missing_where_none_is_expected() {
-    let unread = build!(WholeQueue { pending: 1, unread_seconds: Some(5000) });
-    let unread = build!(QueueWork { whole: Some(unread) });
+    let unread = WholeQueue { pending: 1, unread_seconds: Some(5000), ..WholeQueue::default() };
+    let unread = QueueWork { whole: Some(unread), ..QueueWork::default() };
     let by_offset = Evidence { is_read_by_offset: true, ..known() };
     assert_eq!(judged(&unread, &known()), "no_group Info");
     assert_eq!(judged(&unread, &by_offset), "");
@@ -108,7 +123,7 @@ fn a_cause_is_reported_once() {
     assert_eq!(judged(&queue, &evidence), "held_partition Warning!");
     assert_eq!(of_queue(&queue, &evidence)[0].effect.matches("Pushes are refused").count(), 1);
 
-    queue.whole = Some(build!(WholeQueue { dead_letters: 3 }));
+    queue.whole = Some(WholeQueue { dead_letters: 3, ..WholeQueue::default() });
     assert_eq!(judged(&queue, &known()), "failing_key Warning!");
     queue.groups[0].troubled = (0..50).map(|key| failing(&key.to_string())).collect();
     assert_eq!(of_queue(&queue, &known()).len(), NAMED_MAX + 1, "with the cap of acme");

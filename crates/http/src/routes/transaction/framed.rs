@@ -2,8 +2,7 @@
 
 use bytes::Bytes;
 use queen_api::{
-    Api, CommitRequest, FramedGroup, NewMessage, Pushes, Rollback, RollbackReason,
-    TransactionAnswer,
+    Api, FramedGroup, NewMessage, Pushes, Rollback, RollbackReason, Transaction, TransactionAnswer,
 };
 use queen_history::queues::QueueCount;
 use queen_http_core::call::Call;
@@ -83,10 +82,10 @@ pub(super) async fn transaction<A: Api>(
     encryption::check_pushes(call, pushes);
     encryption::check_timers(call, &timers);
     let hidden = HiddenPartition::of(call, pushes, &timers);
-    let mut request = CommitRequest::new(call.tenant, pushes, call.request);
+    let mut request = Transaction::new(call.tenant, pushes, call.request);
     (request.acks, request.positions, request.kv, request.timers) = (acks, positions, kv, timers);
     request.idempotency_key = idempotency_key;
-    let answer = call.api()?.commit(request, call.deadline()).await;
+    let answer = call.api()?.transaction(request, call.deadline()).await;
     let (acks, pushes, kv, timers) = match answer.map_err(key::error)? {
         TransactionAnswer::RolledBack(rollback) => return Ok(rolled_back(&id, &rollback)),
         TransactionAnswer::KeyRefused(refused) => {
@@ -129,16 +128,15 @@ fn unframed<'a>(
     group: &'a FramedGroup,
     producer_sub: Option<&'a str>,
 ) -> impl Iterator<Item = NewMessage<'a>> {
-    FrameReader::new(&group.frames).filter_map(Result::ok).map(move |frame| {
-        queen_api::build!(NewMessage {
-            queue: &group.queue,
-            partition: &group.partition,
-            transaction_id: Some(frame.transaction_id),
-            payload: frame.data,
-            producer_sub: producer_sub,
-            headers: frame.headers,
-            message_id: Some(frame.id),
-        })
+    FrameReader::new(&group.frames).filter_map(Result::ok).map(move |frame| NewMessage {
+        queue: &group.queue,
+        partition: &group.partition,
+        transaction_id: Some(frame.transaction_id),
+        payload: frame.data,
+        producer_sub,
+        headers: frame.headers,
+        message_id: Some(frame.id),
+        ..NewMessage::default()
     })
 }
 

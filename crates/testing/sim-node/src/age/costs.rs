@@ -5,7 +5,6 @@ use super::node::Aging;
 
 /// The costs of one period.
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
 pub struct Costs {
     /// Bytes read with system calls, for each pushed message; 0 where the system does not count them.
     pub read_per_message: u64,

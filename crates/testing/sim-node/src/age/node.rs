@@ -9,14 +9,14 @@ use queen_broker::api::{
     Filter, FilterLimits, GroupDeclaration, PauseChange, PopRequest, PopTarget, QueueChange,
     Subscribe, WantedFilter,
 };
-use queen_broker::cycle::{Command, CycleLimits, DeleteQueueCommand, PushCommand, Reply};
+use queen_broker::cycle::{Command, CycleLimits, DeleteQueueCommand, Reply};
 use queen_broker::machine::Machine;
 use queen_broker::prepare::Prepared;
 use queen_broker::recover::{self, Kind};
 use queen_broker::retention::{Scanner, ScannerOptions};
 use queen_io::{Disk, ManualClock, RealDisk};
 use queen_model::{ClockReading, OptionChanges, PauseScope};
-use queen_planner::push::PushVerdict;
+use queen_planner_ingest::push::PushVerdict;
 use queen_qlog::{Qlog, ReadLimit, Stats};
 use queen_raft::LocalReplicator;
 use queen_reclaim::{Reclaimer, StateView};
@@ -95,7 +95,9 @@ impl Aging {
             fsync_threads: 0,
             ..queen_qlog::Options::new(dir.join("qlog"))
         };
-        let opened = recover::open(&disk, dir, &qlog, &mut store, Kind::Local).map_err(text)?;
+        let opened =
+            recover::open(&disk, dir, &qlog, &mut store, recover::Recovery::new(Kind::Local))
+                .map_err(text)?;
         let replicator = LocalReplicator::new(opened.qlog.clone(), opened.state.applied());
         let qlog = opened.qlog.clone();
         let machine = machine(opened, limits(), now, Box::new(replicator))?;
@@ -194,8 +196,10 @@ impl Aging {
         while !self.inputs.is_empty() || self.machine.has_work() {
             self.now += ROUND_US;
             let rng = &mut self.rng;
-            let round =
-                self.machine.round_of(Micros(self.now), &mut || rng.draw(), &mut self.inputs)?;
+            let round = self
+                .machine
+                .round(Micros(self.now), &mut || rng.draw(), &mut self.inputs)
+                .map_err(text)?;
             if let Some(damage) = round.damage {
                 return Err(format!("damage met while serving: {damage}"));
             }
@@ -243,7 +247,7 @@ impl Aging {
             calls::message(item.queue, &item.partition, &item.transaction_id, &item.payload)
         });
         let Prepared { parts, places } = calls::framed(&self.ids, messages)?;
-        let answers = self.ask(|reply| Command::Push(PushCommand { parts, reply }))?;
+        let answers = self.ask(|reply| Command::Push(parts, reply))?.parts;
         for (item, (part, at)) in items.iter().zip(&places) {
             let verdicts = answers.get(*part as usize).ok_or("a part has no answer")?;
             let verdicts = verdicts.as_ref().map_err(text)?;
@@ -294,7 +298,7 @@ impl Aging {
         let timeout = Duration::from_secs(10);
         let request = PopRequest { commit_on_delivery: true, timeout, ..request };
         let token = self.tokens;
-        let granted = self.ask(|reply| Command::Consume(token, request.into(), reply))?;
+        let granted = self.ask(|reply| Command::Pop(token, request, reply))?;
         for claim in granted.claims {
             let end = claim.first.0 + claim.count as u64;
             for (offset, found) in messages_of(&claim.records)? {

@@ -7,10 +7,10 @@ use queen_broker::cipher::fingerprint;
 use queen_broker::recover::{self, Kind, Opened};
 use queen_broker::verify;
 use queen_doctor::{
-    Progress, RecoveryOptions, Report, Severity, StoreKind, Verdict as Start, examine_with,
+    Progress, RecoveryOptions, Report, Severity, StoreKind, Verdict as Start, examine,
 };
 use queen_io::{Change, Disk, ScratchDisk};
-use queen_planner::filter::DuplicateFilter;
+use queen_planner_ingest::filter::DuplicateFilter;
 use queen_qlog::{ReadError, ReadLimit, SeqRange};
 use queen_record::hash::{queue_id, tx_hash};
 use queen_record::ids::{EntryIndex, Micros, Offset, Tenant};
@@ -129,7 +129,8 @@ impl<'a> Judge<'a> {
         fingerprint::check(&**disk, dir, Some(&self.directory.key))
             .map_err(|error| error.to_string())?;
         let qlog = self.directory.setup.qlog();
-        recover::open(disk, dir, &qlog, &mut *store, Kind::Local).map_err(|error| error.to_string())
+        recover::open(disk, dir, &qlog, &mut *store, recover::Recovery::new(Kind::Local))
+            .map_err(|error| error.to_string())
     }
 
     fn judge_image(&self, image: &Arc<dyn Disk>) -> Judged {
@@ -169,7 +170,7 @@ impl<'a> Judge<'a> {
     fn doctor(&self, image: &Arc<dyn Disk>, verify_bytes: u64) -> std::io::Result<Report> {
         let Directory { store, key, now, .. } = self.directory;
         let options = RecoveryOptions { verify_bytes, ..RecoveryOptions::default() };
-        examine_with(image, &target(*store, Some(key.clone()), *now), options, &Progress::new())
+        examine(image, &target(*store, Some(key.clone()), *now), options, &Progress::new())
     }
 
     fn compare(

@@ -89,7 +89,7 @@ impl Script {
         let cycle = Some(QueryCycle { query, partition, settle: None, ops });
         let mut transaction = PreparedTransaction::new(Tenant::DEFAULT, Vec::new());
         transaction.cycle = cycle;
-        match node.ask(|reply| Command::Commit(Box::new(transaction), reply))? {
+        match node.ask(|reply| Command::Transaction(Box::new(transaction), reply))? {
             TransactionOutcome::Committed { .. } => Ok(()),
             other => Err(format!("a cycle came to {other:?}")),
         }

@@ -4,7 +4,7 @@
 use std::process::ExitCode;
 
 use clap::Parser;
-use queen_sim::age::{AgeOptions, AgeReport, run_with_costs, scratch};
+use queen_sim_node::age::{AgeOptions, AgeReport, run_with_costs, scratch};
 
 /// Simulate months of steady traffic, and check disk usage, memory and content
 #[derive(Parser)]

@@ -11,10 +11,10 @@ use std::time::{Duration, Instant};
 
 use clap::Parser;
 use queen_doctor::StoreKind;
-use queen_sim::damage::Directory;
-use queen_sim::damage::judge::{COLUMNS, Judge, Judged, Verdict};
-use queen_sim::damage::kinds::{self, Damage, KINDS};
-use queen_sim::damage::make::{self, LAYOUTS};
+use queen_sim_node::damage::Directory;
+use queen_sim_node::damage::judge::{COLUMNS, Judge, Judged, Verdict};
+use queen_sim_node::damage::kinds::{self, Damage, KINDS};
+use queen_sim_node::damage::make::{self, LAYOUTS};
 
 /// An image is thousands of small allocations: with the system's allocator they are half of its time.
 #[global_allocator]

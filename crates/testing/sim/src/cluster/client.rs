@@ -22,8 +22,8 @@ pub(super) mod volumes;
 use std::time::Duration;
 
 use queen_broker::api::{
-    Ack, AckStatus, Api, CommitRequest, Consumed, GroupAck, KvOutcome, KvResult, NewMessage,
-    PopRequest, PushAnswer, PushStatus, Pushes, TransactionAnswer,
+    Ack, AckStatus, Api, GroupAck, KvOutcome, KvResult, NewMessage, PopAnswer, PopRequest,
+    PushAnswer, PushStatus, Pushes, Transaction, TransactionAnswer,
 };
 use queen_record::ids::{PartitionId, Tenant, Uuid};
 use queen_sim_judge::{Delivery, Judge, output_of};
@@ -178,8 +178,7 @@ impl Client {
         let is_follower = !node.leads();
         let messages = messages(queue, items);
         let request = calls::new_request(&node);
-        let push =
-            node.api.produce(Tenant::DEFAULT, Pushes::Items(&messages), request, PUSH_WITHIN);
+        let push = node.api.push(Tenant::DEFAULT, Pushes::Items(&messages), request, PUSH_WITHIN);
         let answers = self.wait_within(&node, "a push", PUSH_WITHIN, push).await?;
         self.require(answers.len() == items.len(), "J1 a push lacks answers", queue);
         if is_follower {
@@ -319,7 +318,7 @@ impl Client {
         let mut call = self.repeated();
         let messages = messages(to, &outputs);
         let mut request =
-            CommitRequest::new(Tenant::DEFAULT, Pushes::Items(&messages), call.request());
+            Transaction::new(Tenant::DEFAULT, Pushes::Items(&messages), call.request());
         (request.acks, request.timers) = (acks, timers);
         if let Some(outcome) = self.repeat_commit("a transaction", &mut call, &request).await {
             self.transacted(&lane, group, claims, &outputs, outcome);
@@ -362,7 +361,7 @@ impl Client {
             leased_pop(queue, group, u32::try_from(batch).unwrap_or(u32::MAX), partitions);
         let node = self.leader().await?;
         let by = (node.node, node.tenure());
-        let consumed = self.pop_on(&node, request.into()).await?;
+        let consumed = self.pop_on(&node, request).await?;
         self.judge().count("pops");
         for claim in &consumed.claims {
             let partition = claim.partition_id;
@@ -416,7 +415,7 @@ fn leased_pop(queue: &str, group: &str, batch: u32, partitions: u32) -> PopReque
     PopRequest { lease_seconds: Some(LEASE_SECONDS), timeout: CALL_MAX, ..request }
 }
 
-fn held_of(consumed: &Consumed) -> Vec<Held> {
+fn held_of(consumed: &PopAnswer) -> Vec<Held> {
     let claims = consumed.claims.iter().map(|claim| Held {
         partition: claim.partition_id,
         name: claim.partition.to_string(),

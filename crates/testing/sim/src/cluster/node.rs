@@ -16,7 +16,7 @@ use parking_lot::{Mutex, RwLock};
 use queen_broker::api::Api;
 use queen_broker::standby::{ClusterRole, Standby};
 use queen_broker::stepped::{SteppedCore, SteppedJob, SteppedNode};
-use queen_broker::{Broker, ExtendedOptions, NodeParts};
+use queen_broker::{Broker, NodeParts};
 use queen_io::{Clock, Disk};
 use queen_qlog::Qlog;
 use queen_raft::{Cluster, ClusterOptions, Member, Tasks, WINDOW_ENTRIES_MAX, load_staged};
@@ -257,14 +257,14 @@ pub(crate) async fn start(
     let node = birth.node;
     let disk: Arc<dyn Disk> = Arc::new(birth.disk.clone());
     let network = Arc::new(watchers.net.of(node, life.clone()));
-    let mut extended = ExtendedOptions::default();
-    extended.link = birth.link.prepare(network.clone(), &disk, node).await?;
+    let mut options = birth.sizes.node_options((!birth.sizes.is_alone).then(|| options(&birth)));
+    options.link = birth.link.prepare(network.clone(), &disk, node).await?;
     // Uneven runs count their dead letters, and need them to fill the volumes.
-    extended.storage.dlq_max_rows = if birth.sizes.is_uneven { 0 } else { DEAD_LETTERS_MAX };
+    options.storage.dlq_max_rows = if birth.sizes.is_uneven { 0 } else { DEAD_LETTERS_MAX };
     // It takes a hundredth of the volume, which is much more than the data of other runs.
-    extended.storage.has_ballast = birth.sizes.filling_bytes > 0;
+    options.storage.has_ballast = birth.sizes.filling_bytes > 0;
     // The scrub verifies the rest.
-    extended.storage.verify_bytes = birth.sizes.segment_bytes;
+    options.storage.verify_bytes = birth.sizes.segment_bytes;
     let loaded = load_staged(&disk, Path::new(DATA), node).map_err(|error| error.to_string())?;
     if let Some(index) = loaded {
         watchers.trace.note(format_args!("node {node} loads a snapshot of entry {index}"));
@@ -272,9 +272,7 @@ pub(crate) async fn start(
     }
     let store = open_store(&birth, &disk)?;
     let parts = NodeParts { disk, clock: birth.clock.clone(), store, ids: None };
-    let options = birth.sizes.node_options((!birth.sizes.is_alone).then(|| options(&birth)));
-    let started =
-        SteppedNode::start(&options, &extended, parts, draw(birth.seed), network, pace(&birth));
+    let started = SteppedNode::start(&options, parts, draw(birth.seed), network, pace(&birth));
     let SteppedNode { api, mut core, jobs, member, .. } =
         started.await.map_err(|error| error.to_string())?;
     core.set_fill_step(birth.sizes.loses_pops.then_some(2));

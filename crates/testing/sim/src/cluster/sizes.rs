@@ -143,6 +143,10 @@ impl Sizes {
             cluster,
             digest_every: Duration::from_secs(7),
             skips: Vec::new(),
+            storage: queen_broker::StorageOptions::default(),
+            security: queen_raft::SecurityOptions::default(),
+            link: queen_broker::standby::LinkOptions::default(),
+            space_account: None,
         }
     }
 }

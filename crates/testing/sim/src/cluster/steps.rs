@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::task::{Context, Waker};
 use std::time::Duration;
 
+use queen_broker::NodeParts;
 use queen_broker::api::{Api, Pushes, RequestId};
 use queen_broker::stepped::SteppedNode;
-use queen_broker::{ExtendedOptions, NodeParts};
 use queen_io::Disk;
 use queen_record::ids::{Tenant, Uuid};
 use queen_sim_env::clock::NodeClock;
@@ -29,9 +29,8 @@ async fn a_backup_is_made_although_every_round_asks_for_a_checkpoint() {
     let clock = Arc::new(NodeClock::new(tokio::time::Instant::now(), 0));
     let parts = NodeParts { disk, clock, store, ids: None };
     let net = Arc::new(Net::new(|_| 0, Delays::LOCAL, Trace::new(false)).of(1, Arc::default()));
-    let (extended, draw) = (ExtendedOptions::default(), Arc::new(|| 1));
-    let node =
-        SteppedNode::start(&options, &extended, parts, draw, net, Arc::new(|| Duration::ZERO));
+    let draw = Arc::new(|| 1);
+    let node = SteppedNode::start(&options, parts, draw, net, Arc::new(|| Duration::ZERO));
     let SteppedNode { api, mut core, mut jobs, .. } = node.await.unwrap();
     let checkpoint = jobs.iter_mut().find(|job| job.name() == "checkpoint").unwrap();
     let (mut backup, cx) = (pin!(api.backup()), &mut Context::from_waker(Waker::noop()));
@@ -42,7 +41,7 @@ async fn a_backup_is_made_although_every_round_asks_for_a_checkpoint() {
         let id = round.to_string();
         let (items, limit) = ([message("q", "p", &id, b"1")], Duration::from_secs(1));
         let request = RequestId { id: Uuid([round; 16]), asked_before: None };
-        let mut push = pin!(api.produce(Tenant::DEFAULT, Pushes::Items(&items), request, limit));
+        let mut push = pin!(api.push(Tenant::DEFAULT, Pushes::Items(&items), request, limit));
         while push.as_mut().poll(cx).is_pending() {
             core.step(Waker::noop()).unwrap();
         }

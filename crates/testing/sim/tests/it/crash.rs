@@ -6,10 +6,10 @@ use bytes::Bytes;
 use queen_io::sim::Choice;
 use queen_sim::crash::{Depth, Exploration, Figures, parse_choice};
 use queen_sim::faults;
-use queen_sim::history::{History, What};
-use queen_sim::oracle::{Bounds, open_and_check};
 use queen_sim::sites;
 use queen_sim::variant::{VARIANTS, Variant};
+use queen_sim_node::history::{History, What};
+use queen_sim_node::oracle::{Bounds, open_and_check};
 
 fn exploration(variant: Variant, depth: Depth) -> Exploration<'static> {
     Exploration { variant, seed: 1, depth, dropped: &[], repeating: false, violations_max: 1 }
@@ -95,7 +95,8 @@ fn the_oracle_rejects_a_tampered_history() {
     rejects("O3", &|history| history.digests.get_mut(&last).unwrap()[0] ^= 1);
     rejects("O3", &|history| history.digests.retain(|index, _| *index < last));
     rejects("O6", &|history| history.durable.push((disk.calls(), last)));
-    let live = |part: &queen_sim::history::Part| part.until.is_none() && part.messages.len() > 2;
+    let live =
+        |part: &queen_sim_node::history::Part| part.until.is_none() && part.messages.len() > 2;
     rejects("O4", &|history| {
         let part = history.parts.values_mut().find(|part| live(part)).unwrap();
         part.messages[1].payload.push(0);

@@ -6,19 +6,18 @@ use std::path::Path;
 use std::sync::Arc;
 
 use queen_broker::recover::{self, Kind};
-use queen_doctor::{Finding, Progress, RecoveryOptions, StoreKind, examine_with};
+use queen_doctor::{Finding, Progress, RecoveryOptions, StoreKind, examine};
 use queen_io::Disk;
 use queen_io::sim::Choice;
 use queen_model::KINDS_VERSION;
-use queen_raft::Skips;
 use queen_record::layout::Shards;
-use queen_sim::client::{Client, Item};
-use queen_sim::damage::judge::{COLUMNS, Judge, Verdict};
-use queen_sim::damage::kinds::{Damage, KINDS, all};
-use queen_sim::damage::make;
-use queen_sim::damage::{Directory, target};
-use queen_sim::history::History;
-use queen_sim::node::{Bare, DATA, EPOCH, Setup, SimNode, Start, new_disk, open};
+use queen_sim_node::client::{Client, Item};
+use queen_sim_node::damage::judge::{COLUMNS, Judge, Verdict};
+use queen_sim_node::damage::kinds::{Damage, KINDS, all};
+use queen_sim_node::damage::make;
+use queen_sim_node::damage::{Directory, target};
+use queen_sim_node::history::History;
+use queen_sim_node::node::{Bare, DATA, EPOCH, Setup, SimNode, Start, new_disk, open};
 use queen_store::DiskStore;
 
 /// Flips and sectors of which one in so many is judged; everything else is judged whole.
@@ -139,8 +138,7 @@ fn what_reclaim_recorded_and_had_not_done_is_no_finding() {
     checkpoint(&mut node);
     let image: Arc<dyn Disk> = Arc::new(disk.crash_now(&Choice::AllKept));
     let target = target(StoreKind::Plain, None, node.now());
-    let report =
-        examine_with(&image, &target, RecoveryOptions::default(), &Progress::new()).unwrap();
+    let report = examine(&image, &target, RecoveryOptions::default(), &Progress::new()).unwrap();
     assert!(report.starts() && report.is_clean(), "{:?}", report.findings);
     let given_back = |finding: &Finding| finding.what.contains("already reclaimed");
     assert!(report.findings.iter().any(given_back), "{:?}", report.findings);
@@ -154,8 +152,9 @@ fn the_data_of_a_newer_release_is_no_damage_before_or_after_its_checkpoint() {
     let mut store = DiskStore::open(shared.clone(), &dir.join("store")).unwrap();
     let qlog =
         queen_qlog::Options { fsync_threads: 0, ..queen_qlog::Options::new(dir.join("qlog")) };
-    let next_release = (Kind::Local, KINDS_VERSION + 1, &Skips::default());
-    let opened = recover::open_as(&shared, dir, &qlog, &mut store, next_release).unwrap();
+    let state = queen_state::State::reading(KINDS_VERSION + 1);
+    let next_release = recover::Recovery { state, ..recover::Recovery::new(Kind::Local) };
+    let opened = recover::open(&shared, dir, &qlog, &mut store, next_release).unwrap();
     let start = Start { now: EPOCH, seed: 1 };
     let mut node = SimNode::start(&disk, Bare { store, opened }, start, History::new()).unwrap();
     let item = Item {
@@ -170,7 +169,7 @@ fn the_data_of_a_newer_release_is_no_damage_before_or_after_its_checkpoint() {
     for refused in ["entry 1 was refused", "the store was refused"] {
         let target = target(StoreKind::Plain, None, node.now());
         let report =
-            examine_with(&shared, &target, RecoveryOptions::default(), &Progress::new()).unwrap();
+            examine(&shared, &target, RecoveryOptions::default(), &Progress::new()).unwrap();
         let [Finding { what, advice, .. }] = &report.findings[..] else { panic!("{report:?}") };
         assert!(!report.starts() && what.starts_with(refused), "{what}");
         assert!(!what.contains("SKIP") && advice.contains("start the newer release"), "{what}");

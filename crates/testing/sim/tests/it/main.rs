@@ -4,7 +4,6 @@ mod cluster;
 mod crash;
 mod damage;
 mod delivery;
-mod moved;
 
 /// With the system's allocator, allocations take half of the time of a crash image.
 #[global_allocator]

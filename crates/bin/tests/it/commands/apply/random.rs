@@ -79,7 +79,7 @@ impl Broker {
                 OptionValue::Boolean(_) => json!(rng.chance(50)),
                 OptionValue::Number(_) => json!(pick(rng, &[0, 1, 3, 60, 1000])),
                 _ if option.name == "preset" => json!("recommended"),
-                _ => json!(pick(rng, &["hold", ""])),
+                OptionValue::Text(_) => json!(pick(rng, &["hold", ""])),
             };
             let body = json!({"queue": queue, "options": {option.name: value}});
             let (status, text) = node.call("POST", "/api/v1/configure", &body.to_string());

@@ -7,9 +7,8 @@ use std::time::Duration;
 
 use queen_broker::Broker;
 use queen_broker::api::{
-    Ack, AckDone, AckStatus, Acks, Api, CallError, CommitRequest, ConsumeRequest, Consumed,
-    DeadLetterQuery, KvOp, KvOutcome, ListedLetter, QueueChange, Reads, RequestId,
-    TransactionAnswer,
+    Ack, AckDone, AckStatus, Acks, Api, CallError, DeadLetterQuery, KvOp, KvOutcome, ListedLetter,
+    PopAnswer, PopRequest, QueueChange, Reads, RequestId, Transaction, TransactionAnswer,
 };
 use queen_model::OptionChanges;
 use queen_record::ids::{Tenant, Uuid};
@@ -154,22 +153,18 @@ impl Client {
         &mut self,
         what: &str,
         call: &mut Repeated,
-        transaction: &CommitRequest<'_>,
+        transaction: &Transaction<'_>,
     ) -> Option<TransactionAnswer> {
         let request = |api: Arc<Broker>, id| {
             let mut transaction = transaction.clone();
             transaction.request = id;
-            async move { api.commit(transaction, CALL_MAX).await }
+            async move { api.transaction(transaction, CALL_MAX).await }
         };
         self.repeat(what, call, 200, request).await
     }
 
-    pub(super) async fn pop_on(
-        &self,
-        node: &LiveNode,
-        request: ConsumeRequest,
-    ) -> Option<Consumed> {
-        self.wait(node, "a pop", node.api.consume(request)).await
+    pub(super) async fn pop_on(&self, node: &LiveNode, request: PopRequest) -> Option<PopAnswer> {
+        self.wait(node, "a pop", node.api.pop(request)).await
     }
 
     pub(super) fn room_mark(&self) -> RoomMark {
@@ -192,7 +187,7 @@ impl Client {
         let mark = self.room_mark();
         let acks = Acks::new(Tenant::DEFAULT, group.to_owned(), items);
         let answers =
-            self.call("an ack", |api| async move { api.acknowledge(acks, CALL_MAX).await }).await?;
+            self.call("an ack", |api| async move { api.ack(acks, CALL_MAX).await }).await?;
         // On a full disk, a failure may not have the effect that the client expects.
         if has_failure && self.lacked_room_since(mark) {
             return None;
@@ -213,7 +208,7 @@ impl Client {
         let query = DeadLetterQuery { queue, limit: 1000, ..DeadLetterQuery::default() };
         let node = self.current_leader().await?;
         let listed =
-            self.wait(&node, "a listing", node.api.browse_dead_letters(query.into())).await?;
+            self.wait(&node, "a listing", node.api.list_dead_letters(query.into())).await?;
         Some(listed.rows)
     }
 

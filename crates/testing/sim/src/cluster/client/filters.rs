@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use queen_broker::api::{
-    AckStatus, Api, ConsumeRequest, Filter, FilterChange, FilterLimits, Subscribe, WantedFilter,
+    AckStatus, Api, Filter, FilterChange, FilterLimits, Subscribe, WantedFilter,
 };
 use queen_model::EXTENSION_VERSION;
 use queen_record::ids::Tenant;
@@ -103,8 +103,8 @@ impl Client {
     }
 
     async fn take_matches(&mut self, ledger: &mut Ledger) {
-        let mut request = ConsumeRequest::from(leased_pop(QUEUE, GROUP, 3, 2));
-        request.pop.subscribe = Subscribe::All;
+        let mut request = leased_pop(QUEUE, GROUP, 3, 2);
+        request.subscribe = Subscribe::All;
         request.group_filter = (!ledger.has_group).then(|| filter(false));
         let Some(node) = self.leader().await else { return };
         let Some(consumed) = self.pop_on(&node, request).await else { return };

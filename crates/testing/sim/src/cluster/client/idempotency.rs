@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use queen_broker::api::{Api, CommitRequest, IdempotencyKey, KvResult, Pushes, TransactionAnswer};
+use queen_broker::api::{Api, IdempotencyKey, KvResult, Pushes, Transaction, TransactionAnswer};
 use queen_record::ids::{Micros, Tenant};
 use tokio::time::sleep;
 
@@ -74,11 +74,12 @@ impl Client {
         let node = self.leader().await?;
         let messages = [message(QUEUE, LANE, name, &[1])];
         let mut request =
-            CommitRequest::new(Tenant::DEFAULT, Pushes::Items(&messages), new_request(&node));
+            Transaction::new(Tenant::DEFAULT, Pushes::Items(&messages), new_request(&node));
         request.kv.push(keys::incr(name));
         request.idempotency_key = Some(keyed.key);
-        let outcome =
-            self.wait(&node, "a keyed transaction", node.api.commit(request, CALL_MAX)).await?;
+        let outcome = self
+            .wait(&node, "a keyed transaction", node.api.transaction(request, CALL_MAX))
+            .await?;
         let now = node.state.read().last_now();
         (now < keyed.began.plus_seconds(IdempotencyKey::WINDOW_SECONDS)).then_some(outcome)
     }

@@ -84,10 +84,12 @@ impl Client {
     }
 
     async fn set_limits(&self) -> bool {
-        let mut limits = DeliveryLimits::default();
-        limits.total = Limit::new(None, None, Some(IN_FLIGHT));
-        limits.per_key = Limit::new(Some(RATE), Some(BURST), Some(KEY_IN_FLIGHT));
-        limits.separator = Some("/".to_owned());
+        let mut limits = DeliveryLimits {
+            total: Limit::new(None, None, Some(IN_FLIGHT)),
+            per_key: Limit::new(Some(RATE), Some(BURST), Some(KEY_IN_FLIGHT)),
+            separator: Some("/".to_owned()),
+            ..DeliveryLimits::default()
+        };
         if self.world.sizes.loses_pops {
             let own = KeyLimits::new(std::mem::take(&mut limits.per_key), None, None);
             limits.keys = (0..300).map(|key| (key.to_string(), own)).collect();
@@ -109,7 +111,7 @@ impl Client {
         request.lease_seconds = Some(8);
         let Some(node) = self.leader().await else { return };
         let from = node.state.read().last_now();
-        let Some(consumed) = self.pop_on(&node, request.into()).await else { return };
+        let Some(consumed) = self.pop_on(&node, request).await else { return };
         // It may have begun to lead again while the pop waited.
         let leader = (node.node, node.leads_since());
         let state = node.state.read();

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use queen_broker::Broker;
-use queen_broker::api::{Api, ConsumeRequest, Consumed, LeaseExtension, LeaseRelease};
+use queen_broker::api::{Api, LeaseExtension, LeaseRelease, PopAnswer};
 use queen_record::ids::{Tenant, Uuid};
 use tokio::time::{Instant, sleep};
 
@@ -68,18 +68,18 @@ impl Client {
     }
 
     /// The node and the response, if that has a lease.
-    async fn copy_of_pop(&self, lease: Uuid, delay_ms: u64) -> Option<(Arc<LiveNode>, Consumed)> {
+    async fn copy_of_pop(&self, lease: Uuid, delay_ms: u64) -> Option<(Arc<LiveNode>, PopAnswer)> {
         sleep(Duration::from_millis(delay_ms)).await;
         let batch = if self.world.is_over() { 100 } else { 1 };
-        let mut request = ConsumeRequest::from(leased_pop(QUEUE, GROUP, batch, 1));
-        (request.lease, request.pop.lease_seconds) = (Some(lease), Some(LEASE_SECONDS));
+        let mut request = leased_pop(QUEUE, GROUP, batch, 1);
+        (request.lease, request.lease_seconds) = (Some(lease), Some(LEASE_SECONDS));
         let node = self.leader().await?;
         let consumed = self.pop_on(&node, request).await?;
         (!consumed.claims.is_empty()).then_some((node, consumed))
     }
 
     /// Returns whether its ack was confirmed.
-    async fn run_handler(&self, lease: Uuid, consumed: &Consumed) -> bool {
+    async fn run_handler(&self, lease: Uuid, consumed: &PopAnswer) -> bool {
         let name = lease.to_string();
         let is_first = consumed.claims.iter().all(|claim| claim.attempt == 1);
         self.require(is_first, "G2 a lost pop has cost an attempt", &name);

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use queen_broker::api::{
-    Api, CommitRequest, PositionSet, Pushes, TransactionAnswer, TransactionStep,
+    Api, PositionSet, Pushes, Transaction, TransactionAnswer, TransactionStep,
 };
 use queen_model::{EXTENSION_VERSION, OpenTransactionId};
 use queen_record::ids::{Offset, Tenant};
@@ -189,7 +189,7 @@ impl Client {
         let node = self.leader().await?;
         let messages = messages(QUEUE, items);
         let mut request =
-            CommitRequest::new(Tenant::DEFAULT, Pushes::Items(&messages), new_request(&node));
+            Transaction::new(Tenant::DEFAULT, Pushes::Items(&messages), new_request(&node));
         request.positions.extend(items.first().map(|(lane, ..)| PositionSet {
             queue: QUEUE.to_owned(),
             partition: lane.clone(),
@@ -200,8 +200,9 @@ impl Client {
         }));
         request.kv.extend((step == TransactionStep::Commit).then(|| keys::incr(&name(id))));
         request.step = Some((id, step));
-        let outcome =
-            self.wait(&node, "a step of a transaction", node.api.commit(request, CALL_MAX)).await?;
+        let outcome = self
+            .wait(&node, "a step of a transaction", node.api.transaction(request, CALL_MAX))
+            .await?;
         let TransactionAnswer::Committed { pushes, .. } = outcome else { return Some(false) };
         for ((lane, message, _), answer) in items.iter().zip(&pushes) {
             self.note_push(&(QUEUE.to_owned(), lane.clone()), message, answer);

@@ -18,10 +18,10 @@ use std::time::Duration;
 
 use queen_broker::Broker;
 use queen_broker::api::{
-    AckStatus, Api, BulkReplay, CallError, CancelRequest, CommitRequest, DeadLetterQuery,
-    ExportRequest, FetchEntry, FetchRequest, FetchedMessages, IdempotencyKey, ImportBatch,
-    ImportStart, Imported, NewMessage, PopTarget, PurgeRequest, Pushes, Reads, RequestId,
-    Selection, TimerChange, TransactionAnswer,
+    AckStatus, Api, BulkReplay, CallError, CancelRequest, DeadLetterQuery, ExportRequest,
+    FetchEntry, FetchRequest, FetchedMessages, IdempotencyKey, ImportBatch, ImportStart, Imported,
+    NewMessage, PopTarget, PurgeRequest, Pushes, Reads, RequestId, Selection, TimerChange,
+    Transaction, TransactionAnswer,
 };
 use queen_model::{Feature, OptionChanges, Partitions};
 use queen_record::ids::{Tenant, Uuid};
@@ -156,13 +156,13 @@ impl Client {
     /// erasure, and create the partition again.
     async fn store(&self, messages: &[NewMessage<'_>], timers: Vec<TimerChange>) -> Option<()> {
         let id = self.new_id().0;
-        let mut request = CommitRequest::new(TENANT, Pushes::Items(messages), self.new_request());
+        let mut request = Transaction::new(TENANT, Pushes::Items(messages), self.new_request());
         request.timers = timers;
         request.idempotency_key = Some(IdempotencyKey::new([9; 16], id, id));
         let commit = |api: Arc<Broker>| {
             let mut request = request.clone();
             request.request = self.new_request();
-            async move { api.commit(request, CALL_MAX).await }
+            async move { api.transaction(request, CALL_MAX).await }
         };
         let answer = self.confirmed("a transaction", commit).await?;
         let is_stored = matches!(answer, TransactionAnswer::Committed { .. });
@@ -195,8 +195,7 @@ impl Client {
             let (queue, partition) = (queue.to_owned(), partition.to_owned());
             let entries = vec![FetchEntry { queue, partition, offset, bytes_max }];
             let wait = Duration::ZERO;
-            api.fetch_messages(FetchRequest { tenant, entries, bytes_max, wait, bytes_min: 0 })
-                .await
+            api.fetch(FetchRequest { tenant, entries, bytes_max, wait, bytes_min: 0 }).await
         };
         self.read("a fetch", fetch).await?.pop()
     }
@@ -230,7 +229,7 @@ impl Client {
             let mut request = leased_pop(QUEUE, GROUP, 3, 1);
             let partition = customer.partition.clone();
             request.target = PopTarget::Partition { queue: QUEUE.to_owned(), partition };
-            let consumed = self.pop_on(&*self.leader().await?, request.into()).await?;
+            let consumed = self.pop_on(&*self.leader().await?, request).await?;
             for held in held_of(&consumed) {
                 let has_cancelled = held.messages.iter().any(|(_, id)| id == "1");
                 self.require(!has_cancelled, "M1 a cancelled message is delivered", &held.name);
@@ -258,7 +257,7 @@ impl Client {
     /// Imports the customer's export under another name, and deletes that queue again.
     async fn copy_by_import(&self, customer: &Customer) -> Option<()> {
         let export = |api: Arc<Broker>| async move {
-            api.export_messages(ExportRequest::new(customer.selection(), None)).await
+            api.export(ExportRequest::new(customer.selection(), None)).await
         };
         let page = self.read("an export", export).await?.unwrap_or_default();
         let lines = text(&page.lines).replace(&customer.name, "copy");

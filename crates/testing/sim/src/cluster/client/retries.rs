@@ -245,7 +245,7 @@ impl Client {
     pub(super) async fn pop_from(&self, queue: &str, group: &str) -> Option<(Vec<Held>, Micros)> {
         // Without a leader nothing was sent.
         let Some(node) = self.leader().await else { return Some(Default::default()) };
-        let consumed = self.pop_on(&node, leased_pop(queue, group, 4, 2).into()).await?;
+        let consumed = self.pop_on(&node, leased_pop(queue, group, 4, 2)).await?;
         Some((held_of(&consumed), node.state.read().last_now()))
     }
 

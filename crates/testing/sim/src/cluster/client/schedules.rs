@@ -11,8 +11,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use queen_broker::api::{
-    Api, CommitRequest, LimitScope, Pushes, TimerAction, TimerChange, TimerResult,
-    TransactionAnswer,
+    Api, LimitScope, Pushes, TimerAction, TimerChange, TimerResult, Transaction, TransactionAnswer,
 };
 use queen_model::{DeliveryLimits, EXTENSION_VERSION, Feature, TimerSchedule};
 use queen_qlog::ReadLimit;
@@ -162,9 +161,10 @@ impl Client {
         } else {
             let node = self.leader().await?;
             let mut request =
-                CommitRequest::new(Tenant::DEFAULT, Pushes::Items(&[]), new_request(&node));
+                Transaction::new(Tenant::DEFAULT, Pushes::Items(&[]), new_request(&node));
             request.timers.push(change);
-            match self.wait(&node, "a transaction", node.api.commit(request, CALL_MAX)).await? {
+            match self.wait(&node, "a transaction", node.api.transaction(request, CALL_MAX)).await?
+            {
                 TransactionAnswer::Committed { timers, .. } => timers,
                 _ => Vec::new(),
             }

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 
-use queen_broker::api::{Acks, Api, ConsumeRequest, Consumed, LeaseRelease, together};
+use queen_broker::api::{Acks, Api, LeaseRelease, PopAnswer, together};
 use queen_record::ids::Tenant;
 use tokio::time::{Instant, sleep};
 
@@ -101,9 +101,9 @@ impl Client {
         ledger.completed.extend(confirmed.map(|(_, id)| id));
     }
 
-    async fn poll_for_spares(&self) -> Option<Consumed> {
-        let mut request = ConsumeRequest::from(leased_pop(QUEUE, GROUP, 2, 2));
-        (request.pop.wait, request.pop.timeout) = (true, Duration::from_millis(40));
+    async fn poll_for_spares(&self) -> Option<PopAnswer> {
+        let mut request = leased_pop(QUEUE, GROUP, 2, 2);
+        (request.wait, request.timeout) = (true, Duration::from_millis(40));
         let allows = Arc::<AtomicBool>::default();
         (request.per_partition, request.allows_spares) = (Some(1), Some(allows.clone()));
         let consumed = self.pop_on(&*self.leader().await?, request).await?;
@@ -114,13 +114,13 @@ impl Client {
     }
 
     /// Returns whether the ack was confirmed, and the next jobs.
-    async fn ack_and_pop(&self, done: Option<&Held>) -> Option<(bool, Option<Consumed>)> {
+    async fn ack_and_pop(&self, done: Option<&Held>) -> Option<(bool, Option<PopAnswer>)> {
         let acks = Acks::new(Tenant::DEFAULT, GROUP.to_owned(), ack_items(done?, usize::MAX));
-        let mut request = ConsumeRequest::from(leased_pop(QUEUE, GROUP, 2, 2));
+        let mut request = leased_pop(QUEUE, GROUP, 2, 2);
         (request.per_partition, request.follows_write, request.may_wait) = (Some(1), true, true);
         let node = self.leader().await?;
         let mut both = pin!(async {
-            let ack = self.wait(&node, "an ack", node.api.acknowledge(acks, CALL_MAX));
+            let ack = self.wait(&node, "an ack", node.api.ack(acks, CALL_MAX));
             tokio::join!(biased; ack, self.pop_on(&node, request))
         });
         let submitted = |cx: &mut std::task::Context<'_>| -> Poll<_> {

@@ -98,7 +98,7 @@ impl Client {
             let settle = Some(BatchSettle { group: group.to_owned(), lease, step });
             let cycle = QueryCycle { query, partition, settle, ops };
             let request = CycleCommit::new(Tenant::DEFAULT, cycle, Pushes::Items(&[]), request);
-            async move { api.commit_query_cycle(request, CALL_MAX).await }
+            async move { api.commit_cycle(request, CALL_MAX).await }
         };
         match self.repeat("a cycle", &mut call, 200, made).await {
             Some(CycleAnswer::Committed { .. }) => {

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use queen_broker::api::{AckStatus, Api, ConsumeRequest, LimitScope};
+use queen_broker::api::{AckStatus, Api, LimitScope};
 use queen_model::{DeliveryLimits, Feature, OptionChanges, Share};
 use queen_record::ids::Tenant;
 use queen_state::State;
@@ -116,7 +116,7 @@ impl Client {
 
     async fn lease_jobs(&mut self, ledger: &mut Ledger) {
         let batch = if self.world.is_over() || self.rng.below(3) == 0 { 4 } else { 1 };
-        let mut request = ConsumeRequest::from(leased_pop(QUEUE, GROUP, batch, 2));
+        let mut request = leased_pop(QUEUE, GROUP, batch, 2);
         request.shares_partitions = self.rng.below(5) > 0;
         let Some(node) = self.leader().await else { return };
         let Some(consumed) = self.pop_on(&node, request).await else { return };

@@ -143,7 +143,7 @@ impl Client {
         let id = request.id.to_string();
         let lane = format!("lane {}", self.world.draw(LANES.into()));
         let items = [message(queue, &lane, &id, payload)];
-        let push = node.api.produce(Tenant::DEFAULT, Pushes::Items(&items), request, CALL_MAX);
+        let push = node.api.push(Tenant::DEFAULT, Pushes::Items(&items), request, CALL_MAX);
         let push = async {
             match push.await {
                 Err(CallError::StorageFull) => Ok(false),
@@ -189,7 +189,7 @@ impl Client {
         let consume = async || {
             let request = leased_pop(BACKLOG, "readers", 1, 1);
             let node = self.leader().await?;
-            let held = held_of(&self.pop_on(&node, request.into()).await?).pop()?;
+            let held = held_of(&self.pop_on(&node, request).await?).pop()?;
             self.ack("readers", ack_items(&held, 1)).await?.pop()?.ok().map(drop)
         };
         eventually("U1 a pop with its ack", consume).await

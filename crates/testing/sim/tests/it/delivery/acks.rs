@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use queen_broker::api::{Ack, AckStatus, Acks, BatchSettle, BatchStep, GroupAck, QueryCycle};
 use queen_broker::cycle::{Command, PreparedTransaction, TransactionOutcome};
 use queen_model::RetryPolicy;
-use queen_planner::push::PushVerdict;
+use queen_planner_ingest::push::PushVerdict;
 use queen_record::ids::{PartitionId, Uuid};
 use queen_state::SkipReason;
 
@@ -52,7 +52,7 @@ impl World {
             self.commit(transaction)?
         } else {
             let acks = Acks::new(self.tenant, group.into(), acks);
-            self.node.ask(|reply| Command::Acknowledge(acks, reply))?.iter().all(Result::is_ok)
+            self.node.ask(|reply| Command::Ack(acks, reply))?.iter().all(Result::is_ok)
         };
         let expected = route != Route::StaleLease
             && self.model.acknowledge(key, &verdicts, presented.is_some());
@@ -81,7 +81,7 @@ impl World {
 
     /// For a transaction that writes nothing, so that no cap or quota may refuse it.
     pub(super) fn commit(&mut self, transaction: PreparedTransaction) -> Result<bool, String> {
-        let outcome = self.node.ask(|reply| Command::Commit(Box::new(transaction), reply))?;
+        let outcome = self.node.ask(|reply| Command::Transaction(Box::new(transaction), reply))?;
         check!(Full::of(&outcome).is_none(), "a transaction without writes ended as {outcome:?}");
         Ok(matches!(outcome, TransactionOutcome::Committed { .. }))
     }
@@ -91,7 +91,7 @@ impl World {
         &mut self,
         transaction: PreparedTransaction,
     ) -> Result<Result<Vec<Vec<PushVerdict>>, Full>, String> {
-        match self.node.ask(|reply| Command::Commit(Box::new(transaction), reply))? {
+        match self.node.ask(|reply| Command::Transaction(Box::new(transaction), reply))? {
             TransactionOutcome::Committed { parts, .. } => Ok(Ok(parts)),
             other => Full::of(&other).map(Err).ok_or_else(|| format!("it ended as {other:?}")),
         }

@@ -70,11 +70,12 @@ impl World {
         let Some(id) = erased.filter(|id| self.node.state().partition(*id).is_none()) else {
             return Ok(());
         };
-        let event = queen_broker::api::build!(NewMessage {
+        let event = NewMessage {
             queue: "traces",
             partition: "e00",
-            payload: b"{}"
-        });
+            payload: b"{}",
+            ..NewMessage::default()
+        };
         let push = EventPush::new(
             self.tenant,
             [id].into(),

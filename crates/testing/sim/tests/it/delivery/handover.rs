@@ -69,7 +69,7 @@ impl World {
         let messages = self.new_messages(partition, (1, 1), Presence::Stored);
         let content = (format!("\"{}\"", "x".repeat(bytes)), Headers::default());
         let parts = self.prepare_contents(partition, &messages, &[content]).parts;
-        self.node.start(|reply| Command::Produce(parts, reply)).unwrap();
+        self.node.start(|reply| Command::Push(parts, reply)).unwrap();
         self.node.state().applied().0 - before
     }
 

@@ -2,7 +2,7 @@
 
 use queen_broker::api::{AckStatus, Acks, GroupAck};
 use queen_broker::cycle::{Command, PreparedTransaction};
-use queen_planner::push::PushVerdict;
+use queen_planner_ingest::push::PushVerdict;
 
 use super::cases::{Case, Way};
 use super::check;
@@ -77,7 +77,7 @@ impl World {
         let lease = self.model.progress(key).lease.as_ref().map(|it| it.id);
         let ack = self.ack_of((key.1, offset), lease, item);
         let acks = Acks::new(self.tenant, GROUPS[key.0].name.into(), vec![ack]);
-        let results = self.node.ask(|reply| Command::Acknowledge(acks, reply))?;
+        let results = self.node.ask(|reply| Command::Ack(acks, reply))?;
         check!(
             results[0].as_ref().is_ok_and(|done| !done.dead_lettered),
             "{key:?}: the wait of {offset} ended as {results:?}"

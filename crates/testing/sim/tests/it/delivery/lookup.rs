@@ -33,9 +33,7 @@ pub(super) fn name_of(status: Status) -> &'static str {
 }
 
 pub(super) fn find_job(node: &Node, tenant: Tenant, id: &str) -> Vec<JobMatch> {
-    let mut query = JobQuery::default();
-    query.tenant = tenant;
-    query.queue = Some(QUEUE.to_owned());
+    let mut query = JobQuery { tenant, queue: Some(QUEUE.to_owned()), ..JobQuery::default() };
     id.clone_into(&mut query.transaction_id);
     let mut jobs = Vec::new();
     loop {

@@ -14,20 +14,20 @@ use queen_broker::cycle::KvCommand;
 use queen_broker::cycle::{Command, Cycle, CycleLimits, EventBuffer, Reply};
 use queen_broker::lookup::Reader;
 use queen_broker::machine::Machine;
-use queen_broker::prepare::{ClockIds, Prepared, prepare_pushes};
+use queen_broker::prepare::{ClockIds, Prepared, prepare};
 use queen_broker::recover::{self, Kind};
 use queen_broker::retention::{Scanner, ScannerOptions};
 use queen_broker::{LeaderClock, PageLimits};
 use queen_io::{Disk, ManualClock, SimDisk};
 use queen_model::KINDS_VERSION;
+use queen_ops::kv::{KvAction, KvOp};
 use queen_planner::consume::DeliveryEvent;
-use queen_planner::kv::{KvAction, KvOp};
 use queen_qlog::{Damage, Fault};
-use queen_raft::{LocalReplicator, Proposal, Replicator, Skips, Step};
+use queen_raft::{LocalReplicator, Proposal, Replicator, Step};
 use queen_record::hash::tx_hash;
 use queen_record::ids::{EntryIndex, Micros, Offset, PartitionId, Tenant};
-use queen_sim::node::{Cutting, DATA, new_disk};
-use queen_sim::rng::Rng;
+use queen_sim_node::node::{Cutting, DATA, new_disk};
+use queen_sim_node::rng::Rng;
 use queen_state::{Keyspace, State};
 use queen_store::{Checkpoint, DiskStore};
 use queen_views::{Storage, Views};
@@ -140,8 +140,9 @@ impl Node {
             fsync_threads: 0,
             ..queen_qlog::Options::new(dir.join("qlog"))
         };
-        let how = (Kind::Local, version.min(KINDS_VERSION), &Skips::default());
-        let opened = recover::open_as(&shared, dir, &qlog, &mut store, how).unwrap();
+        let state = State::reading(version.min(KINDS_VERSION));
+        let how = recover::Recovery { state, ..recover::Recovery::new(Kind::Local) };
+        let opened = recover::open(&shared, dir, &qlog, &mut store, how).unwrap();
         let filter = recover::warm_filter(&opened.qlog, Micros(0)).unwrap();
         let events = Arc::<EventBuffer>::default();
         let mut cycle = Cycle::new(&opened.state, filter, limits()).with_events(events.clone());
@@ -282,7 +283,8 @@ impl Node {
         check!(self.now - self.began < ROUNDS_MAX, "the node does not come to rest");
         self.machine.set_fill_step(self.fill_step);
         let (now, rng) = (Micros(self.now + 1), &mut self.rng);
-        let round = self.machine.round_of(now, &mut || rng.draw(), &mut self.inputs)?;
+        let round = self.machine.round(now, &mut || rng.draw(), &mut self.inputs);
+        let round = round.map_err(|error| error.to_string())?;
         check!(round.damage.is_none(), "damage: {:?}", round.damage);
         if self.checks_engine {
             self.machine.check_engine()?;
@@ -327,7 +329,7 @@ impl Node {
 
     pub(super) fn prepare(&self, tenant: Tenant, items: &[NewMessage<'_>]) -> Prepared {
         let sealing = self.machine.reader().vault().sealing(self.machine.state());
-        prepare_pushes(tenant, Pushes::Items(items), &self.ids, 0, sealing).unwrap()
+        prepare(tenant, Pushes::Items(items), &self.ids, 0, sealing).unwrap()
     }
 
     /// When a message was appended, if it has this transactionId.

@@ -276,13 +276,13 @@ impl World {
             return Ok(());
         }
         let covered = || (0..PARTITIONS.len()).filter(|it| SCOPES[scope].2[*it]);
-        let command = queen_broker::api::build!(RetryCommand {
+        let command = RetryCommand {
             tenant: self.tenant,
             queue: QUEUE.into(),
             group: GROUPS[group].name.into(),
             partitions: covered().filter_map(|it| self.id_of(it)).collect(),
             delayed: covered().map(|it| PARTITIONS[it].into()).collect(),
-        });
+        };
         let done = self.node.ask(|reply| Command::Retry(command.into(), reply))?;
         let (model, mut expected) = (&mut self.model, (0, 0));
         for key in covered().map(|it| (group, it)) {
@@ -359,7 +359,7 @@ impl World {
             .messages
             .iter()
             .any(|it| it.copy_of == Some(offset) && it.only_for.is_none());
-        let outcome = self.node.ask(|reply| Command::Commit(Box::new(transaction), reply))?;
+        let outcome = self.node.ask(|reply| Command::Transaction(Box::new(transaction), reply))?;
         if Full::of(&outcome) == Some(Full::Quota) {
             return self.check_refused(&write);
         }

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use queen_broker::api::{
-    CallError, ConsumeRequest, Filter, LeaseExtension, LeaseRelease, PopRequest, PopTarget,
-    QuietClaim, QuietStatus, Subscribe, WantedFilter,
+    CallError, Filter, LeaseExtension, LeaseRelease, PopRequest, PopTarget, QuietClaim,
+    QuietStatus, Subscribe, WantedFilter,
 };
 use queen_broker::cycle::{ClaimData, Command, PopGranted};
 use queen_record::ids::{Micros, Uuid};
@@ -68,35 +68,32 @@ impl World {
         if pop.source == Source::Label {
             (pop.lease_seconds, pop.waits) = (Some(2), false);
         }
-        let mut request = ConsumeRequest::from(PopRequest {
-            tenant: self.tenant,
-            target: match pop.source {
-                Source::Queue => PopTarget::Queue(QUEUE.into()),
-                Source::Partition(at) => {
-                    PopTarget::Partition { queue: QUEUE.into(), partition: PARTITIONS[at].into() }
-                }
-                Source::Label => PopTarget::Labels { namespace: Some("ns".into()), task: None },
-            },
-            group: kind.name.into(),
+        let target = match pop.source {
+            Source::Queue => PopTarget::Queue(QUEUE.into()),
+            Source::Partition(at) => {
+                PopTarget::Partition { queue: QUEUE.into(), partition: PARTITIONS[at].into() }
+            }
+            Source::Label => PopTarget::Labels { namespace: Some("ns".into()), task: None },
+        };
+        let timeout = Duration::from_secs(TIMEOUT_SECONDS.cast_unsigned());
+        let mut request = PopRequest {
             batch: Some(pop.batch),
             partitions: Some(pop.partitions),
-            autopilot: false,
             wait: pop.waits,
-            timeout: Duration::from_secs(TIMEOUT_SECONDS.cast_unsigned()),
             lease_seconds: pop.lease_seconds,
             commit_on_delivery: pop.commits,
             subscribe,
             conflation: Some(kind.conflates),
-            frames: false,
-        });
-        request.per_partition = pop.per_partition;
-        request.group_filter = creates_filter.then(|| wanted(0));
+            per_partition: pop.per_partition,
+            group_filter: creates_filter.then(|| wanted(0)),
+            ..PopRequest::new(self.tenant, target, kind.name.into(), timeout)
+        };
         let token = self.new_token();
         // Such a pop does not wait for a filter's scan.
         request.follows_write = !pop.waits && !kind.is_filtered && token.is_multiple_of(2);
         if is_refused {
             self.cases.note(Case::UndeclaredGroup);
-            let result = self.node.ask(|reply| Command::Consume(token, request, reply));
+            let result = self.node.ask(|reply| Command::Pop(token, request, reply));
             let is_told = result.as_ref().is_err_and(|text| text.contains("group_not_declared"));
             check!(is_told, "{pop:?} of an undeclared group gave {result:?}");
             return Ok(());
@@ -105,9 +102,9 @@ impl World {
         let lease = has_key.then(|| Uuid(u128::from(token).to_le_bytes()));
         request.lease = lease;
         let copy = request.clone();
-        let pending = self.node.start(|reply| Command::Consume(token, request, reply))?;
+        let pending = self.node.start(|reply| Command::Pop(token, request, reply))?;
         if has_key {
-            let result = self.node.try_ask(|reply| Command::Consume(!token, copy, reply))?;
+            let result = self.node.try_ask(|reply| Command::Pop(!token, copy, reply))?;
             check!(
                 matches!(result, Err(CallError::Forgotten)),
                 "a repeated {pop:?} gave {result:?}"

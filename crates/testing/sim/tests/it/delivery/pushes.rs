@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use queen_broker::api::TransactionStep;
-use queen_broker::cycle::{Command, PreparedTransaction, Produced};
+use queen_broker::cycle::{Command, PreparedTransaction, Pushed};
 use queen_model::OpenTransactionId;
-use queen_planner::push::{PushPart, PushVerdict};
+use queen_planner_ingest::push::{PushPart, PushVerdict};
 
 use super::cases::Way;
 use super::check;
@@ -27,7 +27,7 @@ struct Push {
     part: PushPart,
 }
 
-fn outcome_of(mut produced: Produced) -> Result<Outcome, String> {
+fn outcome_of(mut produced: Pushed) -> Result<Outcome, String> {
     match produced.parts.remove(0) {
         Ok(verdicts) => Ok(Ok(verdicts)),
         Err(refusal) => Ok(Err((Full::of_refusal(&refusal)?, produced.duplicates.len()))),
@@ -57,7 +57,7 @@ impl World {
             // Whether the first message of a refused part is a duplicate is not reported.
             self.try_commit(transaction)?.map(|mut parts| parts.remove(0)).map_err(|it| (it, 0))
         } else {
-            outcome_of(self.node.ask(|reply| Command::Produce(parts, reply))?)?
+            outcome_of(self.node.ask(|reply| Command::Push(parts, reply))?)?
         };
         let room = self.model.room(partition);
         self.note_push(push, write, &outcome, (room, room)).map(drop)
@@ -84,7 +84,7 @@ impl World {
             let push = self.new_push(partition, (count, UNIQUE_IDS), Presence::Stored);
             let parts = vec![push.part.clone()];
             let room = self.model.room(partition);
-            sent.push((push, room, self.node.start(|reply| Command::Produce(parts, reply))?));
+            sent.push((push, room, self.node.start(|reply| Command::Push(parts, reply))?));
         }
         self.node.hold_commits(false);
         self.node.settle()?;

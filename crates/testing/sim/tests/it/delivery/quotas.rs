@@ -3,8 +3,8 @@
 use queen_broker::api::{Expiry, KvOutcome};
 use queen_broker::cycle::{Command, KvCommand, TransactionOutcome};
 use queen_model::{INTERNAL_TENANT, Quota, Refusal};
-use queen_planner::kv::{KvAction, KvOp};
-use queen_planner::push::PushPart;
+use queen_ops::kv::{KvAction, KvOp};
+use queen_planner_ingest::push::PushPart;
 use queen_state::QUOTAS_NAMESPACE;
 
 use super::cases::{Case, Way};

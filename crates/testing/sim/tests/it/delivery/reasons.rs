@@ -62,7 +62,9 @@ impl World {
         self.node.views.set_reached_limits(Some(self.tenant), None, scan.found);
         let query =
             PartitionLagQuery { tenant: self.tenant, limit: 100, ..PartitionLagQuery::default() };
-        Ok(queen_views::partition_lag(&self.node.views, &query).unwrap().value)
+        Ok(queen_views::partition_lag(&self.node.views, &query, &queen_model::Partitions::All)
+            .unwrap()
+            .value)
     }
 
     /// `compare_lag` checks the other reasons.

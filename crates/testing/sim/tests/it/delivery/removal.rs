@@ -75,7 +75,7 @@ impl World {
         let ack =
             Ack::new(messages[offset].id.clone(), Some(id), Some(lease.id.to_string()), status);
         let acks = Acks::new(self.tenant, GROUPS[key.0].name.into(), vec![ack]);
-        let results = self.node.ask(|reply| Command::Acknowledge(acks, reply))?;
+        let results = self.node.ask(|reply| Command::Ack(acks, reply))?;
         check!(
             results[0].as_ref().is_ok_and(|done| !done.dead_lettered),
             "{key:?}: the ack of {offset} ended as {results:?}"
@@ -122,6 +122,7 @@ impl World {
             patch.total.push(queen_model::LimitField::MaxBacklog(caps.0));
             patch.per_key.push(queen_model::LimitField::MaxBacklog(caps.1));
             let result = self.node.try_ask(|reply| Command::PatchLimits(scope, patch, reply))?;
+            let result = result.map(queen_broker::cycle::EncodedPatched::decode);
             check!(result.iter().all(|it| it.limits == limits), "the patch gave {result:?}");
             result.map(drop)
         };
@@ -154,7 +155,7 @@ impl World {
         }
         let messages = self.new_messages(key.1, (2, bits), Presence::Stored);
         let begin =
-            || queen_broker::api::build!(ImportStep { tenant: self.tenant, queue: QUEUE.into() });
+            || ImportStep { tenant: self.tenant, queue: QUEUE.into(), ..ImportStep::default() };
         let (first, mut second) = (begin(), begin());
         (second.from, second.to) = (Some(String::new()), "2".into());
         (second.parts, second.consumed) =

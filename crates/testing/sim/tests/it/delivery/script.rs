@@ -2,7 +2,7 @@
 
 use queen_broker::api::{AckStatus, UnblockAction};
 use queen_model::Share;
-use queen_sim::rng::Rng;
+use queen_sim_node::rng::Rng;
 
 use super::model::{GROUPS, PARTITIONS, SCOPES};
 

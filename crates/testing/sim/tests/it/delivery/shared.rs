@@ -88,7 +88,7 @@ impl World {
                 (transaction.acks, transaction.member) = (vec![ack], Some(member));
                 transaction.positions.extend((fate == Fate::Refused).then(missing_position));
                 let (reply, pending) = channel();
-                self.node.send(Command::Commit(Box::new(transaction), reply));
+                self.node.send(Command::Transaction(Box::new(transaction), reply));
                 replies.push((index, offset, pending));
             }
             self.node.settle()?;

@@ -4,7 +4,7 @@
 use queen_broker::api::TimerChange;
 use queen_broker::cycle::{Command, FlagsCommand, TimerChanges};
 use queen_model::{Flag, Quota, TimerSchedule};
-use queen_planner::timer::{TimerAction, TimerOp, TimerResult};
+use queen_ops::timer::{TimerAction, TimerOp, TimerResult};
 use queen_record::headers::Headers;
 use queen_record::ids::{Micros, Offset, PartitionId};
 

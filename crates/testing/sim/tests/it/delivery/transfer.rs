@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use queen_broker::api::{Imported, QueueChange, Selection, build};
+use queen_broker::api::{Imported, QueueChange, Selection};
 use queen_broker::cycle::{Command, DeleteQueueCommand, ImportStep};
 use queen_model::{DlqInsert, MessageMetadata, Partitions, Quota};
 use queen_record::ids::{Micros, PartitionId, Tenant, Uuid};
@@ -93,8 +93,15 @@ impl World {
 
     fn export(&self) -> Result<(Header, Vec<Item>), String> {
         let selection = Selection::new(self.tenant, QUEUE.into(), Partitions::All);
-        let page = queen_views::export(&self.node.views, &selection, Uuid::default(), None);
-        let text = String::from_utf8(page.map_err(|error| error.to_string())?.unwrap()).unwrap();
+        let page = queen_views::export(
+            &self.node.views,
+            queen_views::ExportSource::Node,
+            &selection,
+            Uuid::default(),
+            None,
+        );
+        let text =
+            String::from_utf8(page.map_err(|error| error.to_string())?.unwrap().lines).unwrap();
         let mut lines = text.lines();
         let header = serde_json::from_str(lines.next().unwrap()).unwrap();
         assert_eq!(Kind::of(lines.next_back().unwrap().as_bytes()).unwrap(), Kind::End);
@@ -106,7 +113,8 @@ impl World {
         let options = header.options()?.timeline(header.options.contains_key("timeline"));
         let change = QueueChange::new(self.tenant, QUEUE.into(), options);
         self.node.ask(|reply| Command::ConfigureQueue(change, reply))?;
-        let mut step = build!(ImportStep { tenant: self.tenant, queue: QUEUE.into() });
+        let mut step =
+            ImportStep { tenant: self.tenant, queue: QUEUE.into(), ..ImportStep::default() };
         for (group, kind) in GROUPS.iter().enumerate() {
             let line =
                 header.groups.iter().find(|it| it.name == kind.name && it.partitions.is_none());
@@ -150,11 +158,12 @@ impl World {
     fn import_step(&self, lines: &Lines<'_>, messages: &[Message]) -> (ImportStep, Vec<Letter>) {
         let Lines { partition, messages: ref lines, ref letters, ref pinned } = *lines;
         let (name, mut consumed) = (PARTITIONS[partition].to_owned(), BTreeMap::new());
-        let mut step = build!(ImportStep {
+        let mut step = ImportStep {
             tenant: self.tenant,
             queue: QUEUE.into(),
-            from: Some(String::new())
-        });
+            from: Some(String::new()),
+            ..ImportStep::default()
+        };
         step.parts = self.prepare(partition, messages).parts;
         step.parts.iter_mut().flat_map(|part| &mut part.items).for_each(|item| item.leader = None);
         for (place, line) in (0..).map(|at| (0, at)).zip(lines) {

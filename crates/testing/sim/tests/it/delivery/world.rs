@@ -10,7 +10,7 @@ use queen_model::{
 };
 use queen_record::headers::{HeaderLimits, Headers, HeadersBuilder};
 use queen_record::ids::{Offset, PartitionId, Tenant, Uuid};
-use queen_sim::node::EPOCH;
+use queen_sim_node::node::EPOCH;
 
 use super::cases::Cases;
 use super::check;
@@ -342,14 +342,13 @@ impl World {
         messages: &[Message],
         contents: &[(String, Headers)],
     ) -> Prepared {
-        let items = messages.iter().zip(contents).map(|(message, (payload, headers))| {
-            queen_broker::api::build!(NewMessage {
-                queue: QUEUE,
-                partition: PARTITIONS[partition],
-                transaction_id: Some(&message.id),
-                payload: payload.as_bytes(),
-                headers: headers.block(),
-            })
+        let items = messages.iter().zip(contents).map(|(message, (payload, headers))| NewMessage {
+            queue: QUEUE,
+            partition: PARTITIONS[partition],
+            transaction_id: Some(&message.id),
+            payload: payload.as_bytes(),
+            headers: headers.block(),
+            ..NewMessage::default()
         });
         self.node.prepare(self.tenant, &items.collect::<Vec<_>>())
     }

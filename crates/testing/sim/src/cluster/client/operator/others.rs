@@ -6,7 +6,7 @@ use std::sync::Arc;
 use queen_broker::Broker;
 use queen_broker::api::{
     Api, CallError, LeaseExtension, LeaseRelease, LetterSelect, Link, NewMessage, PopTarget, Seek,
-    SeekTo, Switches, Trace, build,
+    SeekTo, Switches, Trace,
 };
 use queen_model::{Flag, OptionChanges, Quota};
 use queen_record::ids::{Micros, Offset};
@@ -69,7 +69,7 @@ impl Client {
             let mut request = leased_pop(QUEUE, READERS, 1, 1);
             let partition = customer.partition.clone();
             request.target = PopTarget::Partition { queue: QUEUE.to_owned(), partition };
-            self.pop_on(&*self.leader().await?, request.into()).await?.lease
+            self.pop_on(&*self.leader().await?, request).await?.lease
         };
         let lease = self.insist("a pop", lease).await?;
         let renew = |api: Arc<Broker>| async move {
@@ -113,8 +113,12 @@ impl Client {
             Offset(offset),
             id.clone(),
         );
-        let copy = |partition| {
-            build!(NewMessage { queue, partition, transaction_id: Some(id), link: Some(&link) })
+        let copy = |partition| NewMessage {
+            queue,
+            partition,
+            transaction_id: Some(id),
+            link: Some(&link),
+            ..NewMessage::default()
         };
         self.store(&[copy("cut"), copy("aging")], Vec::new()).await?;
         let cut = |api: Arc<Broker>| async move {

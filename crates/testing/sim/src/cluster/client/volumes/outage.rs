@@ -6,7 +6,7 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use queen_broker::api::{AckStatus, Api, CommitRequest, GroupAck, Pushes, Reads};
+use queen_broker::api::{AckStatus, Api, GroupAck, Pushes, Reads, Transaction};
 use queen_model::{OptionChanges, Preset};
 use queen_record::ids::Tenant;
 use tokio::time::{sleep, timeout};
@@ -109,7 +109,7 @@ impl Client {
     async fn handle_batch(&self, status: AckStatus) -> Option<()> {
         let node = self.leader().await?;
         let request = leased_pop(BACKLOG, GROUP, 2 * LANES, LANES);
-        let held = held_of(&self.pop_on(&node, request.into()).await?);
+        let held = held_of(&self.pop_on(&node, request).await?);
         let mut acks: Vec<_> = held.iter().flat_map(|it| ack_items(it, usize::MAX)).collect();
         if acks.is_empty() {
             return None;
@@ -124,9 +124,9 @@ impl Client {
         let follow_ups: Vec<_> =
             acks.iter().map(|ack| message(FOLLOW_UPS, "lane", &ack.transaction_id, b"1")).collect();
         let mut commit =
-            CommitRequest::new(Tenant::DEFAULT, Pushes::Items(&follow_ups), new_request(&node));
+            Transaction::new(Tenant::DEFAULT, Pushes::Items(&follow_ups), new_request(&node));
         commit.acks = acks.iter().map(|ack| GroupAck::new(GROUP.to_owned(), ack.clone())).collect();
-        self.wait(&node, "a transaction", node.api.commit(commit, CALL_MAX)).await.map(drop)
+        self.wait(&node, "a transaction", node.api.transaction(commit, CALL_MAX)).await.map(drop)
     }
 
     fn count_jobs(&self) -> Option<Counts> {

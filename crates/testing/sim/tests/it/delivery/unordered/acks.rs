@@ -64,13 +64,14 @@ impl World {
         if is_transaction {
             let mut transaction = PreparedTransaction::new(TENANT, Vec::new());
             transaction.acks = acks.map(|ack| GroupAck::new(group.into(), ack)).collect();
-            let pending = self.node.start(|reply| Command::Commit(Box::new(transaction), reply))?;
+            let pending =
+                self.node.start(|reply| Command::Transaction(Box::new(transaction), reply))?;
             self.expect(pending, move |it| {
                 matches!(it, TransactionOutcome::Committed { .. }) == succeeds
             });
         } else {
             let acks = Acks::new(TENANT, group.into(), acks.collect());
-            let pending = self.node.start(|reply| Command::Acknowledge(acks, reply))?;
+            let pending = self.node.start(|reply| Command::Ack(acks, reply))?;
             self.expect(pending, move |results| results.iter().all(Result::is_ok) == succeeds);
         }
         Ok(())

@@ -3,10 +3,8 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use queen_broker::api::{
-    ConsumeRequest, NewMessage, PopRequest, PopTarget, QueueChange, Subscribe,
-};
-use queen_broker::cycle::{Command, Produced};
+use queen_broker::api::{NewMessage, PopRequest, PopTarget, QueueChange};
+use queen_broker::cycle::{Command, Pushed};
 use queen_model::{OptionChanges, OptionValue, Patch, QueueOption};
 use queen_record::headers::{HeaderLimits, HeadersBuilder};
 use queen_record::ids::Tenant;
@@ -35,45 +33,35 @@ pub(super) fn push(
     node: &mut Node,
     partition: &str,
     offsets: Range<usize>,
-) -> Result<Pending<Produced>, String> {
+) -> Result<Pending<Pushed>, String> {
     let content = |offset: usize| {
         let mut headers = HeadersBuilder::new(HeaderLimits::default());
         headers.add("color".to_owned(), color_of(offset).to_string()).unwrap();
         (offset.to_string(), headers.finish())
     };
     let contents: Vec<_> = offsets.map(content).collect();
-    let items = contents.iter().map(|(id, headers)| {
-        queen_broker::api::build!(NewMessage {
-            queue: QUEUE,
-            partition: partition,
-            transaction_id: Some(id),
-            payload: id.as_bytes(),
-            headers: headers.block(),
-        })
+    let items = contents.iter().map(|(id, headers)| NewMessage {
+        queue: QUEUE,
+        partition,
+        transaction_id: Some(id),
+        payload: id.as_bytes(),
+        headers: headers.block(),
+        ..NewMessage::default()
     });
     let parts = node.prepare(TENANT, &items.collect::<Vec<_>>()).parts;
-    node.start(|reply| Command::Produce(parts, reply))
+    node.start(|reply| Command::Push(parts, reply))
 }
 
 /// A pop of one job that shares partitions and does not wait, unless `change` says otherwise.
-pub(super) fn pop_request(group: &str, change: impl FnOnce(&mut PopRequest)) -> ConsumeRequest {
+pub(super) fn pop_request(group: &str, change: impl FnOnce(&mut PopRequest)) -> PopRequest {
+    let target = PopTarget::Queue(QUEUE.into());
     let mut request = PopRequest {
-        tenant: TENANT,
-        target: PopTarget::Queue(QUEUE.into()),
-        group: group.into(),
         batch: Some(1),
         partitions: Some(1),
-        autopilot: false,
-        wait: false,
-        timeout: Duration::from_hours(24),
-        lease_seconds: None,
-        commit_on_delivery: false,
-        subscribe: Subscribe::All,
         conflation: Some(false),
-        frames: false,
+        shares_partitions: true,
+        ..PopRequest::new(TENANT, target, group.into(), Duration::from_hours(24))
     };
     change(&mut request);
-    let mut request = ConsumeRequest::from(request);
-    request.shares_partitions = true;
     request
 }

@@ -13,7 +13,7 @@ fn send(workers: &mut Workers, ack: &Ack, status: AckStatus) -> Result<(), Strin
     let mut ack = ack.clone();
     ack.status = status;
     let acks = Acks::new(TENANT, GROUP.into(), vec![ack]);
-    workers.node.ask(|reply| Command::Acknowledge(acks, reply)).unwrap().remove(0).map(drop)
+    workers.node.ask(|reply| Command::Ack(acks, reply)).unwrap().remove(0).map(drop)
 }
 
 /// The acks of the only lease. No further pop follows.
@@ -52,7 +52,7 @@ fn it_is_rejected_also_before_the_dead_letter_is_applied() {
         let mut ack = ack.clone();
         ack.status = status;
         let acks = Acks::new(TENANT, GROUP.into(), vec![ack]);
-        workers.node.start(|reply| Command::Acknowledge(acks, reply)).unwrap()
+        workers.node.start(|reply| Command::Ack(acks, reply)).unwrap()
     });
     workers.node.hold_commits(false);
     workers.node.settle().unwrap();

@@ -107,7 +107,8 @@ impl World {
             note: None,
             subscribe: None,
         }];
-        let result = self.node.try_ask(|reply| Command::Commit(Box::new(transaction), reply))?;
+        let result =
+            self.node.try_ask(|reply| Command::Transaction(Box::new(transaction), reply))?;
         let is_set = matches!(result, Ok(TransactionOutcome::Committed { .. }));
         check!(
             is_set == (self.model.reader(key).frontier == 0),

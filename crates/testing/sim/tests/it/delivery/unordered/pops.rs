@@ -40,7 +40,7 @@ impl World {
         request.group_filter = (subscribes && pop.group == FILTERED).then(|| wanted(0));
         self.last_token += 1;
         let token = self.last_token;
-        let pending = self.node.start(|reply| Command::Consume(token, request, reply))?;
+        let pending = self.node.start(|reply| Command::Pop(token, request, reply))?;
         self.polls.push(Poll { pop, token, pending });
         Ok(())
     }

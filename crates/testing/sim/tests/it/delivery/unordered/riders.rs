@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use queen_broker::api::{Ack, AckStatus, Acks, LimitScope};
 use queen_broker::cycle::{AckDoneItem, Command, PopGranted};
 use queen_model::{DeliveryLimits, KINDS_VERSION, KeyLimits, Limit, OptionValue, Share};
-use queen_sim::node::EPOCH;
+use queen_sim_node::node::EPOCH;
 use tokio::sync::oneshot::channel;
 
 use super::client::{QUEUE, TENANT, configure, pop_request, push};
@@ -33,7 +33,7 @@ impl Worker {
         let (mut request, allows) = (pop_request("g", |_| {}), Arc::<AtomicBool>::default());
         request.allows_spares = Some(allows.clone());
         self.token += 1;
-        let granted = self.node.ask(|reply| Command::Consume(self.token, request, reply)).unwrap();
+        let granted = self.node.ask(|reply| Command::Pop(self.token, request, reply)).unwrap();
         let (id, lease) = (granted.claims[0].partition, granted.lease.map(|it| it.to_string()));
         let ack = Ack::new("0".into(), Some(id), lease, AckStatus::Completed);
         (ack, allows.load(Ordering::Relaxed))
@@ -42,9 +42,9 @@ impl Worker {
     fn ride(&mut self, ack: Ack) -> Rider {
         let (mut request, (reply, acked)) = (pop_request("g", |_| {}), channel());
         (request.follows_write, request.may_wait) = (true, true);
-        self.node.send(Command::Acknowledge(Acks::new(TENANT, "g".into(), vec![ack]), reply));
+        self.node.send(Command::Ack(Acks::new(TENANT, "g".into(), vec![ack]), reply));
         self.token += 1;
-        (acked, self.node.start(|reply| Command::Consume(self.token, request, reply)).unwrap())
+        (acked, self.node.start(|reply| Command::Pop(self.token, request, reply)).unwrap())
     }
 
     fn pass(&mut self, micros: i64) {
@@ -167,7 +167,7 @@ fn shared_time_does_not_charge_a_key_for_waiting_in_the_worker() {
     let mut waiting_jobs = 0;
     for token in 0..100 {
         let request = pop_request("g", |_| {});
-        let granted = worker.node.ask(|reply| Command::Consume(token, request, reply)).unwrap();
+        let granted = worker.node.ask(|reply| Command::Pop(token, request, reply)).unwrap();
         let (id, lease) = (granted.claims[0].partition, granted.lease.map(|it| it.to_string()));
         let waits = {
             let state = worker.node.state();
@@ -178,7 +178,7 @@ fn shared_time_does_not_charge_a_key_for_waiting_in_the_worker() {
         ack.waited_us = if waits { 40_000 } else { 0 };
         worker.pass(10_000 + i64::from(ack.waited_us));
         let acks = Acks::new(TENANT, "g".into(), vec![ack]);
-        assert!(worker.node.ask(|reply| Command::Acknowledge(acks, reply)).unwrap()[0].is_ok());
+        assert!(worker.node.ask(|reply| Command::Ack(acks, reply)).unwrap()[0].is_ok());
         waiting_jobs += u64::from(waits);
     }
     assert!((48..=52).contains(&waiting_jobs), "{waiting_jobs}");

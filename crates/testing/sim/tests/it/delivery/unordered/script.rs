@@ -1,6 +1,6 @@
 //! The options and steps of one seed. A step stays valid when others are removed.
 
-use queen_sim::rng::Rng;
+use queen_sim_node::rng::Rng;
 
 use super::model::Key;
 use crate::delivery::script::index;

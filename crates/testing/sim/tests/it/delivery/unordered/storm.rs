@@ -46,12 +46,13 @@ impl World {
 
     fn adopt(&mut self, key: Key) -> Result<(), String> {
         let id = self.id_of(key.1).unwrap();
-        let command = queen_broker::api::build!(RetryCommand {
+        let command = RetryCommand {
             tenant: TENANT,
             queue: QUEUE.into(),
             group: GROUPS[key.0].into(),
             partitions: vec![id],
-        });
+            ..RetryCommand::default()
+        };
         self.node.ask(|reply| Command::Retry(command.into(), reply))?;
         let job = |status| Job {
             fate: if status == Status::Pending { Fate::Open } else { Fate::Passed },

@@ -6,7 +6,7 @@ use queen_broker::api::{Ack, AckStatus, CursorName, LimitScope, Unblock, Unblock
 use queen_broker::cycle::Command;
 use queen_model::OptionValue::Number;
 use queen_model::{DeliveryLimits, Feature, KINDS_VERSION, Share};
-use queen_sim::node::EPOCH;
+use queen_sim_node::node::EPOCH;
 
 use super::client::{QUEUE, TENANT, configure};
 use super::model::SECOND;

@@ -8,8 +8,8 @@ use queen_broker::cycle::{Command, PopGranted};
 use queen_model::KINDS_VERSION;
 use queen_model::OptionValue::{Boolean, Number, Text};
 use queen_record::ids::PartitionId;
-use queen_sim::node::EPOCH;
-use queen_sim::rng::Rng;
+use queen_sim_node::node::EPOCH;
+use queen_sim_node::rng::Rng;
 use tokio::sync::oneshot::channel;
 
 use super::client::{QUEUE, TENANT, configure, pop_request, push};
@@ -111,7 +111,7 @@ impl Workers {
                 request.wait = true;
                 request.batch = Some(self.batch);
             });
-            self.node.send(Command::Consume(self.last_token, request, reply));
+            self.node.send(Command::Pop(self.last_token, request, reply));
             self.idle.push(pending);
         }
         self.node.settle().unwrap();
@@ -140,7 +140,7 @@ impl Workers {
         let completed = acks.iter().filter(|ack| ack.status == AckStatus::Completed);
         self.completed.extend(completed.map(|ack| (ack.partition_id, ack.transaction_id.clone())));
         let acks = Acks::new(TENANT, GROUP.into(), acks);
-        for result in self.node.ask(|reply| Command::Acknowledge(acks, reply)).unwrap() {
+        for result in self.node.ask(|reply| Command::Ack(acks, reply)).unwrap() {
             self.dead.extend(result.unwrap().dead_lettered.then_some(self.node.now().0));
         }
     }

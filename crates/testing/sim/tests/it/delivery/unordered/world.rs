@@ -6,7 +6,7 @@ use std::fmt::Debug;
 use queen_model::KINDS_VERSION;
 use queen_model::OptionValue::{Boolean, Number, Text};
 use queen_record::ids::{Micros, Offset, PartitionId, Uuid};
-use queen_sim::node::EPOCH;
+use queen_sim_node::node::EPOCH;
 use queen_state::DeliveryStatus as Status;
 
 use super::client::{QUEUE, TENANT, configure, push};
