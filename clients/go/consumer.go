@@ -207,7 +207,7 @@ func (c *consumer) endPop(p pop, response *popped, sentAt time.Time) {
 		return
 	}
 	if c.expectsFilter && !response.Filtered {
-		c.failLocked(newError(ErrConflict, "the group has no filter, because it was deleted or the broker is too old: "+
+		c.failLocked(newError(ErrConflict, "the group has no filter, because it was deleted: "+
 			"stop its consumers before you create it again with its filter, which can repeat or skip messages").withCode("where_mismatch"))
 	}
 	lease := c.newLease(response.LeaseID, sentAt)

@@ -84,9 +84,6 @@ func (e *Error) withCause(cause error) *Error {
 // isAboutContent reports whether one item of the request can have caused the refusal.
 func (e *Error) isAboutContent() bool { return e.kind == ErrInvalid || e.kind == ErrForbidden }
 
-// lacksRoute reports whether the response is like an earlier broker's to a new route.
-func (e *Error) lacksRoute() bool { return e.Status == 404 || e.Status == 405 }
-
 func isFull(code string) bool { return code == "backlog_full" || code == "quota_exceeded" }
 
 // refusal is the error for a response that is not a success.

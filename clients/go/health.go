@@ -9,53 +9,22 @@ import (
 	"time"
 )
 
-const (
-	searchInterval = 5 * time.Second
-	// idempotencyVersion is the cluster version that added idempotencyKey.
-	idempotencyVersion = 8
-)
+const searchInterval = 5 * time.Second
 
 type health struct{ Raft *raftStatus }
 
 type raftStatus struct {
-	Role                  string
-	Leader                *bool
-	Term                  uint64
-	Kinds, ClusterVersion int
-	Link                  struct{ Role string }
-	isHealthy             bool
+	Role      string
+	Leader    *bool
+	Term      uint64
+	Link      struct{ Role string }
+	isHealthy bool
 }
 
 func (s *raftStatus) serves() bool { return s != nil && s.isHealthy }
 func (s *raftStatus) leads() bool  { return s != nil && strings.Contains(s.Role, "leader") }
 
 func (s *raftStatus) knowsLeader() bool { return s.Leader == nil || *s.Leader }
-
-// health is the check before a write, so its failure means that nothing was written.
-func (t *transport) health(ctx context.Context) (node health, _ error) {
-	accept := into(&node, func() bool { return node.Raft != nil })
-	if _, err := t.call(ctx, request{method: http.MethodGet, path: "/health", accept: accept}); err != nil {
-		err.MayHaveTakenEffect = false
-		return node, err
-	}
-	return node, nil
-}
-
-// requireIdempotency refuses a broker that would ignore an idempotency key, and so commit a repetition twice.
-func (t *transport) requireIdempotency(ctx context.Context) error {
-	if t.hasIdempotency.Load() {
-		return nil
-	}
-	node, err := t.health(ctx)
-	if err != nil {
-		return err
-	}
-	if node.Raft.Kinds < idempotencyVersion {
-		return invalid("this write needs cluster version 8: upgrade every node first").withCode("cluster_version")
-	}
-	t.hasIdempotency.Store(true)
-	return nil
-}
 
 // lookForLeader moves to the next URL that leads the same cluster, in the background (rule R8).
 func (t *transport) lookForLeader(from int) {

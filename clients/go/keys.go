@@ -9,9 +9,6 @@ import (
 	"time"
 )
 
-// keyScopeVersion is the cluster version that added the field key to pauses.
-const keyScopeVersion = 10
-
 // separatorCheckTime is how long the check of the separator may delay a call that has succeeded.
 const separatorCheckTime = 5 * time.Second
 
@@ -75,7 +72,7 @@ type Share string
 const (
 	// ShareMessages shares the delivered messages. It is the default.
 	ShareMessages Share = "messages"
-	// ShareTime shares the workers' time. It needs cluster version 12.
+	// ShareTime shares the workers' time.
 	ShareTime Share = "time"
 )
 
@@ -161,16 +158,10 @@ func (c *Client) setPause(ctx context.Context, path string, scope KeyScope) erro
 	if err := scope.check(); err != nil {
 		return err
 	}
-	// An older node would ignore the key, and act on the whole queue.
-	node, err := c.transport.health(ctx)
-	if err != nil {
-		return err
-	}
-	if node.Raft.ClusterVersion < keyScopeVersion {
-		return invalid("the pause of a key needs cluster version 10: upgrade every node first").withCode("cluster_version")
-	}
 	var response struct{ Success bool }
-	return c.transport.post(ctx, path, scope, &response, func() bool { return response.Success })
+	accept := into(&response, func() bool { return response.Success })
+	_, err := c.transport.send(ctx, request{path: path, body: mustEncode(scope), accept: accept, check: checkStrict})
+	return err
 }
 
 // Purged counts what a purge has removed. Pending is the number of unconsumed Messages.

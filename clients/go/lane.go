@@ -34,9 +34,8 @@ type lane struct {
 	previous []*lane
 	done     chan struct{}
 	// alone is set for a suspect, and signalled when the worker has no other lease.
-	alone chan struct{}
-	// isLeaving is set before an ack that may end the partition's part of the lease.
-	hasStarted, isLeaving atomic.Bool
+	alone      chan struct{}
+	hasStarted atomic.Bool
 	// handling is the first job of a running handler. Whoever takes it continues the lane.
 	handling atomic.Pointer[Delivery]
 	// unacked is the last completed message that no pipelined ack covers yet, and flushAt when it gets one.
@@ -105,7 +104,6 @@ func (l *lane) run() {
 
 func (l *lane) leave() {
 	l.flush()
-	l.isLeaving.Store(true)
 	// A partition that was taken from a live lease has nothing to release.
 	if len(l.jobs) > 0 && (l.ctx.Err() == nil || l.lease.ctx.Err() != nil || context.Cause(l.ctx) == ErrStopTimeout) {
 		l.addLeftover(l.partitionID)

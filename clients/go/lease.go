@@ -37,7 +37,7 @@ type lease struct {
 	releasing sync.Mutex
 }
 
-// renewal is the response to one. An earlier release has no Held.
+// renewal is the response to one. Held is empty if the lease has ended.
 type renewal struct {
 	Renewed   *int
 	Cancelled []struct {
@@ -143,21 +143,17 @@ func (l *lease) renew(cancelAt time.Time) bool {
 
 // apply reports whether the lease lives.
 func (l *lease) apply(response renewal, sentAt time.Time) bool {
-	needed := 0
 	for _, lane := range l.lanes {
 		for _, message := range response.Cancelled {
 			if message.PartitionID == lane.partitionID {
 				lane.withdraw(message.Offset)
 			}
 		}
-		if response.Held != nil && !slices.Contains(response.Held, struct{ PartitionID string }{lane.partitionID}) {
+		if !slices.Contains(response.Held, struct{ PartitionID string }{lane.partitionID}) {
 			lane.cancel(ErrLeaseLost)
 		}
-		if !lane.isLeaving.Load() && lane.ctx.Err() == nil {
-			needed++
-		}
 	}
-	if response.Held == nil && *response.Renewed < max(needed, 1) {
+	if len(response.Held) == 0 {
 		return false
 	}
 	l.state.Lock()

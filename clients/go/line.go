@@ -9,12 +9,8 @@ import (
 	"time"
 )
 
-const (
-	// transactionsMax is the API's limit for one request.
-	transactionsMax = 256
-	// missingRouteTime is how long a broker that lacks a route is not asked for it again.
-	missingRouteTime = 5 * time.Minute
-)
+// transactionsMax is the API's limit for one request.
+const transactionsMax = 256
 
 // ticket is one attempt of an ack or a commit.
 type ticket struct {
@@ -57,8 +53,6 @@ type line struct {
 	mu      sync.Mutex
 	waiting []*ticket
 	senders int
-	// Until then, each ticket has a plain request of its own, because the broker lacks the other routes.
-	plainUntil time.Time
 }
 
 func (c *consumer) newLine(batchSize int, send func([]*ticket)) *line {
@@ -72,12 +66,6 @@ func (c *consumer) newLine(batchSize int, send func([]*ticket)) *line {
 // submit returns when the ticket has its result.
 func (l *line) submit(t *ticket) {
 	l.mu.Lock()
-	if time.Now().Before(l.plainUntil) {
-		l.mu.Unlock()
-		t.freesSlot = false
-		l.send([]*ticket{t})
-		return
-	}
 	t.done, l.waiting = make(chan struct{}), append(l.waiting, t)
 	if l.senders < l.sendersMax {
 		l.senders++
@@ -91,11 +79,6 @@ func (l *line) serve() {
 	growStack()
 	for batch := l.take(); len(batch) > 0; batch = l.take() {
 		l.send(batch)
-		if first := batch[0]; first.isShared && first.err != nil && first.err.Code == "no_such_route" {
-			l.mu.Lock()
-			l.plainUntil = time.Now().Add(missingRouteTime)
-			l.mu.Unlock()
-		}
 		for _, t := range batch {
 			close(t.done)
 		}

@@ -65,17 +65,17 @@ func (p *lostPops) send(r *keyRelease) {
 	c := p.consumer
 	var response struct{ Released *int }
 	_, err := c.transport.call(r.ctx, request{
-		path:       "/api/v1/pops/release",
-		body:       mustEncode(map[string]string{"popKey": r.key, "queue": c.queue, "consumerGroup": c.group}),
-		accept:     into(&response, func() bool { return response.Released != nil }),
-		deadline:   time.Now().Add(forever),
-		timeout:    endTimeout,
-		pauseMax:   endInterval,
-		isOptional: true,
+		path:     "/api/v1/pops/release",
+		body:     mustEncode(map[string]string{"popKey": r.key, "queue": c.queue, "consumerGroup": c.group}),
+		accept:   into(&response, func() bool { return response.Released != nil }),
+		deadline: time.Now().Add(forever),
+		timeout:  endTimeout,
+		pauseMax: endInterval,
+		isAside:  true,
 	})
 	if err == nil {
 		close(r.released)
-	} else if r.ctx.Err() == nil && !err.lacksRoute() {
+	} else if r.ctx.Err() == nil {
 		c.log.Warn(unreleasedText, "error", err)
 	}
 	r.cancel()

@@ -41,12 +41,23 @@ type longPoll struct {
 type pollAttempt struct {
 	key     string
 	beganAt time.Time
+	// hasBegun is false while the attempt waits for its token, or for the check of the version.
+	hasBegun atomic.Bool
 	// A custom transport may report neither event, so its polls count as sent.
 	isConnecting, hasConnected atomic.Bool
 }
 
 func (a *pollAttempt) isSent() bool {
-	return a != nil && (a.hasConnected.Load() || !a.isConnecting.Load())
+	return a != nil && a.hasBegun.Load() && (a.hasConnected.Load() || !a.isConnecting.Load())
+}
+
+// begin returns a context that records the progress of the attempt.
+func (a *pollAttempt) begin(ctx context.Context) context.Context {
+	a.hasBegun.Store(true)
+	return httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
+		GetConn: func(string) { a.isConnecting.Store(true) },
+		GotConn: func(httptrace.GotConnInfo) { a.hasConnected.Store(true) },
+	})
 }
 
 func (c *consumer) poll(slots int) {
@@ -63,11 +74,7 @@ func (c *consumer) poll(slots int) {
 	p.wait = min(p.wait, c.options.PollTimeout)
 	limited := make(chan struct{})
 	disarm := context.AfterFunc(c.stopping, func() { p.limitWait(); close(limited) })
-	ctx := httptrace.WithClientTrace(p.ctx, &httptrace.ClientTrace{
-		GetConn: func(string) { p.latest.Load().isConnecting.Store(true) },
-		GotConn: func(httptrace.GotConnInfo) { p.latest.Load().hasConnected.Store(true) },
-	})
-	sent, err := c.transport.call(ctx, request{
+	sent, err := c.transport.call(p.ctx, request{
 		pollID:   id,
 		wait:     p.wait,
 		popKey:   func() string { return p.latest.Load().key },
@@ -79,6 +86,7 @@ func (c *consumer) poll(slots int) {
 		timeout: pollShort + c.transport.Timeout,
 		stop:    c.stopping,
 		begin:   func() bool { p.latest.Store(&pollAttempt{key: newID(), beganAt: time.Now()}); return true },
+		onSend:  func(ctx context.Context) context.Context { return p.latest.Load().begin(ctx) },
 		failed:  p.failed,
 
 		takesSpares: !c.options.NoSpareLeases,

@@ -34,6 +34,9 @@ type node struct {
 	// hasLed tells that it served its last push, pop, ack or commit without forwarding it.
 	hasLed  atomic.Bool
 	contact contact
+	// isSupported tells that /health has shown a version that is high enough, and hidesVersion
+	// that it has shown none, although the request after it succeeded.
+	isSupported, hidesVersion atomic.Bool
 
 	// The transport's mutex guards the rest.
 	attempts   map[*time.Timer]context.CancelCauseFunc

@@ -22,6 +22,7 @@ type Receipt struct {
 	id                    string
 	json                  []byte
 	isGenerated, isLogged bool
+	hasHeaders            bool
 	deadline              time.Time
 
 	// done is closed when pushed or err is set.
@@ -287,6 +288,9 @@ func (p *producer) post(part []*Receipt, deadline time.Time) ([]itemResult, *Err
 		return it.Status != "queued" && it.Status != "duplicate" && it.Status != "error"
 	}
 	call := request{path: pushPath, deadline: deadline, shared: attempt}
+	if !slices.ContainsFunc(part, func(r *Receipt) bool { return r.hasHeaders }) {
+		call.check = checkNone
+	}
 	call.accept = func(text []byte) bool {
 		results = make([]itemResult, 0, len(part))
 		return json.Unmarshal(text, &results) == nil && len(results) == len(part) && !slices.ContainsFunc(results, isUnknown)

@@ -67,7 +67,7 @@ func (c *Client) submit(ctx context.Context, message Message, isLogged bool) (*R
 	if err != nil {
 		return nil, err
 	}
-	receipt := &Receipt{key: partitionKey{it.Queue, it.Partition}, id: it.ID, done: make(chan struct{})}
+	receipt := &Receipt{key: partitionKey{it.Queue, it.Partition}, id: it.ID, hasHeaders: len(it.Headers) > 0, done: make(chan struct{})}
 	receipt.isGenerated, receipt.isLogged = it.ID == generated, isLogged
 	if receipt.json, err = encode(it); err != nil {
 		return nil, err

@@ -21,7 +21,6 @@ func (l *lease) addLeftover(partitionID string) {
 
 // releaseSpare returns the partition of a lane that has got no slot. The lease's other lanes continue.
 func (l *lane) releaseSpare() {
-	l.isLeaving.Store(true)
 	l.state.Lock()
 	l.leftovers, l.jobs = append(l.leftovers, l.partitionID), nil
 	l.state.Unlock()
@@ -48,9 +47,8 @@ func (l *lease) releasePartitions() {
 	}
 	call := l.releaseCall("release-partitions")
 	call.body = mustEncode(map[string][]string{"partitionIds": partitionIDs})
-	// A missing route is no failure, so only the result of the call is logged.
-	call.isOptional, call.failed = true, nil
-	if _, err := l.transport.call(l.requests, call); err != nil && !err.lacksRoute() {
+	call.isAside = true
+	if _, err := l.transport.call(l.requests, call); err != nil {
 		l.hasLeftovers.Store(true)
 		l.log.Warn("queen: cannot release some partitions, so they wait for the end of their lease", "error", err)
 	}

@@ -147,7 +147,7 @@ func (r *results) askOutcomes(waiters []*waiter) {
 		return
 	}
 	for index, w := range due {
-		// An earlier release lacks the route. The read of the keys reports an outage or a bad token.
+		// The read of the keys reports an outage or a bad token.
 		if w.askAt = time.Now().Add(outcomeInterval); err != nil {
 			continue
 		}

@@ -197,9 +197,6 @@ func (l *lane) forbidden(count int, err *Error, isOnlyResult bool) bool {
 // deliver repeats an ack or a commit for at least as long as its lease may be live (rule W8).
 func (l *lane) deliver(line *line, job *Delivery, first ticket) *ticket {
 	freesSlot := first.freesSlot
-	if freesSlot {
-		l.isLeaving.Store(true)
-	}
 	began, pauses, isAlone := time.Now(), backoff{longest: min(l.options.Lease/4, pauseMax)}, first.timeout > 0
 	for {
 		t := &ticket{lane: l, body: first.body, repeats: first.repeats, freesSlot: freesSlot, timeout: first.timeout}

@@ -36,7 +36,7 @@ const (
 	forever = 100 * 365 * 24 * time.Hour
 )
 
-// transport sends a request until a node carries it out (rules R1 to R11).
+// transport sends a request until a node carries it out (rules R1 to R12).
 type transport struct {
 	Options
 	urls     []string
@@ -44,9 +44,8 @@ type transport struct {
 	consumer string
 	tokens   tokens
 	// alive ends when the client is closed.
-	alive          context.Context
-	end            context.CancelFunc
-	hasIdempotency atomic.Bool
+	alive context.Context
+	end   context.CancelFunc
 	// canEndPolls tells whether the response to the latest poll said so.
 	canEndPolls   atomic.Bool
 	ownsTransport bool
@@ -75,8 +74,9 @@ type request struct {
 	popKey func() string
 	// takesSpares and mayWait are headers of such a pop (rules W27 and W28).
 	takesSpares, mayWait bool
-	// isOptional means that the route may be missing, and that a timeout does not move the client.
-	isOptional bool
+	// isAside means that a timeout does not move the client.
+	isAside bool
+	check   versionCheck
 	// accept parses the body of a 2xx response, and reports whether it is the broker's.
 	accept func([]byte) bool
 	// These replace the client's limits.
@@ -89,6 +89,9 @@ type request struct {
 	// begin is called before each attempt, and can withdraw the request. failed is called after each that fails.
 	begin  func() bool
 	failed func(*Error)
+	// onSend is called when an attempt has its token and has passed the check of the version.
+	// It returns the context of the exchange.
+	onSend func(context.Context) context.Context
 	// shared is set if the request runs for callers whose contexts it does not have.
 	shared *sharedAttempt
 	// moved counts the bytes of the running attempt, in a client with several URLs.
@@ -237,14 +240,14 @@ func (t *transport) call(ctx context.Context, r request) (reply, *Error) {
 		if r.failed != nil {
 			r.failed(last)
 		}
-		if last.kind != ErrUnavailable || errors.Is(ctx.Err(), context.Canceled) || (r.isOptional && last.lacksRoute()) {
+		if last.kind != ErrUnavailable || errors.Is(ctx.Err(), context.Canceled) {
 			break
 		}
 		switch {
 		case ending == errNodeLeft:
 			way.steps = 0
 		case last.Status == http.StatusTooManyRequests:
-		case ending != nil && (share < timeout || ctx.Err() != nil || r.isOptional):
+		case ending != nil && (share < timeout || ctx.Err() != nil || r.isAside):
 			// The node may be healthy, so one call's lack of time must not move the others.
 			t.startProbe(index)
 			way.steps++
@@ -339,32 +342,53 @@ func (t *transport) attempt(ctx context.Context, index int, r request) *Error {
 		if err != nil {
 			return err
 		}
-		response, text, err := t.exchange(ctx, index, r, token)
-		if err != nil {
-			return err
-		}
-		t.note(index, response)
-		if response.StatusCode/100 == 2 && r.accept(text) {
-			t.nodes[index].served(r.path, response.Header["Queen-Forwarded"] != nil)
-			if r.pollID != "" {
-				t.canEndPolls.Store(response.Header["Queen-Can-End-Polls"] != nil)
-			}
+		if err = t.checkedExchange(ctx, index, r, token); err == nil {
 			return nil
 		}
-		err = refusal(t.urls[index], response.StatusCode, text)
 		if token != nil && err.Status == http.StatusUnauthorized {
 			t.tokens.current.CompareAndSwap(token, nil)
 			if err.kind == ErrUnauthorized && token.number <= stale {
 				continue
 			}
 		}
-		if wait := retryAfter(response.Header.Get("Retry-After")); wait > 0 && err.kind == ErrUnavailable {
-			t.mu.Lock()
-			t.openAt[index] = time.Now().Add(wait)
-			t.mu.Unlock()
-		}
 		return err
 	}
+}
+
+// checkedExchange checks the node's version if necessary, sends the request, and reads the response.
+func (t *transport) checkedExchange(ctx context.Context, index int, r request, token *token) *Error {
+	node := t.nodes[index]
+	isUnchecked := node.needsCheck(r)
+	if isUnchecked {
+		if err := t.checkVersion(ctx, index, r.check, token); err != nil {
+			return err
+		}
+	}
+	if r.onSend != nil {
+		ctx = r.onSend(ctx)
+	}
+	response, text, err := t.exchange(ctx, index, r, token)
+	if err != nil {
+		return err
+	}
+	t.note(index, response)
+	if response.StatusCode/100 == 2 && r.accept(text) {
+		node.served(r.path, response.Header["Queen-Forwarded"] != nil)
+		if r.pollID != "" {
+			t.canEndPolls.Store(response.Header["Queen-Can-End-Polls"] != nil)
+		}
+		if isUnchecked && !node.isSupported.Load() {
+			node.hidesVersion.Store(true)
+		}
+		return nil
+	}
+	err = refusal(t.urls[index], response.StatusCode, text)
+	if wait := retryAfter(response.Header.Get("Retry-After")); wait > 0 && err.kind == ErrUnavailable {
+		t.mu.Lock()
+		t.openAt[index] = time.Now().Add(wait)
+		t.mu.Unlock()
+	}
+	return err
 }
 
 func (t *transport) exchange(ctx context.Context, index int, r request, token *token) (*http.Response, []byte, *Error) {

@@ -38,7 +38,7 @@ func TestAResponseIsReadIntoOneBuffer(t *testing.T) {
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
 		// A part of the body would not be valid JSON.
-		ok(t, client.Do(t.Context(), http.MethodPost, "/", nil, nil))
+		ok(t, client.Do(t.Context(), http.MethodGet, "/health", nil, nil))
 		runtime.ReadMemStats(&after)
 		if used := int64(after.TotalAlloc - before.TotalAlloc); length == size && used > size*3/2 {
 			t.Errorf("allocated %d bytes for a response of %d", used, size)
@@ -72,7 +72,7 @@ func TestAPrivateCAKeepsConnections(t *testing.T) {
 		for range callers {
 			go func() {
 				defer ended.Done()
-				ok(t, client.Do(t.Context(), http.MethodPost, "/", nil, nil))
+				ok(t, client.Do(t.Context(), http.MethodGet, "/health", nil, nil))
 			}()
 		}
 		ended.Wait()

@@ -157,9 +157,6 @@ func (c *Client) commit(ctx context.Context, tx *Tx) (operationResult, error) {
 	if w.err != nil || w.count() == 0 {
 		return operationResult{}, w.err
 	}
-	if err := c.transport.requireIdempotency(ctx); err != nil {
-		return operationResult{}, err
-	}
 	giveBack, err := takeTurns(ctx, w.guards)
 	if err != nil {
 		return operationResult{}, err
@@ -168,6 +165,7 @@ func (c *Client) commit(ctx context.Context, tx *Tx) (operationResult, error) {
 	var response decision
 	isComplete := func() bool { return response.isComplete() && (!*response.Success || len(response.Results) > 0) }
 	call := request{path: transactionPath, body: w.body(nil), accept: into(&response, isComplete), timeout: guardedTimeout(w.guards)}
+	call.check = checkStrict
 	if _, err := c.transport.send(ctx, call); err != nil {
 		return operationResult{}, err
 	}

@@ -13,7 +13,7 @@ const number = (value) => new Intl.NumberFormat("en").format(value);
 before(async () => {
   known = await flights();
   await shop();
-  dash = await open({ expected: (from) => from.endsWith("/api/v1/traces/names") });
+  dash = await open();
   page = dash.page;
 });
 
@@ -144,14 +144,6 @@ test("traces are found by name and by message", async () => {
   await page.getByRole("heading", { name: "Traces for order-6" }).waitFor();
   await page.getByRole("table", { name: "Traces", exact: true }).waitFor();
   assert.equal(await cell(page, "Traces", "order-6", "Data"), '{"step":"packed"}');
-});
-
-test("what an older node does not have is said", async () => {
-  const body = { code: "no_such_route", error: "not found" };
-  await page.route("**/api/v1/traces/names", (route) => route.fulfill({ status: 404, json: body }));
-  await dash.go("system");
-  await dash.go("traces");
-  await page.getByText("This node's version does not support this feature.").waitFor();
 });
 
 test("the system page knows its node", async () => {

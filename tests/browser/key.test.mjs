@@ -61,7 +61,7 @@ before(async () => {
   await fail("orders", `${KEY}2`, "failed", "their error");
   await fail("orders", `${KEY}2/1`, "dlq", "their letter");
   await api("POST", "api/v1/pause", { queue: "orders", partition: `${KEY}2/1` });
-  dash = await open({ expected: (from, text) => /status of (400|404|405|429)/.test(text) && /\/(push|limits|resources)/.test(from) });
+  dash = await open({ expected: (from, text) => /status of (400|404|429)/.test(text) && /\/(push|limits|resources)/.test(from) });
   page = dash.page;
 });
 
@@ -123,10 +123,6 @@ test("the limits editor keeps caps, also one that is set while it is open, and a
     assert.deepEqual(await api("GET", "api/v1/limits/orders"), { ...limits, maxBacklog });
   };
   await edit({ ...LIMITS, maxInFlight: 77 }, 7000);
-  // A leader of an earlier release refuses the patch.
-  await page.route("**/limits/orders", (route) => (route.request().method() === "PATCH" ? route.fulfill({ status: 405, json: {} }) : route.fallback()));
-  await edit({ ...LIMITS, maxBacklog: 7000 }, 8000);
-  await page.unroute("**/limits/orders");
 });
 
 test("the push form shows a full backlog and an exceeded quota as refusals", async () => {

@@ -141,14 +141,10 @@ test("lagging partitions can be expanded and filtered", async () => {
 });
 
 test("groups are listed when the leader's routes fail", async () => {
-  const failures = [
-    [404, { code: "no_such_route", error: "not found" }, "does not support this feature", ["consumers"]],
-    [503, { error: "no leader" }, "no leader", ["queues", "mail"]],
-  ];
-  for (const [status, json, shown, place] of failures) {
-    await page.route(LEADER_ROUTES, (route) => route.fulfill({ status, json }));
+  for (const place of [["consumers"], ["queues", "mail"]]) {
+    await page.route(LEADER_ROUTES, (route) => route.fulfill({ status: 503, json: { error: "no leader" } }));
     await dash.go(...place);
-    await page.getByText(shown).first().waitFor();
+    await page.getByText("no leader").first().waitFor();
     await rows("Consumer groups").first().waitFor();
     assert.equal(await cell(page, "Consumer groups", "sender", "State"), "unknown");
     assert.equal(await cell(page, "Consumer groups", "sender", "Lag"), "1");
@@ -388,7 +384,6 @@ const HEADLINES = {
   "a note is no issue": [{ json: { ...REPORT, findings: [finding("shared_logs", "info")], total: 1 } }, "No issues detected", "<i>shared_logs</i>"],
   "an incomplete report": [{ json: { ...REPORT, complete: false, incompleteReason: "The leader is busy." } }, "Status unknown", "The leader is busy."],
   "a failed request": [{ status: 503, json: { error: "Overloaded." } }, "Status unknown", "Overloaded."],
-  "an older node": [{ status: 404, json: { error: "not found" } }, "Status unknown", "does not report issues"],
 };
 
 for (const [name, [answer, title, text]] of Object.entries(HEADLINES)) {

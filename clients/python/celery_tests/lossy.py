@@ -19,9 +19,9 @@ class LossyProxy:
         self.receipts = 0
         # Whether it responds like a node that has no room for idempotency keys.
         self.refuses_keys = False
-        # A part of the path of a route that it lacks, like an earlier release, and the requests for it.
-        self.lacks = None
-        self.not_found = 0
+        # A part of the path of a route that it refuses, and the requests for it.
+        self.refuses = None
+        self.refusals = 0
         # The latest that was lost as a request.
         self.ack = None
         self._port = int(url.rsplit(":", 1)[1])
@@ -48,9 +48,9 @@ class LossyProxy:
                     if kind == "requests":
                         (is_ack.set if b'"completed"' in data else is_ack.clear)()
                         self.receipts += is_ack.is_set() and b"idempotencyKey" not in data
-                    if self.lacks and self.lacks in data:
-                        source.sendall(b"HTTP/1.1 404 Not Found\r\ncontent-length: 0\r\n\r\n")
-                        self.not_found += 1
+                    if self.refuses and self.refuses in data:
+                        source.sendall(b'HTTP/1.1 403 Forbidden\r\ncontent-length: 14\r\n\r\n{"error":"no"}')
+                        self.refusals += 1
                         continue
                     if self.refuses_keys and is_ack.is_set() and b"idempotencyKey" in data:
                         source.sendall(b"HTTP/1.1 200 OK\r\ncontent-length: %d\r\n\r\n%s" % (len(NO_ROOM), NO_ROOM))

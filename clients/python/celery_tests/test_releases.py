@@ -87,10 +87,10 @@ def test_a_cold_shutdown_of_gevent_does_not_complete_the_task_that_it_kills(new_
 
 
 @pytest.mark.parametrize("pool", ["prefork", "solo"])
-def test_without_the_route_the_other_tasks_still_return(new_site, pool):
+def test_after_a_refused_release_the_other_tasks_still_return(new_site, pool):
     site = new_site()
     with closing(LossyProxy(site.urls[0])) as proxy:
-        proxy.lacks = b"/release-partitions"
+        proxy.refuses = b"/release-partitions"
         site.settings["broker_url"] = proxy.url.replace("http://", f"queen://:{site.token}@")
         worker = start_one_of_four(site, pool=pool)
         if pool == "solo":
@@ -98,7 +98,7 @@ def test_without_the_route_the_other_tasks_still_return(new_site, pool):
             return
         until(lambda: any((site.app.control.inspect(limit=1).active() or {}).values()))
         worker.terminate()
-        until(lambda: proxy.not_found)
+        until(lambda: proxy.refusals)
         assert site.depth()["processing"] == 4
         site.open("gate")
         assert worker.wait(PATIENCE) == 0

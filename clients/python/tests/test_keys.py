@@ -1,7 +1,7 @@
 """Rules P8 and K1: the jobs, limits, pauses and backlog of one customer."""
 
 import pytest
-from conftest import answer, drop_response, stored
+from conftest import drop_response, stored
 
 from queen_client import Invalid
 
@@ -60,11 +60,3 @@ async def test_a_repeated_purge_spares_newer_messages_and_other_keys(client, adm
     assert (await client.purge_key(queue, "acme")).messages == 1
     assert await stored(admin, queue) == {"acme/1": ["new"], "acme2/1": ["old"]}
     assert (await client.key_backlog(queue, "nobody")).backlog == 0
-
-
-async def test_a_node_that_would_ignore_the_key_gets_no_request(client, proxy, queue):
-    proxy.hook = answer(200, {"raft": {"clusterVersion": 9}})
-    for call in client.pause_key, client.resume_key, client.purge_key:
-        with pytest.raises(Invalid, match="cluster version 10"):
-            await call(queue, "acme")
-    assert not proxy.requests("")

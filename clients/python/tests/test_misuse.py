@@ -1,4 +1,4 @@
-"""Brokers of earlier releases, and handlers that misbehave."""
+"""Refused commits, and handlers that misbehave."""
 
 import os
 import signal

@@ -54,7 +54,7 @@ async def test_a_raw_write_is_not_repeated_unless_it_is_repeatable(client, proxy
     proxy.once("configure", drop_response)
     with pytest.raises(Unavailable) as failed:
         await client.request("POST", "/api/v1/configure", json={"queue": queue})
-    assert failed.value.may_have_taken_effect and len(proxy.seen) == 1
+    assert failed.value.may_have_taken_effect and len(proxy.requests("configure")) == 1
     proxy.once("configure", drop_response)
     assert (await client.request("POST", "/api/v1/configure", json={"queue": queue}, repeatable=True))["configured"]
 

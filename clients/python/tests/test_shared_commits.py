@@ -5,7 +5,7 @@ import json
 
 import httpx
 import pytest
-from conftest import answer, consume, dead_letters, stored
+from conftest import consume, dead_letters, stored
 
 pytestmark = pytest.mark.anyio
 
@@ -43,10 +43,3 @@ async def test_a_commit_that_is_not_decided_is_sent_again(connect, admin, proxy,
     proxy.once("transaction/batch", overloaded)
     await forward_all(connect(proxy.url), admin, queue)
     assert refused
-
-
-async def test_an_earlier_release_gets_one_commit_in_each_request(connect, admin, proxy, queue):
-    missing = answer(404, {"error": "not found", "code": "no_such_route"})
-    proxy.hook = lambda seen, forward: missing(seen, forward) if "transaction/batch" in seen.path else forward()
-    await forward_all(connect(proxy.url), admin, queue)
-    assert proxy.requests("transaction/batch")

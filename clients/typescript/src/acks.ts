@@ -2,7 +2,7 @@
 
 import { randomUUID } from "node:crypto";
 import type { Plan } from "./consumer.js";
-import { describe, InvalidError, NotFoundError, type QueenError, refusal, rejection, UnauthorizedError, UnavailableError } from "./errors.js";
+import { describe, InvalidError, type QueenError, refusal, rejection, UnauthorizedError, UnavailableError } from "./errors.js";
 import type { Outcome } from "./handler.js";
 import type { Message } from "./job.js";
 import { keyWrite } from "./kv.js";
@@ -144,8 +144,6 @@ export class Acks {
   readonly #owner: Owner;
   readonly #acks: Line<Ack>;
   readonly #commits: Line<Commit>;
-  #canShareCommits = true;
-  #canPop = true;
 
   constructor(transport: Transport, { group, concurrency, resultTtlSeconds }: Plan, owner: Owner) {
     this.#transport = transport;
@@ -169,7 +167,7 @@ export class Acks {
     const bodyWith = (conditions: string[]) => `{${encodeWrites(writes, [operation], conditions)}}`;
     if (guards) return void Lock.unchanging(guards, (conditions, limit) => this.#commitAlone({ ...ack, body: bodyWith(conditions) }, false, limit));
     const body = bodyWith([]);
-    if (this.#canShareCommits && body.length < SHARED_LENGTH_MAX) this.#commits.add({ ...ack, body });
+    if (body.length < SHARED_LENGTH_MAX) this.#commits.add({ ...ack, body });
     else void this.#commitAlone({ ...ack, body }, false);
   }
 
@@ -183,7 +181,6 @@ export class Acks {
       answer = await this.#sendAndPop("transaction/batch", { path: "/api/v1/transaction/batch", body, accepts }, commits);
     } catch (thrown) {
       const error = thrown as QueenError;
-      if (error instanceof NotFoundError) this.#canShareCommits = false;
       for (const commit of commits) {
         // A refusal of the whole request says nothing about any one job.
         if (error instanceof UnavailableError) this.#owner.lost(commit, error);
@@ -276,7 +273,7 @@ export class Acks {
     const end = now() + this.#transport.settings.timeoutMs;
     const deadline = () => acks.reduce((latest, ack) => Math.max(latest, ack.lane.lease.expiry), end);
     const { attemptFailed: onFailure, lostPops, signal } = this.#owner;
-    const pop = this.#canPop ? this.#owner.beginPop(acks) : undefined;
+    const pop = this.#owner.beginPop(acks);
     let isRepeated = false;
     if (pop) {
       const accepts = (body: unknown) => isObject(body) && plain.accepts(body.result) && (!body.next || isPopped(body.next));
@@ -295,7 +292,6 @@ export class Acks {
       } catch (error) {
         pop.end(undefined);
         // A refusal can be about the pop alone. If it is not, the plain request is refused too.
-        if (error instanceof NotFoundError && error.code === "no_such_route" && route !== "transaction/batch") this.#canPop = false;
         isRepeated = (error as QueenError).mayHaveTakenEffect;
       }
     }

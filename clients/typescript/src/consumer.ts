@@ -274,7 +274,7 @@ export class Consumer<T> implements Owner {
   #accept({ popped: { leaseId, messages, filtered, suspect, spareLeases = false }, text, requestedAt, replaced }: Next): void {
     if (this.#expectsFilter && !filtered) {
       const advice = "stop its consumers before you create it again with its filter, which can repeat or skip messages";
-      this.#fail(new ConflictError(`the group has no filter, because it was deleted or the broker is too old: ${advice}`));
+      this.#fail(new ConflictError(`the group has no filter, because it was deleted: ${advice}`));
     }
     const [lease, payloads, lanes] = [new Lease(leaseId, this.#plan.leaseMs, requestedAt), new Payloads(text), new Map<string, Lane>()];
     for (let index = 0; index < messages.length; index++) {

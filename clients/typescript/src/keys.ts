@@ -5,9 +5,8 @@ import { describe, ForbiddenError, InvalidError } from "./errors.js";
 import { segment, text, withQuery } from "./input.js";
 import { now } from "./time.js";
 import { having, isObject, type Transport } from "./transport.js";
+import { VersionCheck } from "./version.js";
 
-/** An earlier node ignores `key`, and would pause the whole queue. */
-const KEYS_VERSION = 10;
 /** How long the check of the separator may delay a call that has succeeded. */
 const CHECK_MS = 5000;
 const DEFAULT_LIMITS = ["ratePerSecond", "burst", "maxInFlight", "maxBacklog"];
@@ -135,14 +134,12 @@ async function patchLimits(transport: Transport, queue: string, consumerGroup: s
 
 /** @internal */
 export async function switchKey(transport: Transport, action: "pause" | "resume", scope: Scope): Promise<void> {
-  await transport.requireVersion(KEYS_VERSION);
-  await transport.send({ path: `/api/v1/${action}`, body: JSON.stringify(scope), accepts: having("paused") });
+  await transport.send({ path: `/api/v1/${action}`, body: JSON.stringify(scope), accepts: having("paused"), versionCheck: VersionCheck.strict });
   if (action === "pause") await checkSeparator(transport, scope.queue);
 }
 
 /** @internal */
 export async function purgeKey(transport: Transport, scope: Scope): Promise<Purged> {
-  await transport.requireVersion(KEYS_VERSION);
   const body = JSON.stringify({ ...scope, idempotencyKey: randomUUID() });
   const reply = await transport.send<Purged>({ path: "/api/v1/purge", body, accepts: having("pending") });
   await checkSeparator(transport, scope.queue);

@@ -128,8 +128,6 @@ export class Kv {
 
   async #write<T>(operations: string[], { guard }: Guarded): Promise<Written<T>> {
     const send = (conditions: string[], limit?: number) => commit<Written<T>>(this.#transport, "kv", [...conditions, ...operations], limit);
-    // Renewals must not wait for the check.
-    if (guard?.isKept) await this.#transport.requireIdempotency();
     const { applied, reason, value, version } = await (guard?.isKept ? Lock.unchanging([guard], send) : send([]));
     return { applied, value, version, ...(reason && { reason }) };
   }

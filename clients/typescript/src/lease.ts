@@ -3,10 +3,10 @@
 // The broker starts a lease at some time between a request and its response. The worker therefore counts from before it sent
 // the request, and compares no times with the broker.
 
-import { describe, type QueenError, UnavailableError } from "./errors.js";
+import { describe, UnavailableError } from "./errors.js";
 import type { Delivery, Message } from "./job.js";
 import { now, sleepUntil } from "./time.js";
-import { having, NO_ROUTE, type Transport } from "./transport.js";
+import { having, type Transport } from "./transport.js";
 import type { Writes } from "./writes.js";
 
 /** Fractions of the lease's length. */
@@ -22,9 +22,8 @@ export interface Place {
   offset: number;
 }
 
-/** The response to a renewal. An earlier release has no `held`. */
+/** The response to a renewal. It has no `held` if the lease has ended. */
 export interface Renewal {
-  renewed: number;
   cancelled?: Place[];
   held?: { partition: string }[];
 }
@@ -136,16 +135,13 @@ export class Lease {
     return time >= this.#cancelAt;
   }
 
-  renewed(sentAt: number, { renewed, cancelled = [], held }: Renewal): void {
+  renewed(sentAt: number, { cancelled = [], held }: Renewal): void {
     for (const { partition, offset } of cancelled) {
       for (const lane of this.lanes) if (lane.partition === partition) lane.withdraw(offset);
     }
-    if (held) {
-      const names = new Set(held.map(({ partition }) => partition));
-      for (const lane of this.lanes) if (!names.has(lane.partition)) lane.cancel("its partition was taken from the lease");
-    } else if (renewed < Math.max([...this.lanes].filter((lane) => !lane.isAcking && lane.cancellation === undefined).length, 1)) {
-      return this.end("its lease has ended");
-    }
+    if (!held?.length) return this.end("its lease has ended");
+    const names = new Set(held.map(({ partition }) => partition));
+    for (const lane of this.lanes) if (!names.has(lane.partition)) lane.cancel("its partition was taken from the lease");
     if (sentAt <= this.#requestedAt) return;
     this.#requestedAt = sentAt;
     this.#cancelAt = sentAt + this.#lengthMs * CANCEL_AFTER;
@@ -192,16 +188,13 @@ export class Lease {
   async release(transport: Transport, onFailure: (reason: string) => void, signal?: AbortSignal, partitionIds?: string[]): Promise<void> {
     const end = Math.max(this.expiry, now() + ATTEMPT_TIMEOUT_MIN_MS);
     const call = partitionIds
-      ? { ...this.#call(transport, "release-partitions"), body: JSON.stringify({ partitionIds }), isOptional: true }
+      ? { ...this.#call(transport, "release-partitions"), body: JSON.stringify({ partitionIds }), isAside: true }
       : this.#call(transport, "release");
     try {
       await transport.send({ ...call, accepts: having("released"), deadline: () => end, onFailure, signal });
     } catch (error) {
       if (!partitionIds) transport.log(`cannot release a lease, so its messages return when it expires: ${describe(error)}`);
-      // An earlier release lacks the route.
-      else if (!NO_ROUTE.includes((error as QueenError).status ?? 0)) {
-        transport.log(`cannot release some partitions, so they wait for the end of their lease: ${describe(error)}`);
-      }
+      else transport.log(`cannot release some partitions, so they wait for the end of their lease: ${describe(error)}`);
     }
   }
 

@@ -1,12 +1,12 @@
 // Gives back what a pop may have leased if its response was lost (rule W24).
 
-import { describe, type QueenError } from "./errors.js";
+import { describe } from "./errors.js";
 import { now, sleepUntil } from "./time.js";
-import { having, NO_ROUTE, type Transport } from "./transport.js";
+import { having, type Transport } from "./transport.js";
 
 const REQUESTS_MAX = 8;
 const KEYS_MAX = 1024;
-const LIMITS = { attemptTimeoutMs: 2000, pauseMaxMs: 250, isOptional: true };
+const LIMITS = { attemptTimeoutMs: 2000, pauseMaxMs: 250, isAside: true };
 /** How long a stop waits for a release. */
 const STOP_WAIT_MS = 2000;
 const STOP_STEP_MS = 10;
@@ -70,7 +70,7 @@ export class LostPops {
       release.onReleased?.();
     } catch (error) {
       const isRefused = !signal.aborted && now() < release.deadline;
-      if (isRefused && !NO_ROUTE.includes((error as QueenError).status ?? 0)) this.#warn(describe(error));
+      if (isRefused) this.#warn(describe(error));
     }
     this.remove(popKey);
   }

@@ -9,6 +9,7 @@ import { inProducerSpan, isTraced } from "./tracing.js";
 
 const SPREAD_PARTITIONS = 1024;
 const KEY_PARTITIONS = 64;
+const HEADERS_FIELD = '"headers":';
 const PUSH_OPTIONS = new Set(["partition", "transactionId", "headers", "spread", "key", "partitions", "signal"]);
 
 /** A message that is about to be pushed. Middleware may change it before it calls `next`. */
@@ -33,6 +34,7 @@ export interface Item {
   partition: string;
   transactionId: string;
   hasGeneratedId: boolean;
+  hasHeaders: boolean;
   json: string;
 }
 
@@ -52,7 +54,8 @@ export function pushing<T>(
     const fields = messageFields(settings, message, settings.tracing);
     const encoded = `{"transactionId":${JSON.stringify(transactionId)},${fields}}`;
     const hasGeneratedId = options.transactionId === undefined;
-    return add({ queue: message.queue, partition: message.partition, transactionId, hasGeneratedId, json: encoded }, fields);
+    const hasHeaders = fields.startsWith(HEADERS_FIELD);
+    return add({ queue: message.queue, partition: message.partition, transactionId, hasGeneratedId, hasHeaders, json: encoded }, fields);
   };
   if (!isSent || !isTraced(settings.tracing)) return around(settings, message, encodeAndAdd);
   return around(settings, message, () => inProducerSpan({ ...message, transactionId }, encodeAndAdd) as T);
@@ -72,12 +75,12 @@ export function around<T>(settings: Settings, message: OutgoingMessage, send: ()
   return step(0).then(() => sent ?? Promise.reject(new InvalidError("a middleware did not call next, so nothing was pushed")));
 }
 
-/** The fields that a push and a timer share, without braces. @internal */
+/** The fields that a push and a timer share, without braces. Any headers come first. @internal */
 export function messageFields(settings: Settings, message: OutgoingMessage, tracing: boolean): string {
   const [queue, partition] = [text("queue", message.queue), text("partition", message.partition)];
   const headers = messageHeaders(message.headers, tracing);
-  const optional = headers && Object.keys(headers).length > 0 ? `"headers":${JSON.stringify(headers)},` : "";
-  return `"queue":${JSON.stringify(queue)},"partition":${JSON.stringify(partition)},${optional}"payload":${payload(settings, message.data)}`;
+  const optional = headers && Object.keys(headers).length > 0 ? `${HEADERS_FIELD}${JSON.stringify(headers)},` : "";
+  return `${optional}"queue":${JSON.stringify(queue)},"partition":${JSON.stringify(partition)},"payload":${payload(settings, message.data)}`;
 }
 
 function payload({ encode }: Settings, data: unknown): string {

@@ -5,6 +5,7 @@ import type { Item } from "./outgoing.js";
 import { coalesced, now } from "./time.js";
 import { detached } from "./tracing.js";
 import { listOf, type Progress, type Transport } from "./transport.js";
+import { VersionCheck } from "./version.js";
 
 const REQUEST_BYTES_MAX = 1 << 20;
 /** Without it, the status is 429 if a cap refuses any item. */
@@ -197,7 +198,8 @@ export class Producer {
     try {
       const body = `{"items":[${entries.map((entry) => entry.item.json).join(",")}]}`;
       const accepts = (body: unknown) => listOf(entries.length, "status")(body) && (body as ItemResult[]).every(({ status }) => STATUSES.includes(status));
-      const call = { path: "/api/v1/push", headers: ITEM_ERRORS, body, accepts, progress, deadline: () => deadline };
+      const versionCheck = entries.some((entry) => entry.item.hasHeaders) ? VersionCheck.lenient : VersionCheck.none;
+      const call = { path: "/api/v1/push", headers: ITEM_ERRORS, body, accepts, progress, versionCheck, deadline: () => deadline };
       const reply = await this.#transport.send<ItemResult[]>(call);
       progress.isUncertain = reply.isRepeated;
       for (const entry of entries) entry.mayBeStored ||= reply.isRepeated;

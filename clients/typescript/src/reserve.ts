@@ -51,8 +51,8 @@ port.on("message", ({ key, table, route, addresses, lengthMs, stallMaxMs, names 
       response.setEncoding("utf8").on("error", failed).on("data", (chunk) => (text += chunk)).on("end", () => {
         if (response.statusCode !== 200) return failed();
         try {
-          const { success, renewed, cancelled, held } = JSON.parse(text);
-          if (success) port.postMessage({ id, sentAt, renewed, cancelled, held });
+          const { success, cancelled, held } = JSON.parse(text);
+          if (success) port.postMessage({ id, sentAt, cancelled, held });
         } catch {
           failed();
         }

@@ -99,7 +99,7 @@ export class Results {
     try {
       ({ entries } = (await this.#transport.send<{ entries: typeof entries }>(call)).body);
     } catch (error) {
-      // Any other error is ignored: an earlier release lacks the route, and the read of the keys reports an outage or a bad token.
+      // Any other error is ignored: the read of the keys reports an outage or a bad token.
       if (isRefusal(error)) {
         if (waiters.length > 1) return inHalves(waiters, (half) => this.#askOutcomes(half));
         waiters[0]!.place = undefined;

@@ -3,6 +3,7 @@
 import { randomUUID } from "node:crypto";
 import { ConflictError, NotFoundError, type QueenError, rejection } from "./errors.js";
 import { isObject, type Transport } from "./transport.js";
+import { VersionCheck } from "./version.js";
 
 export interface TransactionResult<T = unknown> {
   success: boolean;
@@ -23,8 +24,8 @@ export function commit<T>(transport: Transport, list: "kv" | "timers", operation
 }
 
 export async function commitBody<T>(transport: Transport, body: string, attemptTimeoutMs?: number): Promise<T> {
-  await transport.requireIdempotency();
-  const reply = await transport.send<TransactionResult<T>>({ path: "/api/v1/transaction", body, accepts: isTransactionResult, attemptTimeoutMs });
+  const call = { path: "/api/v1/transaction", body, accepts: isTransactionResult, attemptTimeoutMs };
+  const reply = await transport.send<TransactionResult<T>>({ ...call, versionCheck: VersionCheck.strict });
   const { success, results, reason: code = "", error = code } = reply.body;
   if (!success) throw ROLLBACKS[code] ? new ROLLBACKS[code](error, { code }) : rejection(error, code);
   return results.at(-1)!;

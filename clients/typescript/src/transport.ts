@@ -2,12 +2,13 @@
 
 import { hostname } from "node:os";
 import { Contact, Transfer } from "./contact.js";
-import { copy, describe, InvalidError, isFull, type QueenError, refusal, UnavailableError } from "./errors.js";
+import { describe, InvalidError, isFull, refusal, UnavailableError } from "./errors.js";
 import { type Connector, connectorFor, type Exchange, type HttpResponse, usesFetch } from "./http.js";
 import { findLeader } from "./leader.js";
 import type { Settings, TlsOptions } from "./options.js";
 import { type Known, Probe } from "./probe.js";
 import { now, sleepUntil } from "./time.js";
+import { VersionCheck, versionOf } from "./version.js";
 
 /** The name under which the broker shows this process. @internal */
 export const CONSUMER_NAME = `${hostname().replace(/[^!-~]/g, "_").slice(0, 112)}:${process.pid}`;
@@ -20,11 +21,8 @@ const OVERDUE_MS = 1000;
 const OVERDUE_STEP_MS = 100;
 /** The routes that a follower always forwards. */
 const LEADER_ROUTES = /^\/api\/v1\/(?:push|pop\/|ack|transaction)/;
-/** How an earlier broker, or a proxy before it, refuses a route. */
-export const NO_ROUTE = [404, 405];
 const TIMER_SLACK_MS = 10;
 const SEARCH_INTERVAL_MS = 5000;
-const IDEMPOTENCY_VERSION = 8;
 /** A request that is too large stays so, whoever refuses it. These responses need not be JSON. */
 const TOO_LARGE = [413, 414, 431];
 const HEADERS = {
@@ -77,8 +75,10 @@ export interface Call {
   /** The length of a long poll. */
   waitMs?: number;
   popKeys?: PopKeys;
-  /** The route may be missing, and a timeout does not move the client. */
-  isOptional?: boolean;
+  /** A timeout does not move the client. */
+  isAside?: boolean;
+  /** Default: lenient. */
+  versionCheck?: VersionCheck;
   /** Ends the repetitions, but lets a running attempt finish. Default: `signal`. */
   stop?: AbortSignal;
   /** Aborts a running attempt. */
@@ -106,6 +106,7 @@ interface Endpoint extends Known {
   connector?: Connector;
   /** The end of its `Retry-After`. */
   notBefore: number;
+  passedCheck: VersionCheck;
 }
 
 interface Token {
@@ -159,14 +160,13 @@ export class Transport {
   #failures = 0;
   #token: Token | undefined;
   #tokensFetched = 0;
-  #hasIdempotency = false;
   #searchAt = 0;
   #search: AbortController | undefined;
 
   constructor(urls: string | readonly string[], settings: Settings) {
     const list = typeof urls === "string" ? urls.split(",").map((url) => url.trim()) : urls;
     if (!list?.length) throw new InvalidError("a client needs at least one URL");
-    this.#endpoints = list.map((url) => ({ url: baseUrl(url), notBefore: 0, attempts: new Set(), contact: new Contact() }));
+    this.#endpoints = list.map((url) => ({ url: baseUrl(url), notBefore: 0, passedCheck: VersionCheck.none, attempts: new Set(), contact: new Contact() }));
     this.#probe = new Probe(this.#endpoints, (endpoint) => this.#connector(endpoint), (from, to) => this.#leave(from, to));
     this.settings = settings;
   }
@@ -219,12 +219,13 @@ export class Transport {
       if (failure.status === 401) this.#discard(token);
       if (failure.isFinal) {
         if (failure.status === 401 && token && token.number <= staleTokens) continue;
-        throw refusal(failure.status!, failure.reason, { code: failure.code, mayHaveTakenEffect });
+        const details = { code: failure.code, mayHaveTakenEffect };
+        throw failure.status ? refusal(failure.status, failure.reason, details) : new InvalidError(failure.reason, details);
       }
       const isWithdrawn = stop?.aborted || progress?.isWanted() === false;
       // The node is at fault for a full timeout, also if the caller has given up meanwhile.
       const movesOn = isWithdrawn ? failure.isTimeout : failure.status !== 429;
-      const isCutShort = failure.isTimeout && (share < fullMs || call.isOptional);
+      const isCutShort = failure.isTimeout && (share < fullMs || call.isAside);
       if (isCutShort) this.#probe.start(endpoint);
       if (failure.isLeft) detour = undefined;
       else if (isCutShort || (movesOn && index !== current)) detour = { from: current, to: this.#following(index, current) };
@@ -244,23 +245,6 @@ export class Transport {
     }
     const { reason, status, code, cause } = failure;
     throw new UnavailableError(`the request failed: ${reason}`, { status, code, cause, mayHaveTakenEffect });
-  }
-
-  /** Refuses a broker that would ignore an idempotency key, and so commit a repeated transaction twice. */
-  async requireIdempotency(): Promise<void> {
-    if (!this.#hasIdempotency) await this.requireVersion(IDEMPOTENCY_VERSION, "kinds");
-    this.#hasIdempotency = true;
-  }
-
-  /** `source` is a field of /health. `kinds` is the node's own version. */
-  async requireVersion(needed: number, source: "clusterVersion" | "kinds" = "clusterVersion"): Promise<void> {
-    const accepts = (body: unknown) => isObject(body) && having(source)(body.raft);
-    const { body } = await this.send<{ raft: Record<typeof source, number> }>({ method: "GET", path: "/health", accepts }).catch(
-      (error: QueenError) => Promise.reject(copy(error, false)),
-    );
-    if (body.raft[source] < needed) {
-      throw new InvalidError(`this write needs cluster version ${needed}: upgrade every node first`, { code: "cluster_version" });
-    }
   }
 
   /** Keeps the current URL, unless it has asked for a pause and another is free sooner. A 429 is repeated where it came from. */
@@ -313,7 +297,11 @@ export class Transport {
       return !progress || (progress.isWanted() && (progress.isUncertain = true));
     };
     const exchange: Exchange = { method, path, headers: token?.headers ?? HEADERS, body, mayWrite, isWritten: false };
-    const abort = () => exchange.abort?.(new Error(`no response within ${Math.ceil(timeoutMs)} ms`));
+    const { versionCheck = VersionCheck.lenient } = call;
+    const isUnchecked = endpoint.passedCheck < versionCheck && path !== "/health";
+    // The check of the version runs first, within the same timeout.
+    let running = exchange;
+    const abort = () => running.abort?.(new Error(`no response within ${Math.ceil(timeoutMs)} ms`));
     let isTimeout = false;
     const expire = () => {
       isTimeout = true;
@@ -323,13 +311,13 @@ export class Transport {
     let isLeft = false;
     const leave = () => {
       isLeft = true;
-      exchange.abort?.(new Error("no response, and another node has taken over"));
+      running.abort?.(new Error("no response, and another node has taken over"));
     };
     const expiresAt = now() + timeoutMs;
     const watch = (delayMs: number, leftMs: number) => (delayMs < leftMs ? setTimeout(overdue, delayMs) : setTimeout(expire, Math.ceil(leftMs)));
     let transfer: Transfer | undefined;
     const overdue = (): void => {
-      if ((transfer ??= new Transfer()).isMoving(exchange.isWritten ? exchange.position?.() : undefined)) endpoint.contact.hear();
+      if ((transfer ??= new Transfer()).isMoving(running.isWritten ? running.position?.() : undefined)) endpoint.contact.hear();
       this.#probe.start(endpoint);
       timer = watch(OVERDUE_STEP_MS, Math.max(expiresAt - now(), 0));
     };
@@ -346,6 +334,14 @@ export class Transport {
         return { reason: `the token callback failed: ${describe(cause)}`, isUnknown: false, isTimeout, isLeft, cause };
       }
       const common = exchange.headers;
+      if (isUnchecked) {
+        running = { method: "GET", path: "/health", headers: common, body: undefined, mayWrite: () => true, isWritten: false };
+        const isEnded = () => isTimeout || isLeft || signal?.aborted === true;
+        const failure = await this.#checkVersion(call, endpoint, running, isEnded);
+        running = exchange;
+        if (failure) return failure;
+        if (isEnded() || call.stop?.aborted) throw new Error("the attempt ended before its request was sent");
+      }
       if (popKey) exchange.headers = { ...common, ...call.headers, "queen-pop-key": popKey };
       else if (call.headers) exchange.headers = { ...common, ...call.headers };
       const response = await this.#connector(endpoint).send(exchange);
@@ -353,6 +349,8 @@ export class Transport {
       if (response.isForwarded && this.#endpoints.length > 1 && !this.#search && now() >= this.#searchAt) void this.#moveToLeader();
       const outcome = this.#read(call, endpoint, response);
       if ("body" in outcome && hasOthers && LEADER_ROUTES.test(path)) endpoint.hasLed = !response.isForwarded;
+      // The node is up, so a /health without a version was not caused by an outage.
+      if ("body" in outcome && isUnchecked && endpoint.passedCheck < versionCheck) endpoint.passedCheck = versionCheck;
       if ("body" in outcome) this.#noteRoute(endpoint.url, common);
       if ("body" in outcome && call.headers?.["queen-poll-id"]) this.canEndPolls = response.canEndPolls ?? false;
       return outcome;
@@ -366,6 +364,26 @@ export class Transport {
       clearTimeout(timer);
       signal?.removeEventListener("abort", abort);
     }
+  }
+
+  /** Resolves to `undefined` if the call may be sent. It rejects if the node does not respond. */
+  async #checkVersion(call: Call, endpoint: Endpoint, health: Exchange, isEnded: () => boolean): Promise<Failure | undefined> {
+    const isStrict = call.versionCheck === VersionCheck.strict;
+    let response: HttpResponse;
+    try {
+      response = await this.#connector(endpoint).send(health);
+    } catch (cause) {
+      // A proxy can refuse a path by closing the connection.
+      if (health.isWritten && !isEnded() && !isStrict) return undefined;
+      throw cause;
+    }
+    if (this.#endpoints.length > 1) endpoint.contact.hear();
+    const version = versionOf(endpoint.url, parse(response.text));
+    if (version?.refusal) return { reason: version.refusal, isUnknown: false, isFinal: true, code: "cluster_version" };
+    if (version) endpoint.passedCheck = VersionCheck.strict;
+    if (version || !isStrict) return undefined;
+    if (response.status === 401) return { ...(this.#read(call, endpoint, response) as Failure), isUnknown: false };
+    return { reason: `this call needs the broker's version, but ${endpoint.url}/health (${response.status}) shows none`, isUnknown: false };
   }
 
   #leave(from: Endpoint, to: Endpoint): void {
@@ -399,7 +417,6 @@ export class Transport {
     const body = status === 204 ? undefined : parse(text);
     warnings?.forEach((warning) => this.settings.warnOnce(warning.trim()));
     if (status >= 200 && status < 300 && (body !== undefined || status === 204) && call.accepts(body)) return { body, text };
-    if (call.isOptional && NO_ROUTE.includes(status)) return { reason: "the route is missing", isUnknown: false, isFinal: true, status };
     endpoint.notBefore = Math.max(endpoint.notBefore, now() + retryAfterMs(retryAfter));
     if (status < 400 || !isObject(body) || typeof body.error !== "string") {
       if (TOO_LARGE.includes(status)) return { reason: "the request is too large", isUnknown: false, isFinal: true, status };

@@ -112,8 +112,6 @@ export class Transaction {
     if (writes.pushes.length + writes.keys.length === 0 && !writes.timers) return;
     const send = (conditions: string[], limit?: number) =>
       commitBody(transport, `{"idempotencyKey":${key},${encodeWrites(writes, [], conditions)}}`, limit);
-    // Renewals must not wait for the check.
-    await transport.requireIdempotency();
     await (writes.guards ? Lock.unchanging(writes.guards, send) : send([]));
   }
 

@@ -170,9 +170,4 @@ describe("concurrent commits", limits, () => {
     };
     assert.ok((await forwardAll(t, intercept))("transaction/batch").length > 0);
   });
-
-  test("have a request each with an earlier release", async (t) => {
-    const intercept = ({ path }) => (path.startsWith("transaction/batch") ? refuse(404, { error: "not found", code: "no_such_route" }) : undefined);
-    assert.ok((await forwardAll(t, intercept))("transaction/batch").length > 0);
-  });
 });

@@ -90,7 +90,7 @@ describe("the library's connections", limits, () => {
     const test = direct(t, { urls: "http://a.invalid", fetch: forward });
     await test.client.push(test.queue, 1);
     assert.equal((await work(test, 1))[0].data, 1);
-    assert.deepEqual(targets.map((target) => new URL(target).pathname.split("/")[3]), ["push", "pop", "ack"]);
+    assert.deepEqual(targets.map((target) => new URL(target).pathname.replace("/api/v1", "").split("/")[1]), ["push", "health", "pop", "ack"]);
   });
 
   const through = ["/api/v1/push", "fetch: true"];

@@ -92,12 +92,12 @@ describe("workers", limits, () => {
   });
 
   it("stops during an outage, when its client is closed", async (t) => {
-    const { client, queue, requests } = setup(t, { intercept: () => refuse(503, undefined, { "retry-after": "3600" }) });
+    const { client, queue, to } = setup(t, { intercept: () => refuse(503, undefined, { "retry-after": "3600" }) });
     const running = client.worker(queue, "g", () => {}).run();
-    await until(() => requests.length > 0);
+    await until(() => to("pop").length > 0);
     await client.close();
     await running;
-    assert.equal(requests.length, 1);
+    assert.equal(to("pop").length, 1);
   });
 
   it("receives only matches, with their headers", async (t) => {

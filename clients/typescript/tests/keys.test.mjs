@@ -53,7 +53,7 @@ describe("a key", limits, () => {
   });
 
   it("is never paused or purged with a wider scope", async (t) => {
-    const { client, queue, requests } = setup(t, { intercept: () => Response.json({ raft: { clusterVersion: 9 } }) });
+    const { client, queue, requests } = setup(t, { intercept: () => Response.json({ raft: { kinds: 9 } }) });
     await assert.rejects(client.pauseKey(queue, ""), /invalid key/);
     await assert.rejects(client.purgeKey(queue, "acme", { group: "g" }), /for all groups/);
     for (const wrong of [null, "g", { consumerGroup: "g" }]) await assert.rejects(client.pauseKey(queue, "acme", wrong), /invalid options/);

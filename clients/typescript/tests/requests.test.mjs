@@ -59,10 +59,11 @@ describe("requests", limits, () => {
   });
 
   it("repeats a raw write only if it is idempotent", async (t) => {
-    const { client, queue, requests } = setup(t, { intercept: (request, count) => (count <= 2 ? lose(request) : undefined) });
+    const intercept = (request) => (request.path === "configure" && to("configure").length <= 2 ? lose(request) : undefined);
+    const { client, queue, to } = setup(t, { intercept });
     const call = (idempotent) => client.request("POST", "/api/v1/configure", { body: { queue }, idempotent });
     await assert.rejects(call(undefined), { name: "UnavailableError", mayHaveTakenEffect: true });
-    assert.equal(requests.length, 1);
+    assert.equal(to("configure").length, 1);
     assert.equal((await call(true)).configured, true);
   });
 
@@ -177,7 +178,7 @@ describe("pushes", limits, () => {
   });
 });
 
-describe("an earlier release", limits, () => {
+describe("a cluster whose version is too low", limits, () => {
   it("ends a worker whose commit it refuses, and fails no message", async (t) => {
     const old = () => refuse(400, { error: "upgrade", code: "cluster_version" });
     const { client, queue, to } = setup(t, { intercept: ({ path }) => (path.startsWith("transaction") ? old() : undefined) });

@@ -8,7 +8,6 @@ pub type Get<'a> = &'a dyn Fn(&Request) -> Result<Option<Vec<u8>>, String>;
 
 /// An HTTP request that is safe to repeat.
 #[derive(Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Request {
     /// The method.
     pub method: &'static str,
@@ -50,7 +49,6 @@ impl Request {
 
 /// What one request changes.
 #[derive(Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Change {
     /// For example `limits of queue orders`.
     pub subject: String,
@@ -64,8 +62,6 @@ pub struct Change {
     pub is_sent_again: bool,
     /// The request.
     pub request: Request,
-    /// A request to send instead, which keeps concurrent changes. Earlier releases refuse it with 405.
-    pub patch: Option<Request>,
 }
 
 impl Change {
@@ -89,7 +85,6 @@ impl Change {
             cautions: Vec::new(),
             is_sent_again: false,
             request,
-            patch: None,
         })
     }
 }

@@ -85,7 +85,7 @@ impl Document {
             let Some(stored) = options::fetch(get, &name)? else { continue };
             let mut queue = Queue {
                 options: options::to_file(&stored.options),
-                kafka: stored.topic.as_ref().and_then(topics::Stored::to_file),
+                kafka: stored.topic.as_ref().map(topics::Stored::to_file),
                 groups: groups.to_file(&name)?,
                 ..Queue::default()
             };
@@ -106,22 +106,6 @@ impl Document {
             queues.insert(name, queue);
         }
         Ok(Self { queues, omissions })
-    }
-
-    /// Removes every `start`, for a broker that cannot declare groups.
-    pub fn omit_starts(&mut self) {
-        for (name, queue) in &mut self.queues {
-            if queue.groups.values().any(|group| group.start.is_some()) {
-                self.omissions.push(format!(
-                    "the file omits the start of the groups of queue {name}, because the node's \
-                     release cannot declare groups"
-                ));
-            }
-            queue.groups.retain(|_, group| {
-                (group.start, group.conflation) = (None, None);
-                group.filter.is_some() || group.limits.is_some()
-            });
-        }
     }
 
     /// Describes the parts of the fetched state that the file lacks.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use queen_model::{DeliveryLimits, KeyLimits, Limit, Share};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::{Change, Get, Request};
 
@@ -132,15 +132,6 @@ impl Limits {
         self.over(start.clone()) != self.over(DeliveryLimits::default())
     }
 
-    /// The merge patch. It names the share only where that matters: earlier releases refuse it.
-    fn patch(&self, names_share: bool) -> Value {
-        let mut patch = json!(self);
-        if !names_share && let Some(Value::Object(per_key)) = patch.get_mut("perKey") {
-            per_key.remove("share");
-        }
-        patch
-    }
-
     /// A scope without limits of its own starts from `start`.
     pub(crate) fn plan(
         &self,
@@ -173,8 +164,6 @@ impl Limits {
         let shared_time = own.or(start).is_some_and(|it| it.share == Share::Time);
         let shares_time = after.share == Share::Time;
         let (before, mut after) = (own.map(|own| json!(Self::of(own))), json!(Self::of(&after)));
-        let request = Request::new("PUT", &["limits", queue], Some(after.clone()));
-        let request = request.with("consumerGroup", group);
         // Documents omit the default, and only the fields of `after` are compared.
         if shared_time
             && !shares_time
@@ -185,11 +174,10 @@ impl Limits {
             per_key.insert("share".to_owned(), json!(ShareName::Messages));
             fields.insert("perKey".to_owned(), per_key.into());
         }
-        let patch = self.patch(shared_time || shares_time);
-        let patch = Request::new("PATCH", &["limits", queue], Some(patch))
+        let request = Request::new("PATCH", &["limits", queue], Some(json!(self)))
             .with("consumerGroup", group)
             .with("inherit", (group.is_some() && start.is_none()).then_some("false"));
         let change = Change::between(&subject, (before.as_ref(), &after), request);
-        Ok(change.map(|change| Change { patch: Some(patch), cautions, ..change }))
+        Ok(change.map(|change| Change { cautions, ..change }))
     }
 }

@@ -44,13 +44,10 @@ pub(crate) fn fetch(get: Get<'_>, queue: &str) -> Result<Option<Stored>, String>
         options: Map<String, Value>,
         #[serde(default)]
         retry_policy: Map<String, Value>,
-        #[serde(default)]
-        kafka_topic: bool,
-        #[serde(default)]
-        kafka: topics::Stored,
+        kafka: Option<topics::Stored>,
     }
     let request = Request::get(&["resources", "queues", queue]).with("limit", Some("1"));
-    let Some(Detail { namespace, task, mut options, retry_policy, kafka_topic, kafka }) =
+    let Some(Detail { namespace, task, mut options, retry_policy, kafka }) =
         request.read_if_found(get)?
     else {
         return Ok(None);
@@ -69,7 +66,7 @@ pub(crate) fn fetch(get: Get<'_>, queue: &str) -> Result<Option<Stored>, String>
         }
     }
     let options = merged(&StoredOptions::default(), &options)?;
-    Ok(Some(Stored { options, topic: kafka_topic.then_some(kafka) }))
+    Ok(Some(Stored { options, topic: kafka }))
 }
 
 /// The preset, and what differs from it.
@@ -143,7 +140,7 @@ fn checked(name: &str, value: &Value) -> Result<&'static str, String> {
     let (fits, kind) = match option.value(&StoredOptions::default()) {
         OptionValue::Boolean(_) => (value.is_boolean(), "true or false"),
         OptionValue::Number(_) => (value.is_number(), "a number, without quotes or a unit"),
-        _ => (value.is_string(), "a string"),
+        OptionValue::Text(_) => (value.is_string(), "a string"),
     };
     if !fits {
         return Err(format!("{name} must be {kind}"));

@@ -6,7 +6,6 @@ use serde_json::json;
 use crate::{Change, Request, options};
 
 const PARTITIONS_MAX: u32 = 10_000;
-const UNKNOWN: &str = "the node does not show the number of partitions: upgrade it";
 /// The topic configs that the queue's options carry.
 const IN_OPTIONS: [&str; 4] =
     ["retention.ms", "retention.bytes", "delete.retention.ms", "min.compaction.lag.ms"];
@@ -17,25 +16,20 @@ pub(crate) struct Topic {
     partitions: u32,
 }
 
-/// A topic as the broker shows it. Earlier releases show neither field.
-#[derive(Default, Deserialize)]
+/// A topic as the broker shows it.
+#[derive(Deserialize)]
 pub(crate) struct Stored {
-    partitions: Option<u32>,
+    partitions: u32,
     configs: Vec<String>,
 }
 
 impl Stored {
-    pub(crate) fn to_file(&self) -> Option<Topic> {
-        self.partitions.map(|partitions| Topic { partitions })
+    pub(crate) fn to_file(&self) -> Topic {
+        Topic { partitions: self.partitions }
     }
 
     /// Describes the settings that a file cannot have.
     pub(crate) fn omission(mut self, queue: &str) -> Option<String> {
-        if self.partitions.is_none() {
-            return Some(format!(
-                "the file omits that {queue} is a Kafka topic, because {UNKNOWN}"
-            ));
-        }
         self.configs.retain(|name| !IN_OPTIONS.contains(&&**name));
         let names = self.configs.join(", ");
         (!names.is_empty()).then(|| {
@@ -53,8 +47,7 @@ impl Topic {
     ) -> Result<Option<Change>, String> {
         let subject = format!("Kafka topic {queue}");
         let topic = stored.as_ref().and_then(|it| it.topic.as_ref());
-        let before = topic.map(|it| it.to_file().ok_or_else(|| format!("{subject}: {UNKNOWN}")));
-        let before = before.transpose()?;
+        let before = topic.map(Stored::to_file);
         // A Kafka client can create the topic, with its own number, until the queue exists.
         let is_sent_again = stored.is_none();
         let risk = match (&before, stored) {

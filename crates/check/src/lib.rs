@@ -17,7 +17,6 @@ use serde::de::DeserializeOwned;
 use members::Members;
 pub use report::Report;
 use report::Severity;
-#[doc(hidden)]
 pub use shell::quoted;
 
 /// The body of a successful response, or why there is none.
@@ -25,7 +24,6 @@ pub type Response = Result<Vec<u8>, String>;
 
 /// What the command has learned from the broker.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Observed {
     /// The response of `GET /api/v1/system/settings`.
     pub settings: Response,

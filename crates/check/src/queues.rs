@@ -29,8 +29,7 @@ struct Options {
     retention_enabled: bool,
     retention_seconds: i64,
     completed_retention_seconds: i64,
-    /// An older node does not have this option.
-    consumed_retention_seconds: Option<i64>,
+    consumed_retention_seconds: i64,
     max_wait_time_seconds: i64,
     retention_bytes: u64,
     compaction: bool,
@@ -115,7 +114,7 @@ pub(crate) fn check(observed: &Observed, report: &mut Report) {
 impl Options {
     fn removes_consumed(&self) -> bool {
         self.retention_enabled && self.completed_retention_seconds > 0
-            || self.consumed_retention_seconds.is_some_and(|seconds| seconds > 0)
+            || self.consumed_retention_seconds > 0
     }
 
     fn removes_messages(&self) -> bool {

@@ -33,7 +33,6 @@ fn with_flags<'a>(words: &str, flags: impl Iterator<Item = &'a (&'static str, St
 }
 
 /// A text as one word of a shell.
-#[doc(hidden)]
 pub fn quoted(text: &str) -> String {
     if text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.,:/@".contains(&byte)) {
         return text.to_owned();

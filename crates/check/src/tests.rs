@@ -84,7 +84,7 @@ fn what_could_not_be_read_never_passes() {
     seen.other_urls = vec![("standby".into(), observed(&[member(2)]).settings)];
     assert_eq!(summary(&seen), "4 unchecked:url");
     seen.settings = Err("no such route".into());
-    seen.queues = Ok(br#"{"queues":[{"name":"of an old node"}]}"#.into());
+    seen.queues = Ok(br#"{"queues":[{"name":"incomplete"}]}"#.into());
     assert_eq!(summary(&seen), "4 unchecked:members unchecked:queues");
     seen.serves_without_token = true;
     assert!(summary(&seen).starts_with("3 critical:authentication"));

@@ -13,8 +13,6 @@ use crate::output::{Output, print_line};
 use crate::{counted, escape, input, note, retry};
 
 const FILE_BYTES_MAX: u64 = 64 << 20;
-/// A node that supports this cluster version can declare groups.
-const DECLARATIONS_VERSION: u64 = 11;
 
 /// The arguments of `queen apply`.
 #[derive(Debug, clap::Args)]
@@ -58,12 +56,7 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
         reply => reply.map(|reply| Some(reply.into_body())).map_err(|error| error.text),
     };
     let Some(document) = document else {
-        let mut document = Document::fetch(&get).map_err(Failure::said)?;
-        // The printed file must apply to the release that it came from.
-        if lacks_declarations(&node) {
-            document.omit_starts();
-        }
-        return print(&document);
+        return print(&Document::fetch(&get).map_err(Failure::said)?);
     };
     let changes = document.plan(&get).map_err(Failure::said)?;
     warn(&document.warnings(&get));
@@ -83,10 +76,8 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
     }
     for (done, change) in changes.iter().enumerate() {
         send(&node, change).map_err(|error| {
-            let is_old = error.status == Some(405) || error.status == Some(404) && !error.is_missing();
-            let advice = if is_old { " (upgrade all nodes first)" } else { "" };
             Failure::said(format!(
-                "{}: {}{advice}; applied {done} of {count}, and another run continues with the rest",
+                "{}: {}; applied {done} of {count}, and another run continues with the rest",
                 change.subject, error.text
             ))
         })?;
@@ -120,22 +111,8 @@ fn warn(warnings: &[String]) {
     }
 }
 
-/// False if the node does not tell its version, for example behind a proxy.
-fn lacks_declarations(node: &Node) -> bool {
-    let reply = node.call(&Call::get(&["health"])).ok();
-    let health = reply.and_then(|reply| reply.read::<serde_json::Value>().ok());
-    let version = health.and_then(|health| health.pointer("/raft/kinds")?.as_u64());
-    version.is_some_and(|version| version < DECLARATIONS_VERSION)
-}
-
 fn send(node: &Node, change: &Change) -> Result<(), CallError> {
-    let send = |request| retry::patiently(|| node.call(&Call::of(request))).map(drop);
-    match change.patch.as_ref().map(send) {
-        Some(Err(error)) if error.status == Some(405) => note(crate::limits::NOT_ATOMIC),
-        Some(result) => return result,
-        None => {}
-    }
-    send(&change.request)
+    retry::patiently(|| node.call(&Call::of(&change.request))).map(drop)
 }
 
 fn read(path: &Path) -> Result<Document, Failure> {

@@ -66,7 +66,7 @@ const PACKED: [&str; 8] = ["tgz", "gz", "zst", "tzst", "xz", "bz2", "zip", "lz4"
 const EXIT_DAMAGE: u8 = 3;
 
 pub(super) fn run(args: &Args) -> Result<ExitCode, Failure> {
-    let node = Node::new(&args.connection)?;
+    let node = Node::of_any_release(&args.connection)?;
     if let Some(count) = args.keep {
         return rotation::run(&node, &args.to, count.into());
     }

@@ -55,7 +55,9 @@ fn observe(connection: &Connection) -> Result<Observed, Failure> {
     let node = Node::new(connection)?;
     let listing = Call::get(&["api", "v1", "resources", "queues"]);
     let queues = match node.call(&listing) {
-        Err(error) if error.status == Some(401) || node.health().is_err() => {
+        Err(error)
+            if error.status == Some(401) || error.needs_upgrade() || node.health().is_err() =>
+        {
             return Err(error.into());
         }
         queues => queues,

@@ -82,7 +82,7 @@ fn node_id() -> RangedU64ValueParser {
 }
 
 pub(crate) fn run(args: &Args) -> Result<(), Failure> {
-    let mut node = Node::new(&args.connection)?;
+    let mut node = Node::of_any_release(&args.connection)?;
     if !matches!(args.action, Action::Status { .. } | Action::Wait(_) | Action::Locate { .. }) {
         crate::standby::require_one_cluster(&node)?;
     }

@@ -23,7 +23,6 @@ const QUEUE_MODE: &str = "__QUEUE_MODE__";
 
 /// Commands that stop and restart deliveries.
 #[derive(Debug, clap::Subcommand)]
-#[non_exhaustive]
 pub enum DeliveryCommand {
     /// Stop deliveries from a queue, to a group, or from a key or a partition. Pushes continue.
     #[command(after_help = "Examples:

@@ -206,8 +206,8 @@ fn repeats<'a>(
         let call = Call::get(&["api", "v1", "consumer-groups", group, "queues", queue, "consumed"]);
         match node.call(&narrow(call)) {
             Ok(reply) => count += reply.read::<Consumed>()?.messages,
-            // Earlier releases do not have the route.
-            Err(error) if error.is_overloaded() || matches!(error.status, Some(403 | 404)) => {
+            // The count is only advice, and a narrow token may not read it.
+            Err(error) if error.is_overloaded() || error.is_forbidden() || error.is_missing() => {
                 return Ok(ANY_REPEATS.to_owned());
             }
             Err(error) => return Err(error.into()),

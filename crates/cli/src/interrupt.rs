@@ -39,7 +39,6 @@ fn lock() -> MutexGuard<'static, Actions> {
 /// Keeps an action ready for a signal. Once the action has begun, dropping this does not return.
 #[derive(Debug)]
 #[must_use]
-#[non_exhaustive]
 pub struct OnSignal(u64);
 
 impl OnSignal {

@@ -15,7 +15,6 @@ use crate::{ended, escape, names, note, retry};
 
 /// The command that looks up a job.
 #[derive(Debug, clap::Subcommand)]
-#[non_exhaustive]
 pub enum JobCommand {
     /// Show what happened to a job: its state for each group, and its timeline.
     Job(Args),

@@ -19,7 +19,6 @@ use crate::{ended, note};
 
 /// Commands about keys and their limits.
 #[derive(Debug, clap::Subcommand)]
-#[non_exhaustive]
 pub enum LimitsCommand {
     /// Limit the rate and the concurrency of deliveries, share them between keys, and cap backlogs.
     #[command(subcommand)]
@@ -34,7 +33,6 @@ pub enum LimitsCommand {
 
 /// The subcommands of `queen limits`.
 #[derive(Debug, clap::Subcommand)]
-#[non_exhaustive]
 pub enum Action {
     /// Change the given limits, and keep the others.
     Set(Box<Set>),
@@ -202,36 +200,9 @@ impl Scope {
 
     /// Sends a merge patch, and prints the resulting limits.
     fn patch(&self, node: &Node, patch: &Map<String, Value>) -> Result<(), Failure> {
-        let mut reply = node.call(&self.call(|path| Call::patch(path, patch))?);
-        if reply.as_ref().is_err_and(|error| error.status == Some(405)) {
-            note(NOT_ATOMIC);
-            let mut limits = self.current(node)?;
-            merge(&mut limits, patch)?;
-            reply = node.call(&self.call(|path| Call::put(path, &limits))?);
-        }
+        let reply = node.call(&self.call(|path| Call::patch(path, patch))?);
         print_json(reply.map_err(CallError::into_write_failure)?.read()?)
     }
-}
-
-pub(crate) const NOT_ATOMIC: &str = "warning: the node or its leader runs an earlier release, or a \
-    proxy refuses PATCH, so the limits are replaced whole: a concurrent change can be lost";
-
-/// Applies a merge patch, and drops the objects that it empties.
-fn merge(target: &mut Map<String, Value>, patch: &Map<String, Value>) -> Result<(), Failure> {
-    for (name, value) in patch {
-        let is_removed = if let Value::Object(inner) = value {
-            let section = section(target, name)?;
-            merge(section, inner)?;
-            section.is_empty()
-        } else {
-            target.insert(name.clone(), value.clone());
-            value.is_null()
-        };
-        if is_removed {
-            target.remove(name);
-        }
-    }
-    Ok(())
 }
 
 fn print_json(document: &RawValue) -> Result<(), Failure> {

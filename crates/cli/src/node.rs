@@ -5,6 +5,7 @@ mod body;
 mod call;
 mod error;
 mod health;
+mod release;
 mod split;
 mod tls;
 mod transport;
@@ -28,6 +29,8 @@ pub(super) use split::{Cut, Parts};
 use tls::TlsFiles;
 use transport::{Http, NodeTransport};
 
+const URL_FLAG: &str = "--url, QUEEN_URL";
+
 /// Connection options, accepted before or after a subcommand.
 #[derive(Debug, clap::Args)]
 pub(super) struct Connection {
@@ -47,6 +50,17 @@ pub(super) struct Connection {
 }
 
 impl Connection {
+    fn urls(&self) -> &str {
+        Some(bare(&self.url)).filter(|it| !it.is_empty()).unwrap_or(address::DEFAULT)
+    }
+
+    fn http(&self, flag: &str, urls: &str, token: Option<&Token>) -> Result<Http, Failure> {
+        let urls = address::list(flag, urls)?;
+        let token = token.or(self.token.as_ref()).filter(|token| !token.0.is_empty());
+        let http = Http::new(urls, &self.tls, token.map(header).transpose()?)?;
+        Ok(http.with_tenant(self.tenant.clone()))
+    }
+
     /// The UUID of the tenant that the user has named.
     pub(super) fn tenant(&self) -> Option<&str> {
         self.tenant.as_deref()
@@ -125,25 +139,27 @@ pub(super) struct Node {
 
 impl Node {
     /// With several URLs or a tenant, this asks for the nodes' health. Otherwise nothing is sent yet.
+    /// A call fails if its node is older than 0.7.0.
     ///
     /// # Errors
     /// A URL or the token is invalid, a certificate for https is missing or invalid, or a node might
     /// ignore the tenant.
     pub(super) fn new(connection: &Connection) -> Result<Self, Failure> {
-        let node = Self::of_any_release(connection)?;
-        if connection.tenant.is_some() && !node.health()?.obeys_named_tenants() {
-            return Err(Failure::said(
-                "--tenant needs cluster version 10 for this command: upgrade every node, or use a token of that tenant",
-            ));
+        let node = Self::for_tenant_routes(connection)?;
+        if connection.tenant.is_some() {
+            node.require_version("--tenant")?;
         }
         Ok(node)
     }
 
-    /// Like [`Node::new`], for quotas, exports and imports, whose tenant every release obeys.
+    /// For quotas, exports and imports. No node ignores their tenant, so its version may be hidden.
+    pub(super) fn for_tenant_routes(connection: &Connection) -> Result<Self, Failure> {
+        Self::ranked(connection.http(URL_FLAG, connection.urls(), None)?.refusing_old_nodes())
+    }
+
+    /// For the commands that an upgrade needs.
     pub(super) fn of_any_release(connection: &Connection) -> Result<Self, Failure> {
-        let urls =
-            Some(bare(&connection.url)).filter(|it| !it.is_empty()).unwrap_or(address::DEFAULT);
-        Self::other(connection, ("--url, QUEEN_URL", urls), None)
+        Self::ranked(connection.http(URL_FLAG, connection.urls(), None)?)
     }
 
     /// The nodes whose URLs the user gave with `flag`. They get the same certificates, and by default the same token.
@@ -152,13 +168,16 @@ impl Node {
     /// As [`Node::new`].
     pub(super) fn other(
         connection: &Connection,
-        (flag, urls): (&str, &str),
+        flag: &str,
+        urls: &str,
         token: Option<&Token>,
     ) -> Result<Self, Failure> {
-        let urls = address::list(flag, urls)?;
-        let token = token.or(connection.token.as_ref()).filter(|token| !token.0.is_empty());
-        let http = Http::new(urls, &connection.tls, token.map(header).transpose()?)?;
-        let mut http = Arc::new(http.with_tenant(connection.tenant.clone()));
+        Self::ranked(connection.http(flag, urls, token)?.refusing_old_nodes())
+    }
+
+    /// Begins with the best node of a list.
+    fn ranked(http: Http) -> Result<Self, Failure> {
+        let mut http = Arc::new(http);
         let runtime = Arc::new(Runtime::start()?);
         if http.is_list() {
             let ranked = runtime.handle.block_on(health::rank(Arc::clone(&http)));
@@ -278,6 +297,26 @@ impl Node {
 
     /// As [`Node::health`], with a timeout.
     pub(super) fn health_within(&self, timeout: Duration) -> Result<Health, CallError> {
+        let body = self.health_body(timeout)?;
+        serde_json::from_slice(&body).map_err(|error| {
+            let reason = format!("invalid /health response: {error}");
+            let text = format!("{} returned an {reason}", self.url());
+            CallError { text, reason, ..CallError::default() }
+        })
+    }
+
+    /// For a flag that an old node would ignore: fails also if the node's version is hidden.
+    pub(super) fn require_version(&self, flag: &str) -> Result<(), Failure> {
+        let (body, url) = (self.health_body(call::TIMEOUT)?, self.url());
+        if release::shows_version(url, &body).map_err(|error| self.failed(error))? {
+            return Ok(());
+        }
+        Err(Failure::said(format!(
+            "{flag} needs the broker's version, but {url}/health shows none"
+        )))
+    }
+
+    fn health_body(&self, timeout: Duration) -> Result<Vec<u8>, CallError> {
         let (http, request) = (Arc::clone(&self.http), Call::get(&["health"]).request);
         let response =
             self.runtime.run(async move { http.exchange(http.url(), &request, timeout).await });
@@ -285,11 +324,7 @@ impl Node {
         if response.status() == 400 {
             return Err(self.failed(error::of_status(self.url(), 400, response.body(), false)));
         }
-        serde_json::from_slice(response.body()).map_err(|error| {
-            let reason = format!("invalid /health response: {error}");
-            let text = format!("{} returned an {reason}", self.url());
-            CallError { text, reason, ..CallError::default() }
-        })
+        Ok(response.into_body())
     }
 
     fn try_request(&self, call: &Call) -> Result<Vec<u8>, Error> {

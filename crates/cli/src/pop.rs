@@ -92,11 +92,6 @@ pub(super) fn run(args: &Args) -> Result<(), Failure> {
         let read = |row| Ok(Popped { row, fields: reply.part(row)? });
         let messages = rows.into_iter().map(read).collect::<Result<Vec<_>, Failure>>()?;
         if !messages.is_empty() {
-            if args.filter.is_some() && !filtered {
-                return Err(Failure::said(
-                    "the broker ignored --where, and created or used the group without a filter: upgrade it, and give the filter to a new group",
-                ));
-            }
             print(args, &messages)?;
             return if args.keep { Ok(()) } else { settle(args, &node, &messages) };
         }

@@ -22,7 +22,6 @@ const POLL_EVERY: Duration = Duration::from_millis(500);
 
 /// Commands that remove or restore one customer's work.
 #[derive(Debug, clap::Subcommand)]
-#[non_exhaustive]
 pub enum RemovalCommand {
     /// Cancel one message for all groups.
     Cancel(Cancel),
@@ -335,7 +334,7 @@ fn quota(args: &Quota) -> Result<(), Failure> {
         bytes: u64,
         partitions: u64,
     }
-    let (node, path) = (Node::of_any_release(&args.connection)?, ["api", "v1", "quota"]);
+    let (node, path) = (Node::for_tenant_routes(&args.connection)?, ["api", "v1", "quota"]);
     let call = |call: Call| -> Result<Used, Failure> { node.call(&call)?.read() };
     let mut used = call(if args.delete { Call::delete(&path) } else { Call::get(&path) })?;
     if args.max_bytes.or(args.max_partitions).is_some() {

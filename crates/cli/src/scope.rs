@@ -37,17 +37,17 @@ impl ScopeArgs {
             .find_map(|(name, value)| Some((name, value.as_deref()?)))
     }
 
-    /// Earlier releases ignore a key or a prefix, and would act on the whole queue.
+    /// An old node ignores a key or a prefix, and would act on the whole queue.
     pub(crate) fn require_support(&self, node: &Node) -> Result<(), Failure> {
         match self.prefix {
-            Some(_) => require_key_scopes(node),
+            Some(_) => node.require_version("--prefix"),
             None => self.require_key_support(node),
         }
     }
 
     /// For the routes that have always taken a prefix.
     pub(crate) fn require_key_support(&self, node: &Node) -> Result<(), Failure> {
-        self.key.as_ref().map_or(Ok(()), |_| require_key_scopes(node))
+        self.key.as_ref().map_or(Ok(()), |_| node.require_version("--key"))
     }
 
     /// Points out a key that may be misspelled. The command still succeeds.
@@ -83,15 +83,6 @@ impl ScopeArgs {
         let group = group.map(|name| format!(" for group {name}")).unwrap_or_default();
         format!("{partitions}queue {queue}{group}")
     }
-}
-
-fn require_key_scopes(node: &Node) -> Result<(), Failure> {
-    if node.health()?.has_key_scopes() {
-        return Ok(());
-    }
-    Err(Failure::said(
-        "--key and --prefix need cluster version 10 for this command: upgrade every node",
-    ))
 }
 
 impl Display for ScopeArgs {

@@ -10,7 +10,7 @@ use serde_json::value::RawValue;
 
 use crate::failure::Failure;
 use crate::keys::{job_time, percent};
-use crate::node::{Call, Connection, Node, Reply};
+use crate::node::{Call, Connection, Node};
 use crate::output::Output;
 use crate::table::Column::{Number, Text};
 use crate::table::{Table, or_dash};
@@ -21,7 +21,6 @@ const INCOMPLETE: u8 = 4;
 
 /// Commands about the state of the work.
 #[derive(Debug, clap::Subcommand)]
-#[non_exhaustive]
 pub enum StatusCommand {
     /// Say whether the work gets done, and what needs attention.
     Status(Args),
@@ -104,27 +103,12 @@ struct QueueState {
     job_seconds: Option<f64>,
 }
 
-/// An older node lacks the routes of both commands.
-fn ask(node: &Node, call: &Call) -> Result<Reply, Failure> {
-    match node.call(call) {
-        Err(error) if error.status == Some(404) => {
-            let mut others = node.urls().filter(|_| node.is_list());
-            others.find_map(|url| node.only(url).ok()?.call(call).ok()).ok_or_else(|| {
-                Failure::said(
-                    "the broker is older than this command: use `queen lag`, or upgrade it",
-                )
-            })
-        }
-        reply => Ok(reply?),
-    }
-}
-
 fn status(args: &Args) -> Result<ExitCode, Failure> {
     let node = Node::new(&args.connection)?;
     let call = Call::get(&["api", "v1", "resources", "findings"])
         .query_some("queue", args.queue.as_ref())
         .query("queues", true);
-    let reply = ask(&node, &call)?;
+    let reply = node.call(&call)?;
     let report: Report = reply.read()?;
     let is_complete = report.incomplete_reason.is_none();
     if is_complete && report.queues.is_empty() {

@@ -104,15 +104,15 @@ struct Set {
 }
 
 #[derive(Clone, Debug)]
-struct Due {
-    delay_ms: u64,
-    /// The time, if one was given in place of a delay.
-    at: Option<String>,
+enum Due {
+    Delay { ms: u64 },
+    At(String),
 }
 
 fn due(text: &str) -> Result<Due, String> {
-    let at = queen_time::parse(text).map(|_| text.to_owned());
-    Ok(Due { delay_ms: time::millis_until(text)?, at })
+    // It also refuses a time in the past.
+    let ms = time::millis_until(text)?;
+    Ok(queen_time::parse(text).map_or(Due::Delay { ms }, |_| Due::At(text.to_owned())))
 }
 
 #[derive(Debug, clap::Args)]
@@ -213,25 +213,12 @@ fn set(node: &Node, args: &Set) -> Result<(), Failure> {
     {
         note(&format!("warning: queue {queue} does not exist yet: {advice}"));
     }
-    let reply = match &args.due {
-        None => {
-            node.call(&request(&[("cron", json!(args.cron)), ("timezone", json!(args.timezone))])?)
-        }
-        Some(Due { delay_ms, at }) => {
-            let exact = at.as_ref().map(|at| request(&[("deliverAt", json!(at))])).transpose()?;
-            match exact.map(|call| node.call(&call)) {
-                // Earlier releases take only a delay.
-                Some(reply)
-                    if !reply.as_ref().is_err_and(|error| {
-                        error.reason.contains("deliverAt is not supported")
-                    }) =>
-                {
-                    reply
-                }
-                _ => node.call(&request(&[("delayMs", json!(delay_ms))])?),
-            }
-        }
+    let call = match &args.due {
+        None => request(&[("cron", json!(args.cron)), ("timezone", json!(args.timezone))]),
+        Some(Due::Delay { ms }) => request(&[("delayMs", json!(ms))]),
+        Some(Due::At(time)) => request(&[("deliverAt", json!(time))]),
     };
+    let reply = node.call(&call?);
     let Response { results: [outcome] } = reply.map_err(CallError::into_write_failure)?.read()?;
     let due = outcome.deliver_at.map(|time| format!(" for {time}")).unwrap_or_default();
     print_line(&format!("{} timer {key}{due}", outcome.status))

@@ -17,7 +17,6 @@ use crate::{counted, ended, escape, note};
 
 /// Commands about disk space and memory.
 #[derive(Debug, clap::Subcommand)]
-#[non_exhaustive]
 pub enum UsageCommand {
     /// Show a node's disk and memory by queue, what holds each part, and the command that frees it.
     Usage(UsageArgs),

@@ -175,7 +175,7 @@ impl Client {
     }
 
     /// Calls any route, and returns the body unparsed. It tries each URL at most once, for up to `timeout`, and does not pause:
-    /// the caller decides whether to repeat the call.
+    /// the caller decides whether to repeat the call. It does not check the broker's release.
     pub async fn try_request(
         &self,
         request: &Request,

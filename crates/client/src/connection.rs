@@ -6,6 +6,7 @@ mod node;
 mod probe;
 #[cfg(test)]
 mod tests;
+mod version;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -40,8 +41,6 @@ pub(crate) struct Connection {
     route: Mutex<Route>,
     /// For each URL, ends its attempts when a probe has found a better node.
     departures: Vec<Notify>,
-    /// Set once a node has shown that it knows idempotency keys.
-    pub(crate) has_idempotency: tokio::sync::OnceCell<()>,
     /// Whether the response to the latest poll said so.
     pub(crate) can_end_polls: AtomicBool,
     pub(crate) background: Background,
@@ -105,7 +104,8 @@ enum Mode {
     Shortened,
     /// Like `Shortened`, and no response moves or pauses the client either.
     Aside,
-    /// Its caller has chosen the timeout, so it is never overdue, and no probe ends it.
+    /// Its caller has chosen the timeout, so it is never overdue, and no probe ends it. It goes
+    /// to a node of any release.
     Unwatched,
 }
 
@@ -134,7 +134,7 @@ impl Connection {
             nodes,
             failures: 0,
         });
-        let (tokens, has_idempotency, can_end_polls, background) = Default::default();
+        let (tokens, can_end_polls, background) = Default::default();
         Ok(Arc::new_cyclic(|this| {
             let this = this.clone();
             Self {
@@ -145,7 +145,6 @@ impl Connection {
                 tokens,
                 route,
                 departures,
-                has_idempotency,
                 can_end_polls,
                 background,
             }
@@ -319,6 +318,13 @@ impl Connection {
     ) -> Result<T, Error> {
         let timeout = request.timeout_max.map_or(timeout, |most| most.min(timeout));
         let calls_before = self.tokens.calls();
+        let needs_check = |index| {
+            mode != Mode::Unwatched
+                && request.path != ["health"]
+                && self.needs_check(index, request.version_check)
+        };
+        // The node whose version this attempt has checked, and when the time of both requests ends.
+        let mut checked: Option<(usize, Moment)> = None;
         loop {
             let token = match &self.options.token {
                 Some(callback) => Some(self.tokens.get(callback, timeout).await?),
@@ -328,9 +334,22 @@ impl Connection {
             let url = self.urls.get(index).map_or("", String::as_str);
             let text = token.as_ref().map(|token| &*token.text);
             let reported = Reported::default();
+            let rest = checked.take().filter(|(at, _)| *at == index).map(|(_, end)| end);
+            let timeout = rest.map_or(timeout, |end| end.remaining().max(timeout / 10));
             let attempt = Attempt { url, token: text, request, timeout, reported: &reported };
             let timeout_at = Moment::now().plus(timeout);
-            let body = self.send_watched(index, attempt, mode).await;
+            let body = if rest.is_none() && needs_check(index) {
+                match Box::pin(self.check_version(index, attempt, mode)).await {
+                    // The request may have been withdrawn meanwhile.
+                    Ok(()) => {
+                        checked = Some((index, timeout_at));
+                        continue;
+                    }
+                    Err(error) => Err(error),
+                }
+            } else {
+                self.send_watched(index, attempt, mode).await
+            };
             if request.headers.iter().any(|(name, _)| *name == POLL_ID_HEADER) {
                 self.can_end_polls.store(reported.can_end_polls.into_inner(), Ordering::Relaxed);
             }
@@ -340,6 +359,10 @@ impl Connection {
             let error = match body.and_then(&read) {
                 Ok(response) => {
                     lock(&self.route).failures = 0;
+                    if rest.is_some() {
+                        // The node is up, so no outage has kept `/health` from showing a version.
+                        self.record_check(index, request.version_check);
+                    }
                     return Ok(response);
                 }
                 Err(error) => error,

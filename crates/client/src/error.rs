@@ -136,11 +136,6 @@ impl Error {
     pub(crate) fn is_about_content(&self) -> bool {
         matches!(self.kind, ErrorKind::Invalid | ErrorKind::Forbidden)
     }
-
-    /// Whether the broker may be too old to have the route.
-    pub(crate) fn is_unknown_route(&self) -> bool {
-        matches!(self.status, Some(404 | 405))
-    }
 }
 
 /// Joins the texts of an error and its sources.

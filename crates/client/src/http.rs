@@ -140,7 +140,8 @@ impl HttpTransport {
         if status.is_success() {
             return Ok(body);
         }
-        Err(Error { retry_after, ..refusal(url, status.as_u16(), &body) })
+        let body = attempt.reported.refusal_body.get_or_init(|| body);
+        Err(Error { retry_after, ..refusal(url, status.as_u16(), body) })
     }
 
     fn log_warnings(&self, headers: &HeaderMap) {

@@ -10,10 +10,8 @@ use crate::clock::Moment;
 use crate::error::Error;
 use crate::new_id;
 use crate::transaction::set;
-use crate::transport::Request;
+use crate::transport::{Request, VersionCheck};
 
-/// The cluster version that added the field `key` to pauses.
-const KEY_SCOPE_VERSION: u64 = 10;
 /// How long the check of the separator may delay a call that has succeeded.
 const CHECK_TIME: Duration = Duration::from_secs(5);
 
@@ -90,7 +88,7 @@ pub enum Share {
     /// The delivered messages.
     #[default]
     Messages,
-    /// The workers' time. It needs cluster version 12.
+    /// The workers' time.
     Time,
 }
 
@@ -334,13 +332,11 @@ impl<'a> KeyScope<'a> {
     async fn set_pause(self, route: &str) -> Result<(), Error> {
         self.check()?;
         let connection = &self.client.connection;
-        // An older node would ignore the key, and act on the whole queue.
-        connection.require_version("/raft/clusterVersion", KEY_SCOPE_VERSION).await?;
         let mut body = json!({"queue": self.queue, "key": self.key});
         if let Some(group) = self.group {
             set(&mut body, "consumerGroup", group);
         }
-        let request = Request::post(&[route]).json(&body);
+        let request = Request::post(&[route]).json(&body).checking(VersionCheck::Strict);
         let is_complete = |response: &Value| response.get("paused").is_some();
         connection.call_until(connection.deadline(), &request, is_complete).await.map(drop)
     }

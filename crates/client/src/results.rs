@@ -204,7 +204,7 @@ impl Results {
                     return failures;
                 }
                 Err(error) if error.is_about_content() => asks_again = false,
-                // An earlier release lacks the route. The read of the keys reports an outage or a bad token.
+                // The read of the keys reports an outage or a bad token.
                 Err(error) => tracing::debug!("cannot read outcomes: {error}"),
             }
         }

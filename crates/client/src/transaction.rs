@@ -18,11 +18,8 @@ use crate::locks::{Held, Lock};
 use crate::middleware::Chain;
 use crate::push::{Push, not_json};
 use crate::timers::{self, When};
-use crate::transport::Request;
+use crate::transport::{Request, VersionCheck};
 use crate::{clock, new_id};
-
-/// The cluster version that added `idempotencyKey`.
-const IDEMPOTENCY_VERSION: u64 = 8;
 
 /// Pushes, key writes and timers that take effect together or not at all. An invalid argument fails the commit.
 #[derive(Clone, Debug, Default)]
@@ -314,33 +311,11 @@ impl Connection {
         &self,
         mut transaction: Transaction,
     ) -> Result<Vec<T>, Error> {
-        let check = || self.has_idempotency.get_or_try_init(|| self.require_idempotency());
         let timeout_max = transaction.attempt_max();
-        if timeout_max.is_some() {
-            // Renewals must not wait for the check.
-            check().await?;
-        }
         let _turns = transaction.fix_guards().await;
         let body = transaction.into_body(None, Some(new_id()))?;
         let request = Request { timeout_max, ..Request::post(&["transaction"]).text(body) };
-        check().await?;
-        self.call::<Response<T>>(&request).await?.into_results()
-    }
-
-    /// Refuses a broker that would ignore an idempotency key, and so commit a repeated transaction twice.
-    async fn require_idempotency(&self) -> Result<(), Error> {
-        self.require_version("/raft/kinds", IDEMPOTENCY_VERSION).await
-    }
-
-    /// `field` is the JSON pointer to a version in `/health`.
-    pub(crate) async fn require_version(&self, field: &str, version: u64) -> Result<(), Error> {
-        let health = self.call::<Value>(&Request::health()).await;
-        let health = health.map_err(|error| Error { may_have_taken_effect: false, ..error })?;
-        if health.pointer(field).and_then(Value::as_u64) >= Some(version) {
-            return Ok(());
-        }
-        let text = format!("this write needs cluster version {version}: upgrade every node first");
-        Err(Error { code: Some("cluster_version".to_owned()), ..Error::invalid(text) })
+        self.call::<Response<T>>(&request.checking(VersionCheck::Strict)).await?.into_results()
     }
 }
 

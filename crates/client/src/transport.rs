@@ -2,8 +2,8 @@
 
 use std::fmt::Display;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
 use serde_json::Value;
@@ -51,6 +51,10 @@ pub(crate) struct Reported {
     pub(crate) can_end_polls: AtomicBool,
     /// The bytes of both bodies so far. Only the default transport counts them.
     pub(crate) transferred: Arc<AtomicU64>,
+    /// The body of a response that is not a success. Only the default transport keeps it.
+    pub(crate) refusal_body: OnceLock<Vec<u8>>,
+    /// Whether the client has ended the attempt, to use another node.
+    pub(crate) is_left: AtomicBool,
 }
 
 impl Attempt<'_> {
@@ -64,6 +68,17 @@ impl Attempt<'_> {
     pub fn report_can_end_polls(&self) {
         self.reported.can_end_polls.store(true, Ordering::Relaxed);
     }
+}
+
+/// What a request needs to know about its node. Each level includes the previous one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum VersionCheck {
+    #[default]
+    None,
+    /// It passes also if `/health` shows no version, as behind some proxies.
+    Lenient,
+    /// For a request with which an old node would do harm.
+    Strict,
 }
 
 /// A request to the HTTP API.
@@ -86,6 +101,7 @@ pub struct Request {
     pub(crate) timeout_max: Option<Duration>,
     /// How long the broker may hold it.
     pub(crate) poll_length: Duration,
+    pub(crate) version_check: VersionCheck,
 }
 
 impl Request {
@@ -104,6 +120,7 @@ impl Request {
             is_repeatable: false,
             timeout_max: None,
             poll_length: Duration::ZERO,
+            version_check: VersionCheck::Lenient,
         }
     }
 
@@ -137,6 +154,10 @@ impl Request {
 
     pub(crate) fn text(self, body: String) -> Self {
         Self { body: Some(body.into_bytes()), ..self }
+    }
+
+    pub(crate) fn checking(self, version_check: VersionCheck) -> Self {
+        Self { version_check, ..self }
     }
 
     pub(crate) fn with_some(self, name: &'static str, value: Option<impl Display>) -> Self {

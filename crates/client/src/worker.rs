@@ -366,10 +366,6 @@ struct Running {
     expects_filter: AtomicBool,
     /// Until then, a lease may belong to a response that never arrived.
     lost_lease_until: Mutex<Moment>,
-    /// Until then, acks do not pop, because the broker seems to lack that route.
-    plain_acks_until: Mutex<Moment>,
-    /// Until then, each commit has a request of its own, for the same reason.
-    lone_commits_until: Mutex<Moment>,
     error: Mutex<Option<Error>>,
 }
 
@@ -394,10 +390,8 @@ impl Running {
             has_given_up: watch::Sender::new(false),
             acks: line::Line::default(),
             commits: line::Line::default(),
-            lone_commits_until: Mutex::new(Moment::PAST),
             has_reported_backlog: AtomicBool::new(false),
             lost_lease_until: Mutex::new(Moment::PAST),
-            plain_acks_until: Mutex::new(Moment::PAST),
             error: Mutex::default(),
         }
     }

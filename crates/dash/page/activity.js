@@ -1,6 +1,6 @@
 // Whether each consumer group is polling or busy, when it last polled, and how many workers it has.
 
-import { Failure, get } from "./api.js";
+import { get } from "./api.js";
 import { h } from "./dom.js";
 import { UNKNOWN, about, count, local, of } from "./format.js";
 import { badge } from "./parts.js";
@@ -20,7 +20,7 @@ import { loadWorkers } from "./workers.js";
  * @property {Map<string, Poll>} polls
  * @property {number} observedSeconds
  * @property {Map<string, import("./workers.js").Group>} workers
- * @property {boolean | undefined} areWorkersKnown Undefined if the leader's version does not list workers.
+ * @property {boolean} areWorkersKnown
  *
  * @typedef {object} Group A row of `consumer-groups`.
  * @property {string} name
@@ -49,20 +49,16 @@ export function watchActivity(life, changed) {
 
 /** @type {(signal: AbortSignal) => Promise<Activity>} */
 async function load(signal) {
-  const unsupported = (/** @type {Failure & { status: number }} */ failure) => {
-    if (!(failure instanceof Failure && failure.status === 404)) throw failure;
-    return undefined;
-  };
-  /** @type {[ActivityResponse, import("./workers.js").Report | undefined]} */
+  /** @type {[ActivityResponse, import("./workers.js").Report]} */
   const [{ groups, observedSeconds }, report] = await Promise.all([
     get("api/v1/resources/consumer-activity", { signal }),
-    loadWorkers({ limit: 1 }, signal).catch(unsupported),
+    loadWorkers({ limit: 1 }, signal),
   ]);
   return {
     polls: new Map(groups.map((poll) => [key(poll.consumerGroup, poll.queue), poll])),
     observedSeconds,
-    workers: new Map(report?.groups.map((group) => [key(group.consumerGroup, group.queue), group])),
-    areWorkersKnown: report?.known,
+    workers: new Map(report.groups.map((group) => [key(group.consumerGroup, group.queue), group])),
+    areWorkersKnown: report.known,
   };
 }
 
@@ -75,7 +71,7 @@ export function groupState({ name, queueName, state, liveMembers }, activity) {
   const isLagging = state === "Lagging";
   const isPolling = Boolean(activity?.polls.get(key(name, queueName))?.polling || liveMembers);
   const isBusy = Boolean(activity?.workers.get(key(name, queueName))?.runningJobs);
-  const isKnown = activity && (activity.areWorkersKnown !== false || liveMembers === 0);
+  const isKnown = activity && (activity.areWorkersKnown || liveMembers === 0);
   if (isKnown && !isPolling && !isBusy) {
     return badge(liveMembers === 0 ? "no members" : "not polling", isLagging ? "bad" : "fair");
   }

@@ -71,9 +71,6 @@ export function headline({ data, failure }, { health, failures }) {
  * @param {Loaded} loaded
  */
 export function findingList({ data, failure }) {
-  if (failure?.status === 404) {
-    return h("p", { class: "missing" }, "This node's version does not report issues. Check the Consumers and System pages.");
-  }
   if (failure) return missing(failure);
   if (!data) return null;
   const { findings, total, complete, incompleteReason, limited, workersKnown } = data;

@@ -85,27 +85,10 @@ function difference(before, after) {
   return Object.fromEntries(names.map((name) => [name, difference(old.get(name), wanted.get(name))]));
 }
 
-/** @type {(target: unknown, patch: unknown) => unknown} Applies a merge patch. An object that it empties is undefined. */
-function merged(target, patch) {
-  const [fields, changes] = [fieldsOf(target) ?? new Map(), fieldsOf(patch)];
-  if (!changes) return patch ?? undefined;
-  for (const [name, change] of changes) fields.set(name, merged(fields.get(name), change));
-  return [...fields.values()].some((value) => value !== undefined) ? Object.fromEntries(fields) : undefined;
-}
-
-/**
- * Sends a merge patch. A node of an earlier release refuses that, and gets the whole document.
- * @type {(queue: string, consumerGroup: string | null, patch: unknown) => Promise<void>}
- */
+/** @type {(queue: string, consumerGroup: string | null, patch: unknown) => Promise<void>} Sends a merge patch. */
 async function change(queue, consumerGroup, patch) {
   const options = { body: patch, exact: false };
-  try {
-    await call("PATCH", path(queue, consumerGroup), options);
-  } catch (failure) {
-    if (/** @type {{ status?: number }} */ (failure).status !== 405) throw failure;
-    options.body = merged(await stored(queue, consumerGroup), patch) ?? {};
-    await call("PUT", path(queue, consumerGroup), options);
-  }
+  await call("PATCH", path(queue, consumerGroup), options);
 }
 
 /**

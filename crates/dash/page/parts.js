@@ -68,9 +68,6 @@ export function missing(failure) {
   const known = ROLES[failure.status];
   const text = typeof known === "function" ? known(failure) : known;
   if (text) return h("p", { class: "missing" }, text, h("small", null, `Server response: ${failure.message}`));
-  if (failure.code === "no_such_route") {
-    return h("p", { class: "missing" }, "This node's version does not support this feature.");
-  }
   return h("p", { class: "missing" }, failure.message);
 }
 

@@ -42,7 +42,6 @@ type Input<'a> = BufReader<Decoded<Box<dyn Read + 'a>>>;
 
 /// How the input is divided into messages.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub enum Format<'a> {
     /// As `Json`, except that an array of several lines is refused as ambiguous.
     Auto,

@@ -62,7 +62,6 @@ pub struct Schedule {
 
 /// Why a schedule is invalid. The message names the field, `cron` or `timezone`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ScheduleError {
     /// The expression is invalid or has no occurrence.
     Cron(String),

@@ -10,7 +10,7 @@ from typing import Any, Protocol, TypeVar
 from . import _permits, _results, _state, _transaction
 from ._core import Core
 from ._encoding import array, encode, milliseconds, present, route
-from ._errors import NotFound, QueenError, Unauthorized, Unavailable
+from ._errors import QueenError, Unauthorized, Unavailable
 from ._job import DeadLetter, Job, Retry, SplitBatch, WaitForRoom
 from ._lease import Claim
 from ._lost_pops import LostPops
@@ -125,7 +125,6 @@ class Acks:
         self._commits = _Line(
             tasks, min(core.settings.batch_size, _TRANSACTIONS_MAX), settings.concurrency, self._commit_together
         )
-        self._has_batch_route = True
 
     def settle(self, claim: Claim, outcome: BaseException | None, *, drops_writes: bool = False) -> None:
         job = claim.jobs[0]
@@ -141,7 +140,7 @@ class Acks:
             self._acks.add(ack, _ERROR_BYTES_MAX + len(ack.repeats) * (256 + _REPEATED_ERROR_BYTES_MAX))
         elif drops_writes or not _transaction.has_writes(job):
             self._acks.add(ack, 256)
-        elif self._has_batch_route and not job._permits and (size := _transaction.size(job)) < _SHARED_BYTES_MAX:
+        elif not job._permits and (size := _transaction.size(job)) < _SHARED_BYTES_MAX:
             self._commits.add(ack, size)
         else:
             self._tasks.queue(self._commit(ack))
@@ -197,9 +196,8 @@ class Acks:
         try:
             response = await self._send_and_pop(Request("POST", _BATCH_PATH, body, parse), "transaction/batch", batch)
             results = response.value[0] if response else [None] * len(batch)
-        except QueenError as error:
+        except QueenError:
             # A refusal of the whole request says nothing about any one job.
-            self._has_batch_route &= not isinstance(error, NotFound)
             response, results = None, [_UNDECIDED] * len(batch)
         for ack, result in zip(batch, results, strict=True):
             if result is _UNDECIDED:

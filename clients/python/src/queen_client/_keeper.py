@@ -128,7 +128,7 @@ class Keeper:
                 try:
                     for entry in (entry for entry in entries if entry.worker == worker):
                         renewal = _lease.extend(transport, entry.lease_id, route.lease, monotonic() + route.lease / 5)
-                        if (response := _handover.run(transport, renewal)).value[0]:
+                        if (response := _handover.run(transport, renewal)).value[1]:
                             _lease_table.record_renewal(self.table, entry, response.sent_at)
                 except QueenError as error:
                     log.warning("cannot renew a lease for a process that is blocked: %s", error)

@@ -11,9 +11,8 @@ from ._message import new_id
 from ._runtime import warn
 from ._state import _Api
 from ._transport import Request
+from ._version import VersionCheck
 
-# An earlier node ignores `key`, and would pause the whole queue.
-_KEYS_VERSION = 10
 # How long the check of the separator may delay a call that has succeeded.
 _CHECK_SECONDS = 5
 _COMMON = {
@@ -114,7 +113,6 @@ class KeyCalls(_Api):
     async def purge_key(self, queue: str, key: str) -> Purged:
         """Removes a key's messages, but not its timers and dead letters."""
         body = encode(_scope(queue, key, None) | {"idempotencyKey": new_id()})
-        await self._transport.require_version(_KEYS_VERSION)
         purged = await self._transport.call(Request("POST", route("purge"), body, _purged))
         await self._check_separator(queue)
         return purged
@@ -155,8 +153,9 @@ class KeyCalls(_Api):
         await self._transport.call(Request("PATCH", path, encode(patch), dict))
 
     async def _switch(self, action: str, scope: dict[str, str]) -> None:
-        await self._transport.require_version(_KEYS_VERSION)
-        await self._transport.call(Request("POST", route(action), encode(scope), lambda body: body["paused"]))
+        request = Request("POST", route(action), encode(scope), lambda body: body["paused"])
+        request.version_check = VersionCheck.STRICT
+        await self._transport.call(request)
 
 
 def _renamed(subject: str, given: Mapping[str, object], names: Mapping[str, str]) -> dict[str, object]:

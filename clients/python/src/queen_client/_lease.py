@@ -12,7 +12,7 @@ from time import monotonic
 from typing import Any
 
 from ._encoding import encode, route
-from ._errors import Closed, NotFound, QueenError
+from ._errors import Closed, QueenError
 from ._job import Job
 from ._lease_table import Slot
 from ._permits import Permit
@@ -183,18 +183,17 @@ class Lease:
     async def extend(self, transport: Transport, deadline: float, progress: Progress | None = None) -> bool:
         """Only records the response and sets events, so another thread may call it too."""
         response = await extend(transport, self.id, self._length, deadline, progress)
-        renewed, withdrawn, held = response.value
+        withdrawn, held = response.value
         claims = list(self.claims)
         self._withdrawn.update(withdrawn)
-        if held is not None:
+        if held:
             self._lost.update(claim.partition_id for claim in claims if claim.partition_id not in held)
         for claim in claims if withdrawn or self._lost else ():
             # A handler that blocks the event loop can see only its event.
             if (job := claim.running) and (self.is_withdrawn(job) or claim.partition_id in self._lost):
                 for member in (job, *job._followers):
                     member.cancelled.set()
-        # An earlier release does not say which partitions are left.
-        if held is None and renewed < max(sum(not it.is_acking and not it.is_cancelled for it in claims), 1):
+        if not held:
             return False
         self._requested = max(self._requested, response.sent_at)
         self._cancel_at = self._requested + self._length * _CANCEL_AFTER
@@ -208,11 +207,9 @@ class Lease:
     async def release_partitions(self, transport: Transport, partition_ids: Collection[str]) -> bool:
         """Returns whether the broker has confirmed it. The lease keeps its other partitions."""
         path, body = route("lease", self.id, "release-partitions"), encode({"partitionIds": list(partition_ids)})
-        request = Request("POST", path, body, lambda body: int(body["released"]), is_optional=True)
+        request = Request("POST", path, body, lambda body: int(body["released"]))
         try:
             await transport.send(request, self._release_deadline(transport))
-        except NotFound:
-            return False  # An earlier release lacks the route.
         except QueenError as error:
             warn(transport.runtime, "cannot release some partitions, so they wait for their lease to end: %s", error)
             return False
@@ -222,8 +219,8 @@ class Lease:
         return min(max(self._requested + self._length, monotonic() + 1), monotonic() + transport.deadline)
 
 
-# The number of partitions that were renewed, the cancelled messages, and the IDs of those partitions.
-_Extension = tuple[int, set[tuple[str, int]], set[str] | None]
+# The cancelled messages, and the IDs of the renewed partitions. A lease that has ended has none.
+_Extension = tuple[set[tuple[str, int]], set[str]]
 
 
 async def extend(
@@ -245,4 +242,4 @@ async def release(transport: Transport, lease_id: str, deadline: float) -> None:
 
 def _parse(body: Any) -> _Extension:
     cancelled = {(it["partition"], it["offset"]) for it in body.get("cancelled", ())}
-    return int(body["renewed"]), cancelled, {it["partitionId"] for it in body["held"]} if "held" in body else None
+    return cancelled, {it["partitionId"] for it in body.get("held", ())} if body["renewed"] else set()

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from time import monotonic
 
 from ._encoding import encode, route
-from ._errors import NotFound, QueenError
+from ._errors import QueenError
 from ._options import WorkerSettings
 from ._runtime import warn
 from ._transport import Backoff, Progress, Request, Transport
@@ -80,13 +80,11 @@ class LostPops:
     async def _send(self, release: Release) -> None:
         body = encode({"popKey": release.key, "queue": self._settings.queue, "consumerGroup": self._settings.group})
         timeout = min(self._transport.timeout, _TIMEOUT)
-        request = Request("POST", route("pops", "release"), body, lambda it: it["released"], timeout, is_optional=True)
+        request = Request("POST", route("pops", "release"), body, lambda it: it["released"], timeout)
         progress = Progress(lambda: not (self._is_closed or release.is_settled))
         self._in_flight.add(release)
         try:
             await self._transport.send(request, release.deadline, Backoff(_PAUSE_MAX), progress)
-        except NotFound:
-            return  # An earlier release lacks the route.
         except QueenError as error:
             if not release.is_settled:
                 self.warn_abandoned(error)

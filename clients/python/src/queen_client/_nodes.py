@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from ._contact import Contact
 from ._http import Endpoint
 from ._runtime import Connection
+from ._version import VersionCheck
 
 _WRITABLE = ("primary", "promoted")
 
@@ -43,6 +44,7 @@ class Node:
     # According to its latest status, push, pop, ack or commit.
     is_leader: bool = False
     contact: Contact = field(default_factory=Contact)
+    passed_check: VersionCheck = VersionCheck.NONE
 
     def take_idle(self) -> Channel | None:
         while self.idle:

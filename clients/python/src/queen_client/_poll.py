@@ -24,7 +24,6 @@ _END_TIMEOUT = 2.0
 _OVERRUN = 1.5
 # A stop releases the key of a poll that has not responded after this time.
 _RELEASE_AFTER = 1.0
-_OLD_CLUSTER_GRACE = 0.25
 
 
 class Poll:
@@ -48,8 +47,6 @@ class Poll:
         now = monotonic()
         if not (self._is_open and self._progress.connection):
             return False
-        if self._can_end is False:
-            return now < stopped_at + _OLD_CLUSTER_GRACE
         if self._release is None and now >= stopped_at + _RELEASE_AFTER:
             self._release = self._lost.release(self._progress.pop_key, self._wait)
         end = max(self._progress.sent_at + self._wait + _OVERRUN, stopped_at + STOP_WAIT)
@@ -58,14 +55,10 @@ class Poll:
     async def send(self, pops: Pops, slots: int) -> Response[Popped | None]:
         # It ends before a renewal is due, so that a message that arrives in it can start at once.
         wait = min(max(self._settings.lease * 0.3, _SHORT), _LONGEST)
-        timeout, longest = self._transport.timeout, self._settings.poll_timeout
-        if self._can_end is False:
-            timeout += min(wait, longest)
-        else:
-            # It gets no more time than a short one, so that a frozen node is left as soon.
-            wait = max(min(wait, timeout - _SHORT), _SHORT) if self._can_end else _SHORT
-            timeout += _SHORT
-        self._wait = wait = min(wait, longest)
+        # It gets no more time than a short one, so that a frozen node is left as soon.
+        wait = max(min(wait, self._transport.timeout - _SHORT), _SHORT) if self._can_end else _SHORT
+        timeout = self._transport.timeout + _SHORT
+        self._wait = wait = min(wait, self._settings.poll_timeout)
         path = f"{pops.path('pop', slots)}&wait=true&timeout={max(round(wait * 1000), 1)}"
         headers = f"{POP_HEADERS}queen-poll-id: {self._id}\r\n"
         request = Request("GET", path, None, pops.parse, timeout, headers=headers, is_poll=True, poll_length=wait)
@@ -79,7 +72,7 @@ class Poll:
             self.close()
 
     def end(self, tasks: Tasks) -> None:
-        """Asks the broker to respond, if it has that route."""
+        """Asks the broker to respond, unless the poll is a short one."""
         if self._can_end and not self._ending:
             self._ending = Progress(lambda: self._is_open)
             self._closed = self._transport.runtime.signal()
@@ -87,7 +80,7 @@ class Poll:
 
     def close(self) -> None:
         """Abandons the requests that are still in flight."""
-        if self._progress.connection and self._is_open and self._can_end is not False and not self._is_released():
+        if self._progress.connection and self._is_open and not self._is_released():
             self._lost.warn_abandoned("the broker has not responded")
         self._is_open = False
         for progress in (self._progress, self._ending):

@@ -15,6 +15,7 @@ from ._errors import FULL_CODES, Closed, Forbidden, Full, Invalid, QueenError, U
 from ._message import Hooks, Message
 from ._runtime import Signal, log, warn
 from ._transport import Backoff, Progress, Request, Transport
+from ._version import VersionCheck
 
 _REQUESTS_MAX = 2
 _REQUEST_BYTES = 1 << 20
@@ -64,7 +65,7 @@ class Push:
 
     __slots__ = (
         *("key", "body", "transaction_id", "is_id_generated", "result", "is_submitted"),
-        *("deadline", "is_uncertain", "progress", "waiter", "__weakref__"),
+        *("has_headers", "deadline", "is_uncertain", "progress", "waiter", "__weakref__"),
     )
 
     def __init__(self, hooks: Hooks, message: Message, transaction_id: str, is_id_generated: bool) -> None:
@@ -72,6 +73,7 @@ class Push:
         item["transactionId"] = self.transaction_id = transaction_id
         self.key = message.queue, message.partition
         self.body = hooks.encode_message(item)
+        self.has_headers = "headers" in item
         self.is_id_generated = is_id_generated
         self.result: Result
         # Whether the caller may never look at the result.
@@ -363,6 +365,8 @@ class Pushes:
 
         body = b'{"items":' + array([push.body for push in part]) + b"}"
         request, progress = Request("POST", _PATH, body, partial(_parse, part), headers=_HEADERS), Progress(is_wanted)
+        if not any(push.has_headers for push in part):
+            request.version_check = VersionCheck.NONE
         deadline = math.inf
         for push in part:
             push.progress, deadline = progress, min(deadline, push.deadline)

@@ -104,7 +104,7 @@ class Results:
                 await _in_halves(self._ask_outcomes, due)
             return
         except QueenError:
-            # An earlier release lacks the route. The read of the keys reports an outage or a bad token.
+            # The read of the keys reports an outage or a bad token.
             failures = [None] * len(due)
         for waiter, failure in zip(due, failures, strict=True):
             waiter.failure, waiter.ask_at = failure, monotonic() + _OUTCOME_INTERVAL

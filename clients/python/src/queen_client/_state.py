@@ -14,6 +14,7 @@ from ._job import RUNNING, WaitForRoom
 from ._message import new_id
 from ._transaction import Transaction
 from ._transport import Progress, Request, Response, Transport
+from ._version import VersionCheck
 
 if TYPE_CHECKING:
     from ._core import Cores
@@ -45,15 +46,12 @@ class FailedMessage:
 
 
 async def commit(transport: Transport, writes: Transaction, idempotency_key: str | None = None) -> list[dict[str, Any]]:
-    timeout = None
-    if writes._permits:
-        # Renewals must not wait for the check.
-        await transport.require_idempotency()
-        timeout = _permits.attempt_timeout(transport, writes._permits)
+    timeout = _permits.attempt_timeout(transport, writes._permits) if writes._permits else None
     async with _permits.unchanging(transport.runtime, writes._permits):
         body = _transaction.body(writes, idempotency_key)
-        await transport.require_idempotency()
-        result = await transport.call(Request("POST", route("transaction"), body, _transaction.parse, timeout))
+        request = Request("POST", route("transaction"), body, _transaction.parse, timeout)
+        request.version_check = VersionCheck.STRICT
+        result = await transport.call(request)
     if isinstance(result, QueenError):
         raise result
     return result

@@ -1,4 +1,4 @@
-"""Sends a request until a node carries it out: failover, backoff, tokens and warnings (rules R1 to R11)."""
+"""Sends a request until a node carries it out: failover, backoff, tokens and warnings (rules R1 to R12)."""
 
 import math
 import os
@@ -13,12 +13,13 @@ from time import monotonic
 from typing import Any, Generic, TypeVar
 
 from ._decoding import decode
-from ._errors import FULL_CODES, Closed, Full, Invalid, NotFound, QueenError, Unavailable, refusal
+from ._errors import FULL_CODES, Closed, Full, QueenError, Unavailable, refusal
 from ._http import ConnectError, Endpoint, HttpResponse, consumer_header
 from ._nodes import Channel, Node, Status
 from ._probe import Probe
 from ._runtime import Attempt, Connection, Runtime, warn
 from ._tokens import Token, Tokens
+from ._version import VersionCheck, shows_version
 
 T = TypeVar("T")
 
@@ -28,7 +29,6 @@ _PAUSE_MAX = 5.0
 _ATTEMPT_MIN = 1.0
 _WARNINGS_MAX = 256
 _IDLE_CONNECTIONS_MAX = 256
-_IDEMPOTENCY_VERSION = 8
 _REPORT_INTERVAL = 60.0
 _SEARCH_INTERVAL = 5.0
 _SEARCH_TIMEOUT = 1.0
@@ -57,8 +57,7 @@ class Request(Generic[T]):
     poll_length: float = 0.0
     # Gives each attempt a pop key, and receives those whose outcome is unknown (rule W24).
     on_lost_pop: Callable[[str], object] | None = None
-    # Whether any 404 or 405 is `NotFound`, because an earlier broker or a proxy may lack the route.
-    is_optional: bool = False
+    version_check: VersionCheck = VersionCheck.LENIENT
 
 
 @dataclass(slots=True)
@@ -110,8 +109,8 @@ class Transport:
         self.timeout = timeout
         self.deadline = deadline
         self.tokens = None if token is None else Tokens(runtime, token)
-        # Whether the response to the latest poll said so. None before the first.
-        self.can_end_polls: bool | None = None
+        # Whether the response to the latest poll said so.
+        self.can_end_polls = False
         self._nodes = [Node(endpoint) for endpoint in endpoints]
         self._current = 0
         # How often a failure has moved the client since its last success.
@@ -119,7 +118,6 @@ class Transport:
         self._probe = Probe(runtime, self._nodes, self._status, self._move)
         self._consumer = consumer_header()
         self._warnings: dict[str, None] = {}
-        self._has_idempotency = False
         self._searches = runtime.tasks(self._search_ended)
         self._search_at = 0.0 if len(endpoints) > 1 else math.inf
         self._is_closed = False
@@ -144,23 +142,6 @@ class Transport:
 
     async def call(self, request: Request[T]) -> T:
         return (await self.send(request)).value
-
-    async def require_idempotency(self) -> None:
-        """Refuses a broker that would ignore an idempotency key, and so commit a repeated transaction twice."""
-        if not self._has_idempotency:
-            await self.require_version(_IDEMPOTENCY_VERSION, "kinds")
-            self._has_idempotency = True
-
-    async def require_version(self, needed: int, source: str = "clusterVersion") -> None:
-        """`source` is a field of /health. "kinds" is the node's own version."""
-        try:
-            version = await self.call(Request("GET", "/health", None, lambda body: int(body["raft"][source])))
-        except QueenError as error:
-            error.may_have_taken_effect = False
-            raise
-        if version < needed:
-            message = f"this write needs cluster version {needed}: upgrade every node first"
-            raise Invalid(message, code="cluster_version")
 
     async def send(
         self,
@@ -289,23 +270,29 @@ class Transport:
             raise Closed("the client is closed")
         fetch = await self.tokens.get(self.timeout) if self.tokens else None
         headers = f"{self._consumer}authorization: Bearer {fetch.token}\r\n" if fetch else self._consumer
-        if request.on_lost_pop:
-            progress.pop_key = os.urandom(16).hex()
-            headers += f"queen-pop-key: {progress.pop_key}\r\n"
-        data = node.endpoint.request(request.method, request.path, headers + request.headers, request.body)
-        try:
-            self._probe.watch(attempt, node, request.poll_length)
-            response = await self._exchange(node, data, timeout, progress, attempt)
-        finally:
-            self._probe.forget(attempt)
+        response = None
+        is_unchecked = node.passed_check < request.version_check and request.path != "/health"
+        if is_unchecked:
+            began = monotonic()
+            health = node.endpoint.request("GET", "/health", headers, None)
+            response = await self._check_version(node, request, health, timeout, progress, attempt)
+            timeout = max(timeout - (monotonic() - began), timeout / 10)
+        if response is None:
+            if request.on_lost_pop:
+                progress.pop_key = os.urandom(16).hex()
+                headers += f"queen-pop-key: {progress.pop_key}\r\n"
+            data = node.endpoint.request(request.method, request.path, headers + request.headers, request.body)
+            try:
+                self._probe.watch(attempt, node, request.poll_length)
+                response = await self._exchange(node, data, timeout, progress, attempt)
+            finally:
+                self._probe.forget(attempt)
         if self.tokens and fetch and response.status == 401:
             self.tokens.discard(fetch)
         for warning in response.values(b"queen-warning"):
             self._warn(warning)
         url, text = node.endpoint.url, response.body().decode(errors="replace")
         if not 200 <= response.status < 300:
-            if request.is_optional and response.status in (404, 405):
-                raise NotFound(f"{url} lacks the route {request.path}", status=response.status)
             error = _failure(url, response.status, text)
             if isinstance(error, Unavailable):
                 node.not_before = max(node.not_before, monotonic() + _retry_after(response))
@@ -323,7 +310,35 @@ class Transport:
             raise Unavailable(message, status=response.status, may_have_taken_effect=True) from cause
         if request.is_poll:
             self.can_end_polls = bool(response.values(b"queen-can-end-polls"))
+        if is_unchecked:
+            # The node is up, so a /health without a version was not caused by an outage.
+            node.passed_check = max(node.passed_check, request.version_check)
         return value
+
+    async def _check_version(
+        self, node: Node, request: Request[T], health: bytes, timeout: float, progress: Progress, attempt: Attempt
+    ) -> HttpResponse | None:
+        """Returns None if the request may be sent, or a 401 that stands for its response."""
+        url, is_strict = node.endpoint.url, request.version_check is VersionCheck.STRICT
+        try:
+            self._probe.watch(attempt, node, 0.0)
+            response = await self._exchange(node, health, timeout, Progress(progress.is_wanted), attempt)
+        except Unavailable as error:
+            # A proxy can refuse a path by closing the connection.
+            is_cut_off = error.may_have_taken_effect and not (_is_timeout(error) or attempt.is_aborted)
+            if is_cut_off and not is_strict:
+                return None
+            error.may_have_taken_effect = False
+            raise
+        finally:
+            self._probe.forget(attempt)
+        if shows_version(url, response.body()):
+            node.passed_check = VersionCheck.STRICT
+        elif is_strict and response.status == 401:
+            return response
+        elif is_strict:
+            raise Unavailable(f"this call needs the broker's version, but {url}/health ({response.status}) shows none")
+        return None
 
     def check_soon(self, progress: Progress) -> None:
         """After a caller has given up on a request: leaves its node if that does not serve."""

@@ -20,7 +20,7 @@ const PARTITIONS_MAX: u32 = 10_000;
 struct Row {
     consumer_group: String,
     partition: String,
-    failing_offsets: Option<Vec<u64>>,
+    failing_offsets: Vec<u64>,
     unordered: Option<serde::de::IgnoredAny>,
 }
 
@@ -41,8 +41,7 @@ fn failing_jobs(args: &Unblock, node: &Node, group: Option<&str>) -> Result<Vec<
     let listed: Listed = node.call(&args.partitions.in_query(call))?.read()?;
     let mut jobs = Vec::new();
     for row in listed.partitions {
-        let unsupported = || Failure::said("--failing needs a newer broker: upgrade every node");
-        jobs.extend(row.failing_offsets.ok_or_else(unsupported)?.into_iter().map(|offset| Job {
+        jobs.extend(row.failing_offsets.into_iter().map(|offset| Job {
             group: row.consumer_group.clone(),
             partition: row.partition.clone(),
             offset,

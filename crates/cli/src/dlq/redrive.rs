@@ -39,9 +39,6 @@ pub(super) struct Args {
     dry_run: bool,
     #[command(flatten)]
     confirmation: Confirmation,
-    /// Accepted for compatibility: the broker replays many partitions in each step.
-    #[arg(long, value_name = "N")]
-    parallel: Option<u32>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -49,15 +46,11 @@ struct Progress {
     replayed: u64,
     remaining: u64,
     to: String,
-    /// Absent in the responses of older nodes.
     #[serde(rename = "failedGroupOnly")]
-    is_group_only: Option<bool>,
+    is_group_only: bool,
 }
 
 pub(super) fn run(args: &Args, node: &Node) -> Result<(), Failure> {
-    if args.parallel.is_some() {
-        note("warning: --parallel has no effect");
-    }
     let queue = args.name.as_deref().or(args.queue.as_deref());
     let mut filter = args.filter.resolve(node, queue)?;
     names::require(node, queue, None)?;
@@ -70,7 +63,7 @@ pub(super) fn run(args: &Args, node: &Node) -> Result<(), Failure> {
     let Progress { mut remaining, to, is_group_only, .. } =
         node.call(&request(&filter, asked).query("dryRun", true))?.read()?;
     // Every step uses what is confirmed below, even if the queue's preset changes.
-    let is_group_only = asked.or(is_group_only).unwrap_or(false);
+    let is_group_only = asked.unwrap_or(is_group_only);
     if remaining == 0 {
         filter.require_names(node)?;
     }

@@ -130,6 +130,9 @@ pub(super) fn of_status(base: &str, status: u16, body: &[u8], with_token: bool) 
         (403, _) if is_role_error => format!(
             "{base} denied permission ({error}): set QUEEN_TOKEN or --token to a token with the required role"
         ),
+        (405, _) if is_foreign => format!(
+            "a proxy at {base} rejected the request's method (405): allow GET, POST, PUT, PATCH and DELETE"
+        ),
         (404, Some(NO_ROUTE)) | (405, _) => format!(
             "{base} does not have this route ({status}): it is not a queen node, or runs another version"
         ),
@@ -206,6 +209,11 @@ impl CallError {
     /// Whether the node is shedding load, as it does with listings under memory pressure. Other requests may still succeed.
     pub(crate) fn is_overloaded(&self) -> bool {
         matches!(self.status, Some(429 | 503)) && !self.is_standby()
+    }
+
+    /// Whether the node or its cluster has to be upgraded first.
+    pub(crate) fn needs_upgrade(&self) -> bool {
+        self.code.as_deref() == Some(super::release::TOO_OLD)
     }
 
     /// Whether the token may not send this request.

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use queen_client::Error;
-use queen_model::{Feature, Features};
 use serde::Deserialize;
 
 use super::Call;
@@ -36,11 +35,6 @@ struct RaftHealth {
     applied: Option<u64>,
     role: Option<String>,
     link: Option<LinkHealth>,
-    #[serde(default, rename = "clusterVersion")]
-    cluster_version: u32,
-    /// The highest cluster version that the node supports.
-    #[serde(default)]
-    kinds: u32,
 }
 
 #[derive(Debug, Deserialize)]
@@ -49,19 +43,6 @@ struct LinkHealth {
 }
 
 impl Health {
-    /// Whether a request that names a tenant acts on it or is refused, on every route. An upgraded
-    /// member refuses it while its cluster has an older one.
-    pub(super) fn obeys_named_tenants(&self) -> bool {
-        let version = self.raft.as_ref().map_or(0, |raft| raft.kinds.max(raft.cluster_version));
-        Features::of(version).has(Feature::NamedTenants)
-    }
-
-    /// Whether every node of the cluster knows `key` and `partitionPrefix` on every route.
-    pub(crate) fn has_key_scopes(&self) -> bool {
-        let version = self.raft.as_ref().map_or(0, |raft| raft.cluster_version);
-        Features::of(version).has(Feature::KeyScopes)
-    }
-
     /// Whether the node has an empty directory and does not serve yet.
     pub(crate) fn is_waiting_to_join(&self) -> bool {
         self.status.as_deref() != Some("healthy")

@@ -1,9 +1,10 @@
 //! HTTP on hyper, with the command line's token, TLS files and error messages.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use http_body_util::BodyExt;
 use hyper::Response;
@@ -19,7 +20,7 @@ use tokio::task::spawn_blocking;
 use super::body::{self, Body};
 use super::health::Rank;
 use super::tls::{self, TlsFiles};
-use super::{address, error, health};
+use super::{Call, address, error, health, release};
 use crate::failure::Failure;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -55,6 +56,8 @@ pub(super) struct Http {
     tenant: Option<String>,
     /// The warnings that were printed: a command that repeats a request shows each once.
     warned: Mutex<Vec<HeaderValue>>,
+    /// The URLs that have passed the check of their release. `None` accepts every release.
+    checked: Option<Arc<Mutex<BTreeSet<String>>>>,
 }
 
 impl Http {
@@ -76,13 +79,27 @@ impl Http {
     ) -> Self {
         let urls = urls.into_iter().map(|url| (url, AtomicBool::new(false))).collect();
         let (responding, warned) = Default::default();
-        Self { urls, responding, pool: Mutex::new(pool), tls, authorization, tenant: None, warned }
+        Self {
+            urls,
+            responding,
+            pool: Mutex::new(pool),
+            tls,
+            authorization,
+            tenant: None,
+            warned,
+            checked: None,
+        }
     }
 
     /// The same connections, certificates and token for other URLs.
     pub(super) fn with_urls(&self, urls: Vec<String>) -> Self {
-        Self::of(urls, lock(&self.pool).clone(), self.tls.clone(), self.authorization.clone())
-            .with_tenant(self.tenant.clone())
+        let pool = lock(&self.pool).clone();
+        let http = Self::of(urls, pool, self.tls.clone(), self.authorization.clone());
+        Self { tenant: self.tenant.clone(), checked: self.checked.clone(), ..http }
+    }
+
+    pub(super) fn refusing_old_nodes(self) -> Self {
+        Self { checked: Some(Arc::default()), ..self }
     }
 
     pub(super) fn with_tenant(self, tenant: Option<String>) -> Self {
@@ -127,11 +144,43 @@ impl Http {
         self.within(url, limit, async { read(self.head(url, request).await?).await }).await
     }
 
+    /// Fails if the node is too old for the request, or does not respond. A node passes also if
+    /// its `/health` shows no version, as behind some proxies.
+    async fn check(&self, url: &str, request: &Request, limit: Duration) -> Result<(), Error> {
+        let is_due = self.checked.as_ref().is_some_and(|urls| !lock(urls).contains(url));
+        if !is_due || request.path == ["health"] {
+            return Ok(());
+        }
+        let health = async { read(self.head(url, &Call::get(&["health"]).request).await?).await };
+        let lost = match tokio::time::timeout(limit, health).await {
+            Ok(Ok(response)) => {
+                if release::shows_version(url, response.body())? {
+                    self.record_check(url);
+                }
+                return Ok(());
+            }
+            // A proxy can refuse a path by closing the connection.
+            Ok(Err(Lost::Failed { is_sent: true, .. })) => return Ok(()),
+            Ok(Err(lost)) => lost,
+            Err(_) => Lost::Failed { cause: error::TIMED_OUT.into(), is_sent: false },
+        };
+        Err(self.failure(url, lost).await)
+    }
+
+    /// A success counts too: the node is up, so no outage has hidden its version.
+    fn record_check(&self, url: &str) {
+        if let Some(urls) = self.checked.as_ref().filter(|urls| !lock(urls).contains(url)) {
+            lock(urls).insert(url.to_owned());
+        }
+    }
+
     /// Returns the unread body of a successful response from [`Http::url`].
     pub(super) async fn open(&self, request: &Request, limit: Duration) -> Result<Incoming, Error> {
         let url = self.url();
+        self.check(url, request, limit).await?;
         let response = self.within(url, limit, self.head(url, request)).await?;
         if response.status().is_success() {
+            self.record_check(url);
             self.print_warnings(response.headers()).await;
             return Ok(response.into_body());
         }
@@ -182,12 +231,19 @@ impl Http {
                 }
                 Ok(response)
             }
-            Err(Lost::Invalid(cause)) => Err(error::invalid(&cause)),
-            Err(Lost::Failed { cause, is_sent }) => {
-                let has_responded = known.is_some_and(|(_, (_, flag))| flag.load(SeqCst));
+            Err(lost) => Err(self.failure(url, lost).await),
+        }
+    }
+
+    async fn failure(&self, url: &str, lost: Lost) -> Error {
+        match lost {
+            Lost::Invalid(cause) => error::invalid(&cause),
+            Lost::Failed { cause, is_sent } => {
+                let has_responded =
+                    self.urls.iter().any(|(it, flag)| it == url && flag.load(SeqCst));
                 let mut error = error::no_response(url, &*cause, has_responded);
                 error.may_have_taken_effect = is_sent;
-                Err(self.reload_tls(error).await)
+                self.reload_tls(error).await
             }
         }
     }
@@ -218,10 +274,7 @@ impl Http {
     }
 
     async fn print_warnings(&self, headers: &hyper::HeaderMap) {
-        // `queen keys` sends this parameter by itself, and earlier releases do without it.
-        const OWN: &[u8] = br#"ignored unknown query parameter "partitions""#;
-        let warnings = headers.get_all("queen-warning").into_iter();
-        for warning in warnings.filter(|it| !it.as_bytes().starts_with(OWN)) {
+        for warning in headers.get_all("queen-warning") {
             let is_new = {
                 let mut warned = lock(&self.warned);
                 (!warned.contains(warning)).then(|| warned.push(warning.clone())).is_some()
@@ -245,6 +298,16 @@ impl Transport for NodeTransport {
     fn send<'a>(&'a self, attempt: Attempt<'a>) -> BoxFuture<'a, Result<Vec<u8>, Error>> {
         Box::pin(async move {
             let (http, Attempt { url, request, timeout, .. }) = (&*self.http, attempt);
+            let began = Instant::now();
+            tokio::select! {
+                biased;
+                checked = http.check(url, request, timeout) => checked?,
+                mut error = health::until_silent(http, url), if self.watches => {
+                    error.may_have_taken_effect = false;
+                    return Err(error);
+                }
+            }
+            let timeout = timeout.saturating_sub(began.elapsed()).max(timeout / 10);
             let response = tokio::select! {
                 biased;
                 response = http.exchange(url, request, timeout) => response?,
@@ -258,6 +321,9 @@ impl Transport for NodeTransport {
                 attempt.report_can_end_polls();
             }
             if response.status().is_success() {
+                if request.path != ["health"] {
+                    http.record_check(url);
+                }
                 return Ok(response.into_body());
             }
             Err(http.refusal(url, &response).await)

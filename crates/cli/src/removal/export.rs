@@ -63,7 +63,7 @@ impl Export {
 
     /// Exports from a running node.
     pub fn run(&self) -> Result<(), Failure> {
-        let node = Node::of_any_release(&self.connection)?;
+        let node = Node::for_tenant_routes(&self.connection)?;
         self.scope.partitions.require_key_support(&node)?;
         self.write(|cursor| {
             let call = Call::post(&["api", "v1", "export"], &self.scope.body("cursor", cursor))?

@@ -107,7 +107,7 @@ pub(super) fn run(args: &Import) -> Result<(), Failure> {
     let (mut file, mut header, end) = ExportFile::open(&args.file)?;
     let (id, _) = header.scope().map_err(|problem| file.invalid(&problem))?;
     header.queue = args.queue.clone().unwrap_or(header.queue);
-    let node = Node::of_any_release(&args.connection)?;
+    let node = Node::for_tenant_routes(&args.connection)?;
     let what = end.as_ref().map_or_else(
         || "the input".to_owned(),
         |end| {

@@ -43,7 +43,7 @@ enum Obstacle {
 }
 
 pub(super) fn run(source: &Node, connection: &Connection, args: &Args) -> Result<(), Failure> {
-    let target = Node::other(connection, ("--to", &args.to), args.to_token.as_ref())?;
+    let target = Node::other(connection, "--to", &args.to, args.to_token.as_ref())?;
     super::require_one_cluster(&target)?;
     let (from, to) = (source.url(), target.url());
     let started = Instant::now();

@@ -81,7 +81,7 @@ pub(super) fn run(args: &Args) -> Result<(), Failure> {
         .query_some("queue", args.queue.as_ref())
         .query_some("consumerGroup", args.group.as_ref())
         .query("limit", args.limit);
-    let reply = super::ask(&node, &call)?;
+    let reply = node.call(&call)?;
     let report: Report = reply.read()?;
     if report.groups.is_empty() {
         names::require(&node, args.queue.as_deref(), args.group.as_deref())?;

@@ -3,6 +3,7 @@
 use super::contact::Contact;
 use super::leader::{Health, Status};
 use crate::clock::Moment;
+use crate::transport::VersionCheck;
 
 /// What the client knows about the node at one URL.
 #[derive(Default)]
@@ -13,6 +14,7 @@ pub(super) struct Node {
     /// Since the last probe, one of its attempts was overdue or cut short.
     pub(super) is_suspect: bool,
     pub(super) contact: Contact,
+    pub(super) passed_check: VersionCheck,
 }
 
 impl Node {

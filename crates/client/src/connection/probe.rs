@@ -60,6 +60,7 @@ impl Connection {
             biased;
             body = self.transport.send(attempt) => body,
             () = departure.notified(), if is_watched && request.is_repeatable => {
+                attempt.reported.is_left.store(true, Ordering::Relaxed);
                 let url = attempt.url;
                 Err(Error::no_response(format!("no response from {url}: left for another node")))
             }

@@ -11,7 +11,7 @@ use super::Producer;
 use super::item::{Item, Key, behind};
 use crate::error::{Error, ErrorKind};
 use crate::lock;
-use crate::transport::Request;
+use crate::transport::{Request, VersionCheck};
 
 #[derive(Deserialize)]
 struct ItemResult {
@@ -47,6 +47,9 @@ pub(super) async fn send(producer: &Producer, items: Vec<Item>) {
         let items = &batch.sending;
         let Some(deadline) = items.iter().map(|item| item.deadline).min() else { continue };
         let mut request = Request::post(&["push"]).text(body(items));
+        if !items.iter().any(|item| item.has_headers) {
+            request.version_check = VersionCheck::None;
+        }
         request.headers.push(("queen-item-errors", "true".to_owned()));
         let is_known = |it: &ItemResult| matches!(&*it.status, "queued" | "duplicate" | "error");
         let is_complete = |results: &Vec<ItemResult>| {

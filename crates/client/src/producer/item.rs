@@ -12,10 +12,12 @@ use crate::push::Push;
 /// A queue and one of its partitions.
 pub(super) type Key = Arc<(String, String)>;
 
+#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 pub(super) struct Item {
     pub(super) key: Key,
     pub(super) id: String,
     pub(super) json: String,
+    pub(super) has_headers: bool,
     pub(super) deadline: Moment,
     pub(super) may_be_stored: bool,
     /// Its position among all items that have entered the buffer.
@@ -32,6 +34,7 @@ impl Item {
         let (reply, receipt) = Receipt::channel();
         let item = Self {
             is_id_generated: push.transaction_id.is_none(),
+            has_headers: !push.headers.is_empty(),
             key: Arc::new((push.queue, push.partition)),
             id,
             json,

@@ -15,9 +15,8 @@ use super::handler::JobError;
 use super::job::Job;
 use super::line::{self, Item, Line};
 use super::refusals::Verdict;
-use super::settle::{ACK_PATIENCE, Ack, MISSING_ROUTE_TIME, Retries, Settled, attempt_timeout};
+use super::settle::{ACK_PATIENCE, Ack, Retries, Settled, attempt_timeout};
 use super::slots::Slot;
-use crate::clock::Moment;
 use crate::error::{Error, ErrorKind};
 use crate::push::not_json;
 use crate::transaction::{self, Transaction};
@@ -195,7 +194,7 @@ impl Item for Commit {
                         .map(|it| vec![Ok(it)]),
                 )
             }
-            [_, _, ..] if lock(&worker.lone_commits_until).has_passed() => {
+            [_, _, ..] => {
                 Some(Self::send_shared(worker, commits, pass.as_ref().map(|_| slots)).await)
             }
             _ => None,
@@ -203,13 +202,6 @@ impl Item for Commit {
         drop(pass);
         match response {
             Some(Ok(results)) => return results,
-            Some(Err(error)) if error.is_unknown_route() => {
-                let until = match commits {
-                    [_] => &worker.plain_acks_until,
-                    _ => &worker.lone_commits_until,
-                };
-                *lock(until) = Moment::now().plus(MISSING_ROUTE_TIME);
-            }
             Some(Err(error)) if error.is_transient() => {
                 return commits.iter().map(|_| Err(error.clone())).collect();
             }

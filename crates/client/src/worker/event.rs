@@ -37,7 +37,7 @@ pub enum Event<'a> {
     /// An ack or a release was rejected, or did not get through.
     #[non_exhaustive]
     Unsettled { message: &'a Message, reason: &'a str },
-    /// A retry, or a release on a broker without that route, was counted, and the message reached its delivery limit.
+    /// A retry was counted, and the message reached its delivery limit.
     #[non_exhaustive]
     DeliveryLimitReached { message: &'a Message },
     /// A draining worker waits for messages that cannot be delivered yet. It is reported once.

@@ -308,7 +308,7 @@ async fn process<'a>(
         return Err(JobError::Released);
     }
     if lease.lacks_filter {
-        let reason = "the group has no filter, because it was deleted or the broker is too old: \
+        let reason = "the group has no filter, because it was deleted: \
                       stop its consumers before you create it again with its filter, \
                       which can repeat or skip messages";
         return Err(JobError::Fault(reason.to_owned()));

@@ -147,11 +147,13 @@ impl Lease {
     pub(super) async fn keep(&self, worker: &Running) {
         #[derive(Deserialize)]
         struct Response {
-            success: bool,
-            renewed: usize,
+            #[serde(rename = "renewed")]
+            _renewed: usize,
             #[serde(default)]
             cancelled: Vec<Place>,
-            held: Option<Vec<Held>>,
+            /// Empty if the lease has ended.
+            #[serde(default)]
+            held: Vec<Held>,
         }
         #[derive(Deserialize)]
         struct Held {
@@ -184,18 +186,12 @@ impl Lease {
                         .entry(*offset)
                         .or_insert_with(Moment::now);
                 }
-                match &result {
-                    Ok(Response { held: Some(held), .. }) => {
-                        let is_lost = |name: &String| held.iter().all(|it| it.partition != *name);
-                        state.lost.extend(state.held.extract_if(.., is_lost));
+                if let Ok(Response { held, .. }) = &result {
+                    let is_lost = |name: &String| held.iter().all(|it| it.partition != *name);
+                    state.lost.extend(state.held.extract_if(.., is_lost));
+                    if !held.is_empty() {
                         state.requested = requested;
                     }
-                    Ok(it) if it.success && it.renewed >= state.held.len() => {
-                        state.requested = requested;
-                    }
-                    // An earlier release does not say which of the partitions are left.
-                    Ok(_) => state.lost.append(&mut state.held),
-                    Err(_) => {}
                 }
             });
             if let Err(error) = result {

@@ -128,9 +128,7 @@ async fn send<I: Item>(worker: &Arc<Running>, batch: Vec<Waiting<I>>) {
 
 /// Allows a request to pop for these slots.
 pub(super) fn pop_pass<'a>(worker: &'a Running, slots: &[Slot]) -> Option<Pass<'a>> {
-    let has_route = lock(&worker.plain_acks_until).has_passed();
-    let wants_pop =
-        has_route && !worker.control.is_stopping() && worker.slots.is_pop_wanted(slots.len());
+    let wants_pop = !worker.control.is_stopping() && worker.slots.is_pop_wanted(slots.len());
     wants_pop.then(|| worker.gate.try_pass()).flatten()
 }
 

@@ -120,7 +120,7 @@ impl PopKey {
         loop {
             let error = match connection.attempt_aside(&request, limit).await {
                 Ok(Response { released }) => return Ok(released),
-                Err(error) if error.is_transient() && !error.is_unknown_route() => error,
+                Err(error) if error.is_transient() => error,
                 Err(error) => return Err(error),
             };
             tracing::debug!("cannot release a lost pop: {error}; retrying");
@@ -138,10 +138,8 @@ async fn release_waiting(worker: Arc<Running>) {
             biased;
             () = stop::given_up(&worker) => return,
             () = sleep(expiry.remaining()) => report(&worker, "the broker is unavailable"),
-            released = key.release(&worker) => match released {
-                Err(error) if !error.is_unknown_route() => report(&worker, &error.message),
-                // Earlier brokers lack the route.
-                Ok(_) | Err(_) => {}
+            released = key.release(&worker) => if let Err(error) = released {
+                report(&worker, &error.message);
             },
         }
     }

@@ -20,7 +20,6 @@ use super::slots::Slot;
 use crate::clock::{self, Moment};
 use crate::connection::Backoff;
 use crate::error::Error;
-use crate::lock;
 use crate::push::not_json;
 use crate::transport::Request;
 
@@ -29,8 +28,6 @@ pub(super) const ACK_PATIENCE: Duration = Duration::from_mins(2);
 /// One attempt may take half of the lease's length, within these limits.
 const TIMEOUT_MIN: Duration = Duration::from_secs(5);
 const TIMEOUT_MAX: Duration = Duration::from_secs(45);
-/// How long a broker that lacks a route is not asked for it again.
-pub(super) const MISSING_ROUTE_TIME: Duration = Duration::from_mins(5);
 /// The broker keeps this much of an error.
 const ERROR_BYTES_MAX: usize = 8192;
 /// Of an error that is repeated for each job of a batch.
@@ -180,10 +177,11 @@ pub(super) async fn pass_cancelled(
 pub(super) async fn release(worker: &Running, jobs: &[&Job]) -> Result<bool, Error> {
     let Some(first) = jobs.first() else { return Ok(false) };
     let mut retries = Retries::new(worker, first, Duration::ZERO);
+    let request = Request::post(&["lease", &first.lease().id, "release"]);
     loop {
         retries.ready().await;
-        match release_once(worker, &first.lease().id, jobs).await {
-            Ok(released) => {
+        match worker.attempt(&request, attempt_timeout(worker)).await {
+            Ok(Released { released }) => {
                 worker.control.0.released.fetch_add(released, SeqCst);
                 return Ok(released > 0);
             }
@@ -206,8 +204,6 @@ pub(super) async fn release_partitions(worker: &Running, jobs: &[Job]) -> bool {
                 worker.control.0.released.fetch_add(released, SeqCst);
                 return true;
             }
-            // They are released with the whole lease.
-            Err(error) if error.is_unknown_route() => return false,
             Err(error) => {
                 worker.report_failure(&error);
                 if !error.is_transient() {
@@ -222,27 +218,6 @@ pub(super) async fn release_partitions(worker: &Running, jobs: &[Job]) -> bool {
 #[derive(Deserialize)]
 struct Released {
     released: u64,
-}
-
-async fn release_once(worker: &Running, lease: &str, jobs: &[&Job]) -> Result<u64, Error> {
-    let request = Request::post(&["lease", lease, "release"]);
-    match worker.attempt(&request, attempt_timeout(worker)).await {
-        Ok(Released { released }) => return Ok(released),
-        // A node responds 503 if its leader is too old for a release. After any other 503, the ack normally fails too,
-        // and the next attempt is a release again.
-        Err(it) if it.is_unknown_route() || (it.is_from_broker && it.status == Some(503)) => {}
-        Err(error) => return Err(error),
-    }
-    // A `retry` ack counts no failure, but it counts the delivery.
-    let acks: Vec<Ack> = jobs.iter().map(|job| Ack::new(job, &Err(JobError::Released))).collect();
-    let mut released = 0;
-    for (job, result) in jobs.iter().zip(ack_alone(worker, &acks).await?) {
-        if result.dlq {
-            worker.emit(&Event::DeliveryLimitReached { message: job.message() });
-        }
-        released += u64::from(result.success && !result.dlq);
-    }
-    Ok(released)
 }
 
 /// Decides how long the ack or release of a job is repeated: while the lease may be live, and for at least `patience`
@@ -415,7 +390,7 @@ impl Item for Ack {
     ) -> Vec<Result<AckResult, Error>> {
         let pass = line::pop_pass(worker, slots);
         let pops = pass.is_some();
-        let mut response = match body(worker, acks) {
+        let response = match body(worker, acks) {
             Ok(body) if pops => {
                 let is_complete = |results: &Vec<AckResult>| results.len() == item_count(acks);
                 line::send_and_pop(worker, (&["ack"], body), (slots, acks.len()), is_complete).await
@@ -424,10 +399,6 @@ impl Item for Ack {
             Err(error) => Err(error),
         };
         drop(pass);
-        if pops && response.as_ref().is_err_and(Error::is_unknown_route) {
-            *lock(&worker.plain_acks_until) = Moment::now().plus(MISSING_ROUTE_TIME);
-            response = ack_alone(worker, acks).await;
-        }
         let mut results = Vec::new();
         match response {
             Ok(all) => results.extend(all.into_iter().take(acks.len()).map(Ok)),

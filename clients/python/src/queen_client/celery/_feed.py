@@ -389,8 +389,7 @@ class Feed:
             self._polling.end(self._tasks)
         if self._polling and self._is_stopped:
             self._polling.end(self._tasks)
-            # The poll of an old cluster runs to its end, because nothing else could give its tasks back.
-            if self._core.transport.can_end_polls is not False and not self._polling.delays_stop(self._stopped_at):
+            if not self._polling.delays_stop(self._stopped_at):
                 self._polling.close()
         for lease in list(self._leases):
             if not lease.is_ended and lease.is_expiring():

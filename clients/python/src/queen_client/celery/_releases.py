@@ -12,7 +12,7 @@ class Releases:
         self._waiting: dict[Lease, list[str]] = {}
 
     def abandon(self, claim: Claim) -> None:
-        """If the broker cannot release a part of a lease, the task returns with the rest."""
+        """If the release of its partition fails, the task returns with the rest."""
         if _must_stay(lease := claim.lease):
             if lease not in self._waiting:
                 self._tasks.spawn(self._release_waiting(lease))

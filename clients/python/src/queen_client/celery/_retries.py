@@ -84,8 +84,8 @@ def _is_leased(broker: Broker, delivery: dict[str, Any]) -> bool:
     core = broker.client._cores.available()
     deadline = monotonic() + core.transport.deadline
     extension = _lease.extend(core.transport, delivery["lease"], broker.settings.lease, deadline)
-    renewed, _, held = core.runtime.run(extension).value
-    return renewed > 0 and (held is None or delivery["partition"] in held)
+    _, held = core.runtime.run(extension).value
+    return delivery["partition"] in held
 
 
 def _writes(broker: Broker, delivery: dict[str, Any], envelope: Envelope, previous: Entry | None) -> Transaction:

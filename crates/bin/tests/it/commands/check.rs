@@ -46,11 +46,11 @@ fn the_printed_commands_fix_the_queues_and_arm_nothing_else() {
     assert!(findings(&done, "key").is_empty());
     assert_eq!(fresh.node.get("/api/v1/resources/queues/q")["options"]["retentionSeconds"], 0);
 
-    let older = fresh.node.relay("/api/v1/system/settings", &[Fate::Page(404)]);
-    let text = run(&older.url(), &["check"], b"").out;
+    let partial = fresh.node.relay("/api/v1/system/settings", &[Fate::Page(404)]);
+    let text = run(&partial.url(), &["check"], b"").out;
     assert!(text.starts_with("critical: a request without") && text.contains("not checked: "));
-    older.point_to(None);
-    run(&older.url(), &["check"], b"").failed();
+    partial.point_to(None);
+    run(&partial.url(), &["check"], b"").failed();
 }
 
 #[test]

@@ -50,25 +50,23 @@ fn concurrent_changes_are_all_stored() {
 }
 
 #[test]
-fn a_field_is_unset_also_where_patch_is_refused() {
+fn a_field_is_unset() {
     let rig = Fresh::new(&[]);
-    for (url, warning) in [(rig.url(), ""), (proxy(&rig, Refusal::Responds), "replaced whole")] {
-        let file = b"queues.q.limits.perKey.separator = '/'";
-        run(&url, &["apply", "-"], file).warned(warning);
-        for change in [
-            "--rate 1 --burst 2 --max-in-flight 3",
-            "--key acme --weight 2",
-            "--unset rate",
-            "--key acme --unset weight",
-        ] {
-            let line = format!("limits set q {change}");
-            run(&url, &line.split(' ').collect::<Vec<_>>(), b"").warned(warning);
-        }
-        let left = json!({"maxInFlight": 3, "perKey": {"separator": "/"}});
-        assert_eq!(rig.cli("limits get q").json(), left);
-        rig.cli("limits set q --unset separator,max-in-flight").printed();
-        assert_eq!(rig.node.get("/api/v1/limits")["limits"], json!([]));
+    run(&rig.url(), &["apply", "-"], b"queues.q.limits.perKey.separator = '/'").warned("");
+    for change in [
+        "--rate 1 --burst 2 --max-in-flight 3",
+        "--key acme --weight 2",
+        "--unset rate",
+        "--key acme --unset weight",
+    ] {
+        rig.cli(&format!("limits set q {change}")).warned("");
     }
+    let refused = run(&proxy(&rig, Refusal::Responds), &["limits", "set", "q", "--rate", "9"], b"");
+    assert!(refused.failed().contains("rejected the request's method (405)"), "{refused:?}");
+    let left = json!({"maxInFlight": 3, "perKey": {"separator": "/"}});
+    assert_eq!(rig.cli("limits get q").json(), left);
+    rig.cli("limits set q --unset separator,max-in-flight").printed();
+    assert_eq!(rig.node.get("/api/v1/limits")["limits"], json!([]));
     assert!(rig.cli("limits set q --rate 1 --unset rate").failed().contains("both"));
     assert!(rig.cli("limits set typo --unset rate").failed().contains("not found"));
 }
@@ -114,8 +112,8 @@ fn a_key_without_a_separator_causes_a_warning() {
 #[test]
 fn the_share_outlasts_other_changes_until_it_is_reset() {
     let rig = Fresh::new(&[]);
-    let whole = proxy(&rig, Refusal::Responds);
-    for (url, reset) in [(rig.url(), "--unset share"), (whole, "--share messages")] {
+    let url = rig.url();
+    for reset in ["--unset share", "--share messages"] {
         rig.cli("limits set q --separator / --share time").warned("");
         run(&url, &["apply", "-"], b"queues.q.limits.perKey.maxInFlight = 2").warned("");
         run(&url, &["limits", "set", "q", "--per-key", "--unset", "max-in-flight"], b"").warned("");

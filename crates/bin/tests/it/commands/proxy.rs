@@ -19,7 +19,7 @@ pub(super) enum Refusal {
     ForwardsAndCloses,
 }
 
-/// Returns the proxy's URL. Like an earlier release, it refuses `PATCH`.
+/// Returns the proxy's URL. It also refuses `PATCH`.
 pub(super) fn proxy(fresh: &Fresh, refusal: Refusal) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());

@@ -5,7 +5,7 @@ use std::os::unix::process::ExitStatusExt;
 use rustix::process::Signal;
 use serde_json::Value;
 
-use super::relay::Fate;
+use super::relay::{Fate, next_call};
 use super::{Fresh, Running, run};
 use crate::client::{Client, rows};
 use crate::program::Program;
@@ -47,14 +47,14 @@ fn a_message_from_the_command_line() {
 #[test]
 fn lines_go_out_in_batches_and_stay_in_order() {
     let fresh = Fresh::new(&[]);
-    let relay = fresh.node.relay("/", &[]);
+    let relay = fresh.node.relay("/api", &[]);
     let input: Vec<String> = (0..250).map(|n| format!("{{\"n\": {n}}}\r\n")).collect();
     let input = input.join("\n");
     let done = run(&relay.url(), &["push", "q"], input.trim_end().as_bytes());
     assert_eq!(done.printed(), "pushed 250, duplicates 0\n");
     let mut sent = Vec::new();
     while sent.len() < 250 {
-        let batch = ids(&relay.next_answered().unwrap().body);
+        let batch = ids(&next_call(&relay).body);
         assert!(batch.len() <= 100, "{}", batch.len());
         sent.extend(batch);
     }
@@ -90,15 +90,15 @@ fn a_bad_line_stops_with_its_number() {
 fn what_is_sent_again_has_the_same_ids_and_is_stored_once() {
     for fate in [Fate::Busy(429), Fate::Busy(502), Fate::Busy(503), Fate::Busy(504), Fate::Lost] {
         let fresh = Fresh::new(&[]);
-        let relay = fresh.node.relay("/", &[Fate::Pass, fate]);
+        let relay = fresh.node.relay("/api", &[Fate::Pass, fate]);
         let mut push = Running::start(&relay.url(), &["push", "q"]);
         push.write("1\n");
-        assert_eq!(ids(&relay.next_answered().unwrap().body).len(), 1);
+        assert_eq!(ids(&next_call(&relay).body).len(), 1);
         push.write("2\n3\n");
-        let first = relay.next_answered().unwrap().body;
+        let first = next_call(&relay).body;
         let remark = push.remark();
         assert!(remark.contains("retrying for 120 seconds"), "{remark}");
-        assert_eq!(ids(&first), ids(&relay.next_answered().unwrap().body));
+        assert_eq!(ids(&first), ids(&next_call(&relay).body));
         let (status, out) = push.end();
         assert!(status.success(), "{fate:?}");
         assert_eq!(out, ["pushed 1, duplicates 2"]);
@@ -110,10 +110,10 @@ fn what_is_sent_again_has_the_same_ids_and_is_stored_once() {
 fn a_push_goes_on_when_its_node_was_restarted() {
     let dir = tempfile::tempdir().unwrap();
     let node = Program::start(dir.path(), &[]).unwrap();
-    let relay = node.relay("/", &[]);
+    let relay = node.relay("/api", &[]);
     let mut push = Running::start(&relay.url(), &["push", "q"]);
     push.write("1\n2\n");
-    assert_eq!(ids(&relay.next_answered().unwrap().body).len(), 2);
+    assert_eq!(ids(&next_call(&relay).body).len(), 2);
     relay.point_to(None);
     node.stop();
     push.write("3\n");
@@ -160,11 +160,11 @@ fn an_interrupted_push_prints_its_count() {
         (Fate::Held, "pushed 2, duplicates 0", "the lines from 3 on may not be in the queue"),
     ] {
         let fresh = Fresh::new(&[]);
-        let relay = fresh.node.relay("/", &[Fate::Pass, fate]);
+        let relay = fresh.node.relay("/api", &[Fate::Pass, fate]);
         let mut push = Running::start(&relay.url(), &["push", "q"]);
         for input in ["1\n2\n", "3\n4"] {
             push.write(input);
-            relay.next_answered().unwrap();
+            next_call(&relay);
         }
         push.child.signal(Signal::INT).unwrap();
         assert_eq!(push.line(), count);

@@ -1,6 +1,6 @@
 //! Scripts for the kit's relay between a command and its node.
 
-use queen_testkit::relay::{Action, Gate, Relay};
+use queen_testkit::relay::{Action, Gate, Relay, Seen};
 use serde_json::json;
 
 use crate::program::Program;
@@ -20,6 +20,12 @@ pub(super) enum Fate {
     Page(u16),
     /// The node carries it out; the answer does not come.
     Held,
+}
+
+/// The next request whose response is decided, other than the check of the node's release.
+pub(super) fn next_call(relay: &Relay) -> Seen {
+    let mut requests = std::iter::repeat_with(|| relay.next_answered().unwrap());
+    requests.find(|seen| seen.path != "/health").unwrap()
 }
 
 impl Program {

@@ -7,6 +7,7 @@ use std::sync::mpsc::TryRecvError;
 
 use serde_json::Value;
 
+use super::relay::next_call;
 use super::{Fresh, Running};
 use crate::cluster::trio::wait;
 use crate::program::Program;
@@ -144,14 +145,14 @@ fn a_tail_waits_in_the_fetch_and_survives_a_restart() {
         node.ask("POST", "/api/v1/push", &item);
     };
     push(&node, "0");
-    let relay = node.relay("/", &[]);
+    let relay = node.relay("/api", &[]);
     let arguments = ["tail", "q", "--partition", "p", "--from", "start", "--count", "3"];
     let tail = Running::start(&relay.url(), &arguments);
     assert_eq!(fields(&tail.line()), ("p", 0, "0"));
     push(&node, "1");
     assert_eq!(fields(&tail.line()), ("p", 1, "1"));
     // Where it begins, one message, one message: each fetch was a wait.
-    let fetches: Vec<_> = (0..3).map(|_| relay.next_answered().unwrap()).collect();
+    let fetches: Vec<_> = (0..3).map(|_| next_call(&relay)).collect();
     assert_eq!(fetches[0].path, "/api/v1/fetch/offsets");
     for (fetch, offset) in fetches[1..].iter().zip(0..) {
         assert_eq!(fetch.path, "/api/v1/fetch");
@@ -176,7 +177,7 @@ fn a_tail_waits_in_the_fetch_and_survives_a_restart() {
 #[test]
 fn a_tail_of_a_queue_that_was_made_again_begins_again() {
     let fresh = Fresh::new(&[]);
-    let relay = fresh.node.relay("/", &[]);
+    let relay = fresh.node.relay("/api", &[]);
     fresh.push("q", "p", &["0", "1", "2"]);
     let tail = Running::start(&relay.url(), &["tail", "q", "--from", "start", "--count", "5"]);
     for offset in 0..3 {

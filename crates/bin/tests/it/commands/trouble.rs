@@ -3,6 +3,7 @@
 use std::process::Stdio;
 
 use jsonwebtoken::{EncodingKey, Header, encode};
+use queen_testkit::relay::Action;
 use serde_json::json;
 
 use super::relay::Fate;
@@ -65,15 +66,38 @@ fn what_is_no_node_is_named() {
             (404, "it is not a queen node"),
             (302, "returned a redirect (302)"),
         ] {
-            let relay = fresh.node.relay("/", &[Fate::Page(status)]);
+            let relay = fresh.node.relay("/api", &[Fate::Page(status)]);
             let done = run(&relay.url(), command, b"");
             assert!(done.failed().contains(expected), "{command:?} {done:?}");
             assert!(!done.said.contains('\u{1b}'), "{done:?}");
         }
     }
-    let busy = fresh.node.relay("/", &[Fate::Busy(503)]);
+    let busy = fresh.node.relay("/api", &[Fate::Busy(503)]);
     let done = run(&busy.url(), &["queues"], b"");
     assert!(done.failed().ends_with("(503: timeout: busy): try again later\n"), "{done:?}");
+}
+
+#[test]
+fn an_old_node_gets_only_the_commands_of_an_upgrade() {
+    let fresh = Fresh::new(&[]);
+    let relay = fresh.node.relay("/api", &[]);
+    let old = Action::Reshape(|health| health["raft"]["kinds"] = json!(12));
+    relay.on("/health", 1..=1000, old);
+    let others: [&[&str]; 3] =
+        [&["pause", "q", "--key", "k"], &["check"], &["work", "q", "--group", "g", "--", "cat"]];
+    for command in COMMANDS.into_iter().chain(others) {
+        let done = run(&relay.url(), command, b"");
+        assert_eq!(done.code, Some(1), "{command:?} {done:?}");
+        assert!(done.said.contains("upgrade the broker to 0.7.0 or later"), "{command:?} {done:?}");
+    }
+    assert!(relay.seen("/api").is_empty());
+    let directory = tempfile::tempdir().unwrap();
+    let backup = directory.path().join("backup.tar");
+    for command in [&["backup", "--to", backup.to_str().unwrap()][..], &["cluster", "status"]] {
+        let done = run(&relay.url(), command, b"");
+        assert!(!done.said.contains("upgrade the broker"), "{command:?} {done:?}");
+    }
+    assert!(backup.is_file());
 }
 
 #[test]

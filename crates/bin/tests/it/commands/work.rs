@@ -153,22 +153,16 @@ fn next_ack(relay: &Relay) -> String {
 }
 
 #[test]
-fn an_ack_pops_the_next_message_unless_the_node_lacks_the_route() {
+fn an_ack_pops_the_next_message() {
     let fresh = Fresh::new(&[]);
     fresh.push("q", "other", &["9"]);
-    for (fates, expected) in [
-        (&[][..], [ACK_AND_POP; 3]),
-        (&[Fate::Page(404)], [ACK_AND_POP, ACK, ACK]),
-        (&[Fate::Page(405)], [ACK_AND_POP, ACK, ACK]),
-    ] {
-        fresh.push("q", "p/1", &["1", "2", "3"]);
-        let relay = fresh.node.relay(ACK_AND_POP, fates);
-        let done = run(&relay.url(), &arguments(&["--drain", "--partition", "p/1"], "cat"), b"");
-        assert_eq!(done.warned("completed 3, failed 0"), "1\n2\n3\n");
-        for prefix in expected {
-            let path = next_ack(&relay);
-            assert!(path.starts_with(prefix), "{fates:?}: {path}");
-        }
+    fresh.push("q", "p/1", &["1", "2", "3"]);
+    let relay = fresh.node.relay(ACK_AND_POP, &[]);
+    let done = run(&relay.url(), &arguments(&["--drain", "--partition", "p/1"], "cat"), b"");
+    assert_eq!(done.warned("completed 3, failed 0"), "1\n2\n3\n");
+    for _ in 0..3 {
+        let path = next_ack(&relay);
+        assert!(path.starts_with(ACK_AND_POP), "{path}");
     }
 }
 

@@ -129,7 +129,8 @@ struct Delaying {
 
 impl Transport for Delaying {
     fn send<'a>(&'a self, attempt: Attempt<'a>) -> BoxFuture<'a, Result<Vec<u8>, Error>> {
-        if attempt.request.path[2] == "ack" && self.late.borrow().is_none() {
+        if attempt.request.path.get(2).is_some_and(|it| it == "ack") && self.late.borrow().is_none()
+        {
             self.late.send_replace(Some(attempt.request.clone()));
             return Box::pin(ready(Err(Error::no_response("lost"))));
         }
@@ -165,43 +166,23 @@ async fn a_late_pipelined_ack_completes_no_message_whose_commit_was_rolled_back(
     assert_eq!(remaining(&node), json!([2, 3, 4]));
 }
 
-/// A broker of an earlier release.
-struct WithoutBatches(HttpTransport);
-
-impl Transport for WithoutBatches {
-    fn send<'a>(&'a self, attempt: Attempt<'a>) -> BoxFuture<'a, Result<Vec<u8>, Error>> {
-        if attempt.request.path[2..].starts_with(&["transaction".to_owned(), "batch".to_owned()]) {
-            let code = Some("no_such_route".to_owned());
-            return Box::pin(ready(Err(Error::from_status(404, code, true, "not found"))));
-        }
-        self.0.send(attempt)
-    }
-}
-
 #[tokio::test]
 async fn concurrent_commits_share_a_request_and_each_has_its_own_outcome() {
-    for is_earlier_release in [false, true] {
-        let node = Program::fresh(&[]);
-        fill(&node, &json!({"retryLimit": 0}), 32, |n| n).await;
-        let (mut client, routes) = lossy(&node, ClientOptions::default(), 0);
-        if is_earlier_release {
-            let transport = WithoutBatches(http());
-            client =
-                Client::with_transport([node.url()], ClientOptions::default(), transport).unwrap();
-        }
-        let handler = |job: Job| {
-            forward(&job);
-            ready(Ok(()))
-        };
-        soon(client.worker("q", "g", handler).concurrency(32).drain().run()).await.unwrap();
-        assert_eq!(
-            (payloads(&node, "out").as_array().unwrap().len(), letters(&node)),
-            (32, json!([2]))
-        );
-        let routes = routes.lock().unwrap();
-        assert!(
-            routes.iter().filter(|route| route.starts_with("transaction")).count() < 32,
-            "{routes:?}"
-        );
-    }
+    let node = Program::fresh(&[]);
+    fill(&node, &json!({"retryLimit": 0}), 32, |n| n).await;
+    let (client, routes) = lossy(&node, ClientOptions::default(), 0);
+    let handler = |job: Job| {
+        forward(&job);
+        ready(Ok(()))
+    };
+    soon(client.worker("q", "g", handler).concurrency(32).drain().run()).await.unwrap();
+    assert_eq!(
+        (payloads(&node, "out").as_array().unwrap().len(), letters(&node)),
+        (32, json!([2]))
+    );
+    let routes = routes.lock().unwrap();
+    assert!(
+        routes.iter().filter(|route| route.starts_with("transaction")).count() < 32,
+        "{routes:?}"
+    );
 }

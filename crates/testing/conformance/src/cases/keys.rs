@@ -14,7 +14,6 @@ pub(super) const CASES: &[(&str, Check)] = &[
     ("key settings", key_settings),
     ("key usage", key_usage),
     ("other separator", other_separator),
-    ("pause on an old node", pause_on_an_old_node),
 ];
 
 /// It needs escaping in a query.
@@ -150,16 +149,4 @@ fn other_separator(case: &mut Case<'_>) -> Result<()> {
     call(driver, json!({"op": "pauseKey"}))?;
     driver.stop()?;
     same(driver.log().matches(WARNING).count(), 4)
-}
-
-/// Such a node would pause or resume the whole queue.
-fn pause_on_an_old_node(case: &mut Case<'_>) -> Result<()> {
-    let old = Action::Reshape(|health| health["raft"]["clusterVersion"] = json!(9));
-    case.relay.on("/health", EVERY, old);
-    let mut driver = case.producer(json!({}))?;
-    for op in ["pauseKey", "resumeKey"] {
-        let refused = driver.call(json!({"op": op, "key": KEY}))?;
-        has(&refused, &json!({"type": "invalid", "code": "cluster_version", "uncertain": false}))?;
-    }
-    same(case.relay.seen("/api").len(), 0)
 }

@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use queen_testkit::wait::until;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::{Case, Check, has, same, starts};
 use crate::driver::{Driver, number};
@@ -15,7 +15,6 @@ pub(super) const CASES: &[(&str, Check)] = &[
     ("blocked handler", blocked_handler),
     ("refused renewal", refused_renewal),
     ("lost partition", lost_partition),
-    ("short renewal", short_renewal),
     ("late pop", late_pop),
     ("slots", slots),
     ("lost ack", lost_ack),
@@ -72,12 +71,6 @@ fn lost_partition(case: &mut Case<'_>) -> Result<()> {
     case.create_file()?;
     has(&driver.event("end", 2)?, &json!({"cancelled": false}))?;
     case.drained()
-}
-
-fn short_renewal(case: &mut Case<'_>) -> Result<()> {
-    let as_before = |body: &mut Value| drop(body.as_object_mut().map(|it| it.remove("held")));
-    case.relay.on("/extend", EVERY, Action::Reshape(as_before));
-    has(&erase_one_of_two(case)?.event("end", 2)?, &json!({"cancelled": true}))
 }
 
 /// The response to a pop takes more than a third of the lease.

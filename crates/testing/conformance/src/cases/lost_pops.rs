@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use serde_json::json;
 
 use super::polls::POP;
 use super::{Case, Check, same, starts};
-use crate::relay::{Action, EVERY, Seen};
+use crate::relay::{Action, Seen};
 
 pub(super) const RELEASE: &str = "/pops/release";
 
@@ -16,7 +16,6 @@ pub(super) const CASES: &[(&str, Check)] = &[
     ("lost pop of an ack", lost_pop_of_an_ack),
     ("lost pop of a commit", lost_pop_of_a_commit),
     ("repeated pop", repeated_pop),
-    ("lost pop of an old broker", lost_pop_of_an_old_broker),
 ];
 
 fn key_of(pop: &Seen) -> Option<&str> {
@@ -57,15 +56,4 @@ fn repeated_pop(case: &mut Case<'_>) -> Result<()> {
     case.relay.repeat(POP);
     case.relay.repeat("/ack/pop/");
     runs_both(case, "")
-}
-
-fn lost_pop_of_an_old_broker(case: &mut Case<'_>) -> Result<()> {
-    case.relay.on(POP, 1..=1, Action::Drop);
-    case.relay.on(RELEASE, EVERY, Action::Respond(404, json!({"error": "no such route"})));
-    let mut driver = case.worker(json!({}))?;
-    let release = &case.relay.wait_for(RELEASE, 1)?[0];
-    case.relay.wait_for(POP, 3)?;
-    driver.stop()?;
-    ensure!(!driver.log().contains("no such route"), "{}", driver.log_tail());
-    same(case.relay.seen(RELEASE).iter().filter(|it| it.body == release.body).count(), 1)
 }

@@ -22,7 +22,7 @@ pub(super) const CASES: &[(&str, Check)] = &[
     ("stop in a failover", stop_in_a_failover),
     ("abandoned poll", abandoned_poll),
     ("poll beside a suspect", poll_beside_a_suspect),
-    ("poll of an old cluster", poll_of_an_old_cluster),
+    ("poll without the header", poll_without_the_header),
 ];
 
 fn wait_ms(poll: &Seen) -> Option<u64> {
@@ -115,11 +115,11 @@ fn poll_beside_a_suspect(case: &mut Case<'_>) -> Result<()> {
     driver.event("end", 3).map(drop)
 }
 
-fn poll_of_an_old_cluster(case: &mut Case<'_>) -> Result<()> {
+/// A proxy can drop `Queen-Can-End-Polls`.
+fn poll_without_the_header(case: &mut Case<'_>) -> Result<()> {
     case.relay.on(POP, EVERY, Action::Respond(204, json!("")));
     let mut driver = case.worker(json!({}))?;
-    let expected = if case.library.name.contains("python") { 3000 } else { 1000 };
-    same(wait_ms(&case.relay.wait_for(POP, 2)?[1]), expected)?;
+    same(wait_ms(&case.relay.wait_for(POP, 2)?[1]), 1000)?;
     driver.stop()?;
     same(case.relay.seen(END).len(), 0)
 }

@@ -152,7 +152,7 @@ fn cap(case: &mut Case<'_>) -> Result<()> {
     has(&driver.answer(behind[4])?, &json!({"code": "backlog_full", "uncertain": false}))?;
     same(sizes(case), [1, 5, 2])?;
     same(case.stored("", "p")?, [first, behind[0], behind[1]])?;
-    // A broker of an earlier release ignores the header that asks for errors by item.
+    // A proxy can drop the header that asks for errors by item.
     let whole = json!({"error": "full", "code": "backlog_full", "results": []});
     case.relay.on("/push", 1..=1, Action::Respond(429, whole));
     has(&driver.call(push("other"))?, &json!({"type": "full", "uncertain": true}))

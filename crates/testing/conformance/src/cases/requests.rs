@@ -12,6 +12,8 @@ use serde_json::{Value, json};
 use super::{Case, Check, has, same, table, with};
 use crate::relay::{Action, EVERY, Relay};
 
+const HEALTH: &str = "/health";
+
 pub(super) const CASES: &[(&str, Check)] = &[
     ("errors", errors),
     ("next URL", next_url),
@@ -21,6 +23,10 @@ pub(super) const CASES: &[(&str, Check)] = &[
     ("warnings", warnings),
     ("lost responses", lost_responses),
     ("old node", old_node),
+    ("old node after a failover", old_node_after_a_failover),
+    ("worker on an old node", worker_on_an_old_node),
+    ("remembered version", remembered_version),
+    ("hidden version", hidden_version),
     ("short deadline", short_deadline),
     ("slow node", slow_node),
     ("oversized push", oversized_push),
@@ -129,12 +135,77 @@ fn lost_responses(case: &mut Case<'_>) -> Result<()> {
     same(case.value("k")?, 1)
 }
 
+/// Makes the relay look like a node of 0.6.0, whose `/health` has this status.
+fn make_old(relay: &Relay, status: u16) {
+    let health = json!({"version": "0.6.0", "raft": {"kinds": 12}});
+    relay.on(HEALTH, EVERY, Action::Respond(status, health));
+}
+
+fn is_too_old(refused: &Value) -> Result<()> {
+    has(refused, &json!({"type": "invalid", "code": "cluster_version", "uncertain": false}))
+}
+
 fn old_node(case: &mut Case<'_>) -> Result<()> {
-    case.relay.on("/health", EVERY, Action::Reshape(|health| health["raft"]["kinds"] = json!(7)));
+    for status in [200, 503] {
+        case.relay.clear_script();
+        make_old(&case.relay, status);
+        let mut driver = case.producer(json!({"middleware": true}))?;
+        for op in ["incr", "pauseKey", "resumeKey", "purgeKey"] {
+            is_too_old(&driver.call(json!({"op": op, "key": case.key("k")}))?)?;
+        }
+        // The middleware adds a header.
+        is_too_old(&driver.call(push("p"))?)?;
+    }
+    same(case.relay.seen("/api").len(), 0)
+}
+
+fn old_node_after_a_failover(case: &mut Case<'_>) -> Result<()> {
+    let old = Relay::start(case.address)?;
+    make_old(&old, 200);
+    let mut driver = case.producer(json!({"urls": [case.relay.url(), old.url()]}))?;
+    let incr = json!({"op": "incr", "key": case.key("k")});
+    driver.call(incr.clone())?;
+    case.relay.on("/", EVERY, Action::Respond(503, json!({"error": "down"})));
+    has(&driver.call(incr)?, &json!({"type": "invalid", "code": "cluster_version"}))?;
+    same(old.seen("/api").len(), 0)
+}
+
+fn worker_on_an_old_node(case: &mut Case<'_>) -> Result<()> {
+    make_old(&case.relay, 200);
+    case.store("p", 1, json!({}))?;
+    let mut driver = case.worker(json!({}))?;
+    is_too_old(&driver.wait_for("workerError")?)?;
+    same(case.relay.seen("/api").len(), 0)
+}
+
+/// A 503 shows the version too. A push without headers needs none.
+fn remembered_version(case: &mut Case<'_>) -> Result<()> {
+    case.relay.on(HEALTH, EVERY, Action::Respond(503, json!({"raft": {"kinds": 13}})));
     let mut driver = case.producer(json!({}))?;
-    let refused = driver.call(json!({"op": "incr", "key": case.key("k")}))?;
-    has(&refused, &json!({"type": "invalid", "code": "cluster_version", "uncertain": false}))?;
-    same(case.relay.seen("/transaction").len(), 0)
+    has(&driver.call(push("p"))?, &json!({"offset": 0}))?;
+    same(case.relay.seen(HEALTH).len(), 0)?;
+    for _ in 0..3 {
+        driver.call(json!({"op": "incr", "key": case.key("k")}))?;
+    }
+    same(case.value("k")?, 3)?;
+    same(case.relay.seen(HEALTH).len(), 1)
+}
+
+/// A proxy does not pass `/health`. Only a call with which an old node would do harm fails.
+fn hidden_version(case: &mut Case<'_>) -> Result<()> {
+    let page = |status| Action::Respond(status, json!("<h1>No</h1>"));
+    for (partition, action) in [("a", page(404)), ("b", page(503)), ("c", Action::Drop)] {
+        case.relay.clear_script();
+        case.relay.on(HEALTH, EVERY, action);
+        let mut driver = case.producer(json!({"deadlineMs": 3000, "middleware": true}))?;
+        has(&driver.call(push(partition))?, &json!({"offset": 0}))?;
+        let checks = case.relay.seen(HEALTH).len();
+        has(&driver.call(push(partition))?, &json!({"offset": 1}))?;
+        same(case.relay.seen(HEALTH).len(), checks)?;
+        let refused = driver.call(json!({"op": "pauseKey", "key": "k"}))?;
+        has(&refused, &json!({"type": "unavailable", "uncertain": false}))?;
+    }
+    same(case.relay.seen("/pause").len(), 0)
 }
 
 /// Pushes while the first of six URLs is silent. Returns the time until another gets a request.

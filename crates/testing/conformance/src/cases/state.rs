@@ -104,10 +104,9 @@ fn forbidden_result(case: &mut Case<'_>) -> Result<()> {
     Ok(())
 }
 
-/// A broker of an earlier release lacks the route.
+/// A failure of the route does not keep the result from being read.
 fn result_without_outcomes(case: &mut Case<'_>) -> Result<()> {
-    let unknown = json!({"error": "no such route", "code": "no_such_route"});
-    case.relay.on("/outcomes", EVERY, Action::Respond(404, unknown));
+    case.relay.on("/outcomes", EVERY, Action::Respond(503, json!({"error": "overloaded"})));
     let mut driver = case.worker(json!({"resultTtlSeconds": 600}))?;
     let data = json!({"n": 1, "waitFor": case.file()});
     let message = driver.call(json!({"op": "push", "partition": "p", "data": data}))?;

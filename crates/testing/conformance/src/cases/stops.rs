@@ -17,10 +17,7 @@ pub(super) const CASES: &[(&str, Check)] = &[
     ("return without a renewal", return_without_a_renewal),
     ("shared lease at the stop timeout", shared_lease_at_the_stop_timeout),
     ("shared lease at a stop", shared_lease_at_a_stop),
-    ("shared lease on an old broker", shared_lease_on_an_old_broker),
 ];
-
-const RELEASE_PARTITIONS: &str = "/release-partitions";
 
 fn worker(case: &mut Case<'_>) -> Result<Driver> {
     case.worker(json!({"concurrency": 3, "stopTimeoutMs": 200, "timeoutMs": 600_000}))
@@ -134,19 +131,4 @@ fn shared_lease_at_a_stop(case: &mut Case<'_>) -> Result<()> {
     case.create_file()?;
     driver.stop()?;
     same(case.pop_rest()?, json!([]))
-}
-
-/// The partition is released with the whole lease.
-fn shared_lease_on_an_old_broker(case: &mut Case<'_>) -> Result<()> {
-    let missing = Action::Respond(404, json!({"error": "no such route"}));
-    case.relay.on(RELEASE_PARTITIONS, EVERY, missing);
-    let mut driver = stop_beside_a_long_job(case)?;
-    case.relay.wait_for(RELEASE_PARTITIONS, 1)?;
-    same(case.pop_rest()?, json!([]))?;
-    case.create_file()?;
-    driver.stop()?;
-    let log = driver.log();
-    ensure!(!log.contains("cannot release") && !log.contains("no such route"), "{log}");
-    same(case.relay.seen(RELEASE_PARTITIONS).len(), 1)?;
-    same(case.pop_rest()?, [[3, 1]])
 }

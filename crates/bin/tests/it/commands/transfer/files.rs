@@ -121,6 +121,10 @@ fn a_signal_removes_an_unfinished_backup_or_export() {
         let to = directory.path().join(name);
         let arguments: Vec<_> = command.split(' ').chain(["--to", to.to_str().unwrap()]).collect();
         let running = Running::start(&format!("http://{}", node.local_addr().unwrap()), &arguments);
+        if command != "backup" {
+            // A connection that is closed lets the check of the release pass.
+            node.accept().unwrap().0.peek(&mut [0]).unwrap();
+        }
         let (mut connection, _) = node.accept().unwrap();
         connection.peek(&mut [0]).unwrap();
         if command != "backup" {

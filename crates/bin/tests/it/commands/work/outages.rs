@@ -21,7 +21,8 @@ fn a_proxy_response_does_not_end_the_worker() {
     let fresh = Fresh::new(&[]);
     let pages = [502, 503, 504, 500, 404, 403, 302, 200].map(Fate::Page);
     for (prefix, fates) in [
-        ("", &pages[..3]),
+        ("/api", &pages[..3]),
+        ("/health", &pages[..3]),
         ("/api/v1/consumer-groups", &pages[..]),
         ("/api/v1/pop/", &pages),
         ("/api/v1/ack", &pages),

@@ -9,7 +9,7 @@ use rustix::process::{Pid, Signal, kill_process_group};
 
 use super::super::relay::Fate;
 use super::super::{Fresh, LIMIT, Running, piped, run};
-use super::{ACK, RELEASE, arguments, next_ack, next_delivery, remark_with};
+use super::{RELEASE, arguments, next_ack, next_delivery, remark_with};
 use crate::cluster::trio::wait_or;
 
 /// A queue on which one counted failure or delivery makes a dead letter.
@@ -153,15 +153,15 @@ fn the_last_poll_of_an_idle_worker_counts_no_delivery() {
 }
 
 #[test]
-fn a_node_that_cannot_release_gets_a_retry_ack() {
-    for fate in [Fate::Page(404), Fate::Page(405), Fate::Refused(503)] {
+fn a_release_that_fails_is_repeated() {
+    for fate in [Fate::Page(404), Fate::Refused(503)] {
         let fresh = Fresh::new(&[]);
         fresh.push("q", "p", &["1"]);
         let relay = fresh.node.relay(RELEASE, &[fate]);
         let done = run(&relay.url(), &arguments(&[], "exit 127"), b"");
         assert!(done.said.contains("was released"), "{done:?}");
-        assert!(next_ack(&relay).starts_with(RELEASE) && next_ack(&relay).starts_with(ACK));
-        assert_eq!(next_delivery(&fresh)["deliveryAttempt"], 2);
+        assert!(next_ack(&relay).starts_with(RELEASE) && next_ack(&relay).starts_with(RELEASE));
+        assert_eq!(next_delivery(&fresh)["deliveryAttempt"], 1);
     }
 }
 
