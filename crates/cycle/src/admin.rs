@@ -140,7 +140,7 @@ pub(super) fn seek(cx: &mut Context, state: &State, draft: &mut Draft<'_>, comma
     let moved = found.len() as u64;
     for (partition, route, first, _) in found {
         let key = (partition, cx.engine.group(tenant, &queue, &group));
-        cx.engine.seek_cursor(state, key, route, Place::Next(first), draft.now());
+        cx.engine.seek_cursor(state, key, route, Place::Next(first));
     }
     // Its rows join this plan when it is finished.
     cx.plans.after_this(Ready::Done(Box::new(move || drop(reply.send(Ok(moved))))));

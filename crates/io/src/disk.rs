@@ -91,14 +91,8 @@ pub trait Disk: Send + Sync + 'static {
 
 /// A file system that can make all of its files and names durable at once.
 pub trait Volume: Send + Sync {
-    /// Whether [`Volume::try_sync`] is now expected to take less time than syncing so many files one by one.
+    /// Whether [`Volume::sync`] is now expected to take less time than syncing so many files one by one.
     fn is_faster_than(&self, files: usize) -> bool;
-    /// Like [`Volume::try_sync`], but a failed write to any file is an error.
-    ///
-    /// # Errors
-    /// Any write to the volume has failed since it was opened. Nothing may then be assumed about what is durable.
-    #[deprecated(note = "use `try_sync`")]
-    fn sync(&self) -> io::Result<()>;
     /// Has the effect of `sync_data` on every file and `sync_dir` on every directory.
     ///
     /// Returns `false` if a write to some file failed, which may be another program's. Nothing is
@@ -106,10 +100,7 @@ pub trait Volume: Send + Sync {
     ///
     /// # Errors
     /// The volume itself has failed. Nothing may then be assumed about what is durable.
-    #[expect(deprecated, reason = "the default serves implementations of earlier releases")]
-    fn try_sync(&self) -> io::Result<bool> {
-        self.sync().map(|()| true)
-    }
+    fn sync(&self) -> io::Result<bool>;
 }
 
 /// One open file. All calls may run at the same time from several threads.

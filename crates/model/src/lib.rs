@@ -8,8 +8,6 @@ mod ahead;
 mod cleanup;
 mod clock_reading;
 mod codec;
-#[deprecated(note = "each item names its replacement")]
-pub mod compat;
 mod delivery;
 mod delivery_limits;
 mod effect;
@@ -41,8 +39,6 @@ pub use ahead::Ahead;
 pub use cleanup::{CleanupOptions, Compaction, CompactionMarks};
 pub use clock_reading::ClockReading;
 pub use codec::DecodeError;
-#[expect(deprecated, reason = "released paths")]
-pub use compat::{OptionsPatch, RetryPatch};
 pub use delivery::{DELIVERY_VERSION, DeliveryEffect};
 pub use delivery_limits::{DeliveryLimits, KeyLimits, Limit, Share};
 pub use effect::{

@@ -40,14 +40,13 @@ impl Catalog<'_> {
     /// Creates a queue or changes its options; returns its id and options.
     ///
     /// # Errors
-    /// The name or an option is out of range, or an option needs a newer cluster version.
+    /// The name or an option is out of range.
     pub fn configure_queue(
         &mut self,
         draft: &mut Draft<'_>,
         (tenant, name): (Tenant, &str),
         changes: &OptionChanges,
         replace: bool,
-        cluster_version: u32,
     ) -> Result<(Uuid, QueueOptions), Refusal> {
         check_names(name, "")?;
         let stored = self.stored_options(tenant, name);
@@ -60,7 +59,7 @@ impl Catalog<'_> {
             takes_default("preset").then(|| changes.clone().preset(self.overlay.default_preset()));
         let changes = with_default.as_ref().unwrap_or(changes);
         let StoredOptions { base, retry: mut options, .. } =
-            changes.apply(&stored, replace, cluster_version)?;
+            changes.apply(&stored, replace, queen_model::KINDS_VERSION)?;
         if takes_default("timeline") {
             options.timeline = self.overlay.default_timeline();
         }
@@ -76,7 +75,7 @@ impl Catalog<'_> {
     }
 
     /// The options of a queue; the defaults if it does not exist.
-    pub(crate) fn stored_options(&self, tenant: Tenant, name: &str) -> StoredOptions {
+    fn stored_options(&self, tenant: Tenant, name: &str) -> StoredOptions {
         let view = self.overlay.queue(self.state, tenant, name);
         let base = view.and_then(|_| self.overlay.options(self.state, tenant, name));
         let retry = self.overlay.retry_options(self.state, tenant, name);
@@ -84,7 +83,7 @@ impl Catalog<'_> {
     }
 
     /// Writes the queue's row, unless the queue exists and its options stay the same.
-    pub(crate) fn upsert(
+    fn upsert(
         &mut self,
         draft: &mut Draft<'_>,
         (tenant, name): (Tenant, &str),
@@ -233,7 +232,7 @@ impl Catalog<'_> {
         draft.add(effect, Route::Queue(view.route), 160 + queue.len() + group.len());
     }
 
-    /// Sets the filter of a registered group. Needs cluster version 8.
+    /// Sets the filter of a registered group.
     pub fn set_filter(
         &mut self,
         draft: &mut Draft<'_>,

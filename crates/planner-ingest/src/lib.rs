@@ -6,8 +6,6 @@
 
 pub mod caps;
 pub mod catalog;
-#[deprecated(note = "each item names its replacement")]
-pub mod compat;
 pub mod consume;
 pub mod draft;
 pub mod ephemeral;

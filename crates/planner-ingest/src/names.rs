@@ -4,9 +4,11 @@ use std::sync::Arc;
 
 use hashbrown::Equivalent;
 
+/// Stands for a key and one name.
 #[derive(Hash)]
 pub struct Name<'a, K>(pub K, pub &'a str);
 
+/// Stands for a key and two names.
 #[derive(Hash)]
 pub struct Names<'a, K>(pub K, pub &'a str, pub &'a str);
 

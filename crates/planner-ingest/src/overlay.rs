@@ -208,7 +208,7 @@ impl Overlay {
         self.queues.insert((tenant, name.into()), Tagged { plan, value: queue });
     }
 
-    /// Sets the preset of queues that are created from now on. Any but the default needs cluster version 8.
+    /// Sets the preset of queues that are created from now on.
     pub fn set_default_preset(&mut self, preset: Preset) {
         self.default_preset = preset;
     }
@@ -217,7 +217,7 @@ impl Overlay {
         self.default_preset
     }
 
-    /// Sets `timeline` for queues that are created from now on. It needs cluster version 11.
+    /// Sets `timeline` for queues that are created from now on.
     pub fn set_default_timeline(&mut self, is_on: bool) {
         self.default_timeline = is_on;
     }
@@ -226,8 +226,7 @@ impl Overlay {
         self.default_timeline
     }
 
-    /// Sets `consumedRetentionSeconds` for queues that are created from now on. Any value but 0
-    /// needs cluster version 11.
+    /// Sets `consumedRetentionSeconds` for queues that are created from now on.
     pub fn set_default_retention(&mut self, seconds: i32) {
         self.default_retention_s = seconds;
     }

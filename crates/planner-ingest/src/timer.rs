@@ -8,8 +8,6 @@ pub use queen_ops::timer::{TimerAction, TimerChange, TimerOp, TimerResult};
 use queen_record::ids::{Micros, Tenant, Uuid};
 use queen_state::State;
 
-#[expect(deprecated, reason = "exported at its old path")]
-pub use crate::compat::carry_out;
 use crate::draft::{Draft, Route};
 
 /// What is known of a timer that is pending.

@@ -87,7 +87,6 @@ pub struct Trim {
     /// For `retentionBytes`, the options that it follows; `None` for a client's request.
     pub options: Option<StoredOptions>,
     /// Whether Kafka consumers continue behind it, as after a purge. Its offsets may then be empty.
-    /// Needs [`queen_model::Feature::PurgedOffsets`].
     pub marks_purge: bool,
 }
 

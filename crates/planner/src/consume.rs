@@ -45,8 +45,6 @@ use hashbrown::HashMap;
 use queen_record::ids::{Offset, PartitionId};
 use queen_state::{NO_END, Queue, State};
 
-#[expect(deprecated, reason = "released paths")]
-pub use crate::compat::{AckCall, AckDelays, AckItem, BundleAck};
 pub use claiming::{ClaimRequest, Claimant, Delivered, Grant, LeaseTerms, Taken};
 use cursors::{CursorParts, Cursors, Ends, Part, Reservation};
 pub use cursors::{LeaseSet, Place, add_passed};

@@ -10,8 +10,6 @@
 
 pub mod ack;
 pub mod cleanup;
-#[deprecated(note = "each item names its replacement")]
-pub mod compat;
 pub mod consume;
 pub mod retention;
 

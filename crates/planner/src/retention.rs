@@ -5,16 +5,14 @@
 //!
 //! T1. Marks never go back. They move over whole appends, but for a lease that begins within one (T4).
 //! T2. By completed-retention nothing goes that a group of the partition has yet to do.
-//! T3. The hash and the ID of a message stay while a push may repeat it. From cluster version 9 on, its payload need not.
+//! T3. The hash and the ID of a message stay while a push may repeat it. Its payload need not.
 //! T4. What somebody holds under a live lease keeps its bytes, though readers do not see it any more: it can be
 //!     acknowledged and filed.
 //! T5. One effect of retention per partition is in flight; a partition goes only when nothing that touches it is.
 
 mod default;
 
-use queen_model::{
-    CleanupOptions, Effect, Feature, QueueOptions, SINK_HOLD_MAX_SECONDS_DEFAULT, Watermark,
-};
+use queen_model::{CleanupOptions, Effect, QueueOptions, SINK_HOLD_MAX_SECONDS_DEFAULT, Watermark};
 use queen_record::ids::{Micros, Offset, PartitionId};
 use queen_state::{Partition, Queue, State};
 
@@ -332,9 +330,7 @@ impl<'a> RetentionContext<'a> {
             .lowest_leased(queue, id, now)
             .map_or(log_start, |at| at.min(log_start));
         let hashes = expired.map_or(Offset(0), |at| at.min(unused)).max(row.hashes_start());
-        let payloads =
-            if self.state.features().has(Feature::StrippedRecords) { unused } else { hashes };
-        (payloads.max(row.txns_start()), hashes)
+        (unused.max(row.txns_start()), hashes)
     }
 
     /// The furthest boundary up to which everything is due.

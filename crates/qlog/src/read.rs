@@ -148,21 +148,8 @@ impl Qlog {
         Ok(self.shared.read(log, partition, from, limit, how)?.unwrap_or_default())
     }
 
-    /// As `read`, but only from memory; `None` when it would have to wait for the device.
-    ///
-    /// # Errors
-    /// As `read`.
-    pub fn try_read(
-        &self,
-        log: LogId,
-        partition: PartitionId,
-        from: Offset,
-        limit: ReadLimit,
-    ) -> Result<Option<Vec<StoredRecord>>, ReadError> {
-        self.try_read_within(log, partition, (from, limit), &Allowance::new(u64::MAX))
-    }
-
-    /// As `try_read`, and also `None` when the read would exceed the allowance.
+    /// As `read`, but only from memory. Returns `None` if it would have to wait for the device, or
+    /// would exceed the allowance.
     ///
     /// # Errors
     /// As `read`.

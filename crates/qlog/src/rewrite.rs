@@ -27,9 +27,6 @@ use crate::side::{BuildError, Flaw, SealedFile, SideIndex, SidePlace};
 use crate::split::split;
 use crate::writeback;
 
-/// Returns the offsets of a record that are left out, ascending and within the record.
-type Removed<'a> = &'a mut dyn FnMut(&QidxRecord) -> Vec<Range<Offset>>;
-
 /// What a rewrite keeps of a message record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Keep {
@@ -76,39 +73,12 @@ impl From<ReadError> for Failure {
 }
 
 impl Qlog {
-    /// Writes the messages of a cold file that `keep` chooses to a file beside it and plans that it takes its place.
+    /// Writes what `keep` chooses of adjacent cold files to one file beside them, and plans that it
+    /// takes their place. More than one file needs cluster version 9.
     ///
     /// # Errors
-    /// [`ReadError::Damage`]: the file's bytes are not what was written; it stays as it is. [`ReadError::Io`]: the node
-    /// must stop.
-    pub fn rewrite(
-        &self,
-        log: LogId,
-        number: u64,
-        keep: &mut dyn FnMut(&QidxRecord) -> bool,
-    ) -> Result<Rewrite, ReadError> {
-        self.rewrite_without(log, number, &mut |record| {
-            Vec::from_iter((!keep(record)).then_some(record.base..record.end))
-        })
-    }
-
-    /// The same by message: `removed` returns the offsets of a record that are left out, ascending and within the record.
-    ///
-    /// # Errors
-    /// As [`Qlog::rewrite`].
-    pub fn rewrite_without(
-        &self,
-        log: LogId,
-        number: u64,
-        removed: Removed<'_>,
-    ) -> Result<Rewrite, ReadError> {
-        self.merge(log, &[number], &mut |record| Keep::Without(removed(record)))
-    }
-
-    /// The same for adjacent cold files, of which one file remains. More than one needs cluster version 9.
-    ///
-    /// # Errors
-    /// As [`Qlog::rewrite`].
+    /// [`ReadError::Damage`]: a file's bytes are not what was written; it stays as it is.
+    /// [`ReadError::Io`]: the node must stop.
     pub fn merge(
         &self,
         log: LogId,

@@ -242,7 +242,7 @@ impl Shared {
         };
         add(&self.counters.syncs, 1);
         let dir = &self.options.dir;
-        let is_synced = volume.try_sync().map_err(Fault::io(dir, "sync the volume of"))?;
+        let is_synced = volume.sync().map_err(Fault::io(dir, "sync the volume of"))?;
         if !is_synced {
             tracing::warn!(
                 dir = %dir.display(),

@@ -22,8 +22,6 @@
 #![forbid(unsafe_code)]
 
 pub mod cleanup;
-#[deprecated(note = "the reclaimer chooses its own samples")]
-pub mod compat;
 mod copy;
 mod liveness;
 mod merge;

@@ -3,9 +3,6 @@
 use queen_record::ids::{LogId, Micros, Offset};
 use queen_record::qidx::QidxRecord;
 
-#[expect(deprecated, reason = "released paths")]
-pub use crate::compat::{dying, is_worth_a_look};
-
 /// Settings of reclaim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Options {

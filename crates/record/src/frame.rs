@@ -13,8 +13,6 @@
 //!
 //! Frames follow each other with nothing between them; message k of a record is frame k.
 
-#[expect(deprecated, reason = "released paths")]
-pub use crate::compat::{FrameRef, Frames};
 use crate::headers::{HeaderBlock, HeaderError};
 use crate::ids::Uuid;
 use crate::le::Reader;

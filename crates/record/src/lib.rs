@@ -11,8 +11,6 @@
 //! All integers are little-endian except two: a hash digest and a UUID are stored in their canonical byte order.
 #![forbid(unsafe_code)]
 
-#[deprecated(note = "each item names its replacement")]
-pub mod compat;
 pub mod compress;
 pub mod frame;
 pub mod hash;

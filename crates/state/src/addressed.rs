@@ -60,17 +60,6 @@ pub(crate) fn from_row<'a>(
 }
 
 impl State {
-    /// The retained offsets above `after` that `group` skips because they are addressed to another group, ascending.
-    pub fn addressed_to_others(
-        &self,
-        id: PartitionId,
-        group: &str,
-        after: i64,
-    ) -> impl DoubleEndedIterator<Item = Offset> {
-        let first = Offset(u64::try_from(after.saturating_add(1)).unwrap_or(0));
-        self.addressed_from(id, first).filter(move |(_, to)| *to != group).map(|(offset, _)| offset)
-    }
-
     /// The addressed messages of a partition from an offset on, each with its group.
     pub fn addressed_from(
         &self,

@@ -13,7 +13,6 @@ mod apply;
 mod cancelled;
 mod clock;
 mod compaction;
-mod compat;
 mod consumption;
 mod copies;
 mod counts;

@@ -188,15 +188,7 @@ impl State {
         self.timers.first_expiry()
     }
 
-    /// The timers that are due at `now`, first those that were first: tenant, queue and timer.
-    pub fn timers_due(
-        &self,
-        now: Micros,
-    ) -> impl Iterator<Item = (Tenant, &str, TimerView<'_>)> + '_ {
-        self.stored_timers_due(now).map(|(tenant, queue, timer)| (tenant, queue, timer.view))
-    }
-
-    /// [`Self::timers_due`] with their options.
+    /// The timers that are due at `now`, the earliest first: tenant, queue and timer.
     pub fn stored_timers_due(
         &self,
         now: Micros,

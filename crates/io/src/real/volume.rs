@@ -78,14 +78,7 @@ impl Volume for RealVolume {
         files >= FILES_MIN && dirty().is_some_and(|kib| kib <= files as u64 * DIRTY_KIB_PER_FILE)
     }
 
-    fn sync(&self) -> io::Result<()> {
-        if self.try_sync()? {
-            return Ok(());
-        }
-        Err(io::Error::other("a write to a file on this volume failed"))
-    }
-
-    fn try_sync(&self) -> io::Result<bool> {
+    fn sync(&self) -> io::Result<bool> {
         match syncfs(&self.dir) {
             // XFS flushes only if its log is dirty. Without a journal, ext4 writes metadata after its flush.
             Ok(()) => self.flusher.sync_data().and_then(|()| self.location.check()).map(|()| true),
@@ -131,10 +124,10 @@ mod tests {
     fn a_sync_ends_with_the_sync_of_a_regular_file() {
         let dir = tempfile::tempdir().unwrap();
         let volume = RealVolume::new(dir.path(), tempfile::tempfile().unwrap()).unwrap();
-        assert!(volume.try_sync().unwrap());
+        assert!(volume.sync().unwrap());
         // `/dev/null` cannot be synced, so the error shows that the call is made and its result counts.
         let volume = RealVolume { flusher: File::open("/dev/null").unwrap(), ..volume };
-        assert_eq!(volume.try_sync().unwrap_err().kind(), io::ErrorKind::InvalidInput);
+        assert_eq!(volume.sync().unwrap_err().kind(), io::ErrorKind::InvalidInput);
     }
 
     #[test]
@@ -147,7 +140,7 @@ mod tests {
         let volume = RealVolume { witness: failing(), ..volume };
         assert!(volume.is_error_of_a_file());
         let volume = RealVolume { dir: failing(), ..volume };
-        assert!(volume.try_sync().is_err());
+        assert!(volume.sync().is_err());
     }
 
     #[test]

@@ -8,7 +8,6 @@ mod grants;
 
 use std::sync::Arc;
 
-use queen_model::{Feature, Features};
 use queen_record::ids::{Micros, Offset};
 use queen_state::{Intake, NO_END, Next, State, Stop, Terms, Verdict};
 
@@ -208,13 +207,7 @@ impl Pop<'_> {
     }
 
     /// As much of what is readable as the pop asks for.
-    pub(super) fn batch(
-        &self,
-        view: &View<'_>,
-        part: &Part,
-        readable: &Readable,
-        features: Features,
-    ) -> Batch {
+    pub(super) fn batch(&self, view: &View<'_>, part: &Part, readable: &Readable) -> Batch {
         let (request, first, log) = (&self.request, part.wanted(), view.log(part));
         let (messages, offsets) = if readable.probe_us.is_some() || request.conflates {
             (1, None)
@@ -230,9 +223,7 @@ impl Pop<'_> {
                 (log.batch_end(first..end).0 - first.0, None)
             }
         };
-        let opens_window = request.queue.window_us > 0
-            && first >= part.window_end()
-            && features.has(Feature::Lookahead);
+        let opens_window = request.queue.window_us > 0 && first >= part.window_end();
         let window_end = opens_window.then_some(view.row.next_offset());
         let has_size = readable.is_due && !opens_window && !request.conflates;
         Batch {

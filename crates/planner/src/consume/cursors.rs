@@ -17,7 +17,6 @@ mod splits;
 use std::collections::VecDeque;
 
 use hashbrown::hash_map::Entry;
-use queen_model::Features;
 use queen_record::ids::QueueId;
 use queen_state::{Partition, State};
 
@@ -177,13 +176,7 @@ impl Cursors {
         }
     }
 
-    pub(super) fn flush(
-        &mut self,
-        plan: u64,
-        draft: &mut Draft<'_>,
-        groups: &Groups,
-        features: Features,
-    ) {
+    pub(super) fn flush(&mut self, plan: u64, draft: &mut Draft<'_>, groups: &Groups) {
         if self.dirty.is_empty() {
             return;
         }
@@ -194,7 +187,7 @@ impl Cursors {
                 && std::mem::take(&mut slot.is_dirty)
             {
                 slot.rows_in_flight += 1;
-                slot.parts.write(draft, key.0, &groups.get(key.1).name, features);
+                slot.parts.write(draft, key.0, &groups.get(key.1).name);
                 flushed.push(key);
             }
         }

@@ -1,4 +1,4 @@
-//! The engine, which puts the calls of the components in order, and has the released methods.
+//! The engine, which puts the calls of the components in order.
 //!
 //! It changes a component only through that one's methods. Start with
 //! [`Engine::claim_any`] for a pop, and [`Engine::acknowledge`] for an ack.
@@ -21,7 +21,6 @@ mod spares;
 
 use std::sync::Arc;
 
-use queen_model::Features;
 use queen_record::ids::{Micros, PartitionId, Tenant};
 use queen_state::State;
 
@@ -46,7 +45,6 @@ const ENDED_MAX: usize = 8192;
 #[derive(Default)]
 pub struct Engine {
     limits: Limits,
-    features: Features,
     default_retry_delay_ms: u32,
     groups: Groups,
     log: LogChanges,
@@ -83,10 +81,9 @@ impl Engine {
         Self { limits, ..self }
     }
 
-    /// Sets the retry delay of queues that have none of their own, and the cluster version that plans may use.
-    pub fn set_retry_context(&mut self, default_delay_ms: u32, cluster_version: u32) {
-        self.default_retry_delay_ms = default_delay_ms;
-        self.features = Features::of(cluster_version);
+    /// Sets the retry delay of queues that have none of their own.
+    pub fn set_default_retry_delay_ms(&mut self, delay_ms: u32) {
+        self.default_retry_delay_ms = delay_ms;
     }
 
     /// The engine's number of a group, made on first use. The queue need not exist.
@@ -168,7 +165,7 @@ impl Engine {
     /// Adds one row per changed part to the draft; `plan` is the number of this plan.
     pub fn flush(&mut self, plan: u64, draft: &mut Draft<'_>) {
         self.throttles.wake_opened(&mut self.readiness);
-        self.cursors.flush(plan, draft, &self.groups, self.features);
+        self.cursors.flush(plan, draft, &self.groups);
     }
 
     /// Plans up to `plan` are applied.

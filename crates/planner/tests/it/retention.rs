@@ -114,7 +114,7 @@ struct Model {
     /// Where the first group starts, once it is registered.
     registered: Option<Subscription>,
     log_start: BTreeMap<u64, u64>,
-    txns_start: BTreeMap<u64, u64>,
+    hashes_start: BTreeMap<u64, u64>,
 }
 
 impl Model {
@@ -178,7 +178,7 @@ impl Model {
             .made(partition)
             .iter()
             .take_while(|made| made.end <= start && age(made) > i64::from(window.max(0)) * SECOND);
-        let before = self.txns_start.get(&partition).copied().unwrap_or(0);
+        let before = self.hashes_start.get(&partition).copied().unwrap_or(0);
         (start, rows.last().map_or(0, |made| made.end).max(before))
     }
 }
@@ -197,7 +197,7 @@ const TERMS: RetentionTerms = RetentionTerms { hash_window_min_s: 0, cleanup_s: 
 
 impl World {
     fn new() -> Self {
-        let state = State::new();
+        let state = crate::support::raised_state();
         let (engine, overlay) = (Engine::new(&state), Overlay::default());
         let mut world = Self {
             state,
@@ -288,10 +288,8 @@ impl World {
                 let id = PartitionId(partition);
                 let key = (id, self.engine.group(T, QUEUE, GROUPS[group]));
                 let to = to.min(self.model.end(partition));
-                let place = (Place::Next(Offset(to)), None);
                 let route = self.view().route;
-                #[expect(deprecated, reason = "the released method must keep its results")]
-                self.engine.move_cursor(&self.state, key, route, place, self.now);
+                self.engine.seek_cursor(&self.state, key, route, Place::Next(Offset(to)));
                 let start = self.state.partition(id).unwrap().log_start().0;
                 self.model.wanted.insert((partition, group), to.max(start));
             }
@@ -427,7 +425,7 @@ impl World {
         let expiry = &seen[usize::try_from(partition - 1).unwrap()];
         let before = self.model.start(partition);
         let is_first = expiry.from.0 == before && !self.overlay.has_retention(expiry.partition);
-        let (log, txns) = self.model.expire(partition, options, self.now);
+        let (log, hashes) = self.model.expire(partition, options, self.now);
         let mut context = RetentionContext {
             state: &self.state,
             overlay: &mut self.overlay,
@@ -446,13 +444,13 @@ impl World {
             return;
         }
         let moved =
-            log > before || txns > self.model.txns_start.get(&partition).copied().unwrap_or(0);
+            log > before || hashes > self.model.hashes_start.get(&partition).copied().unwrap_or(0);
         match judged {
             Judged::Moved { messages, .. } => assert_eq!(messages, log - before),
             other => assert_eq!((other, moved), (Judged::Dropped(Dropped::NotDue), false)),
         }
         self.model.log_start.insert(partition, log);
-        self.model.txns_start.insert(partition, txns);
+        self.model.hashes_start.insert(partition, hashes);
     }
 
     fn apply(&mut self, entry: &Entry) {
@@ -470,8 +468,8 @@ impl World {
         for partition in 1..=PARTITIONS {
             let row = self.state.partition(PartitionId(partition)).unwrap();
             let start = self.model.start(partition);
-            let txns = self.model.txns_start.get(&partition).copied().unwrap_or(0);
-            assert_eq!((row.log_start().0, row.txns_start().0), (start, txns));
+            let hashes = self.model.hashes_start.get(&partition).copied().unwrap_or(0);
+            assert_eq!((row.log_start().0, row.hashes_start().0), (start, hashes));
             let left: Vec<&Made> =
                 self.model.made(partition).iter().filter(|made| made.end > start).collect();
             let retained: u64 = left.iter().map(|made| made.retained).sum();

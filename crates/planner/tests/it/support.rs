@@ -1,6 +1,6 @@
 //! Entries and messages that the tests share.
 
-use queen_model::{Effect, Entry};
+use queen_model::{Effect, Entry, KINDS_VERSION};
 use queen_planner::push::PushPartItem;
 use queen_record::frame::Frame;
 use queen_record::hash::tx_hash;
@@ -21,6 +21,13 @@ pub(crate) fn apply_effects(state: &mut State, effects: Vec<Effect>) {
     let (pid_base, kv_version_base) = (state.next_partition(), state.kv_version_next());
     let entry = Entry { now, pid_base, kv_version_base, commands: Vec::new(), effects };
     state.apply(state.applied().next(), 1, &entry).unwrap();
+}
+
+/// An empty state after a leader's first entry, which raises the cluster version.
+pub(crate) fn raised_state() -> State {
+    let mut state = State::new();
+    apply_effects(&mut state, vec![Effect::CatalogueSet { version: KINDS_VERSION }]);
+    state
 }
 
 /// Frames one message. Without a text, its transactionId is its id.

@@ -65,7 +65,9 @@ fn side_files_and_rewrites_leave_few_dirty_pages() {
 
     qlog.point_written(&qlog.durable_point(model.last()));
     qlog.set_floor(model.last());
-    let done = qlog.rewrite(LogId(10_000), 1, &mut |record| record.partition.0 > 0).unwrap();
+    let done =
+        crate::common::rewrite(&qlog, LogId(10_000), 1, &mut |record| record.partition.0 > 0)
+            .unwrap();
     let rewriting = most_dirty();
 
     let index = disk.sim.contents(&Path::new(DIR).join("q10000/r00000001.qidx")).unwrap();

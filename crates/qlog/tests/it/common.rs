@@ -9,11 +9,12 @@ use std::sync::Arc;
 
 use queen_io::{Disk, SimDisk};
 use queen_qlog::{
-    Cut, DurablePoint, EntryWrite, Fault, FoundHash, MessageWrite, OpenError, Options, Qlog,
-    ReadLimit, RecoveredEntry, SeqRange,
+    Cut, DurablePoint, EntryWrite, Fault, FoundHash, Keep, MessageWrite, OpenError, Options, Qlog,
+    ReadError, ReadLimit, RecoveredEntry, Rewrite, SeqRange,
 };
 use queen_record::hash::tx_hash;
 use queen_record::ids::{EntryIndex, LogId, Micros, Offset, PartitionId, TxHash};
+use queen_record::qidx::QidxRecord;
 use queen_record::record::HEAD_LEN;
 
 pub(crate) const DIR: &str = "/qlog";
@@ -310,4 +311,16 @@ fn assert_append(qlog: &Qlog, index: EntryIndex, append: &Append) {
     }
     let at = qlog.first_at_or_after(log, partition, Micros(append.created - 1)).unwrap();
     assert_eq!(at, Some((Offset(append.base), Micros(append.created))));
+}
+
+/// Plans that a cold file is replaced by one with the records that `keep` chooses.
+pub(crate) fn rewrite(
+    qlog: &Qlog,
+    log: LogId,
+    number: u64,
+    keep: &mut dyn FnMut(&QidxRecord) -> bool,
+) -> Result<Rewrite, ReadError> {
+    qlog.merge(log, &[number], &mut |record| {
+        Keep::Without(Vec::from_iter((!keep(record)).then_some(record.base..record.end)))
+    })
 }

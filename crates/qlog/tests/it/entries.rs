@@ -234,7 +234,7 @@ fn reclaim(run: &mut Run, rewrite: bool) -> u64 {
             };
             let copied = rewrite
                 && matches!(
-                    run.qlog.rewrite(log, file.number, &mut keep).unwrap(),
+                    crate::common::rewrite(&run.qlog, log, file.number, &mut keep).unwrap(),
                     Rewrite::Planned(_)
                 );
             if !copied {

@@ -205,7 +205,7 @@ fn change(qlog: &Qlog, story: &Mutex<Story>, turns: &Turns, random: &mut Random,
                             record.base.0.is_multiple_of(3)
                         };
                         if random.below(2) == 0 {
-                            qlog.rewrite(log, file.number, &mut keep).unwrap();
+                            crate::common::rewrite(qlog, log, file.number, &mut keep).unwrap();
                         } else {
                             qlog.plan_unlink(log, &[file.number]);
                         }

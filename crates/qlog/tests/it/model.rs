@@ -3,7 +3,7 @@
 use proptest::collection::vec;
 use proptest::prelude::*;
 use queen_io::{RealDisk, SimDisk};
-use queen_qlog::{DurablePoint, Options, ReadLimit};
+use queen_qlog::{Allowance, DurablePoint, Options, ReadLimit};
 use queen_record::ids::{EntryIndex, Offset};
 use queen_record::layout::Shards;
 
@@ -142,9 +142,19 @@ fn a_read_that_may_not_wait_takes_only_what_is_in_memory() {
     write(&qlog, &group).unwrap();
     let limit = ReadLimit { messages: 10, bytes: 1000 };
     let (log, partition) = (group[0].logs[0], group[0].appends[0].partition);
-    assert_eq!(qlog.try_read(log, partition, Offset(0), limit).unwrap().unwrap().len(), 1);
+    assert_eq!(
+        qlog.try_read_within(log, partition, (Offset(0), limit), &Allowance::new(u64::MAX))
+            .unwrap()
+            .unwrap()
+            .len(),
+        1
+    );
     sim.set_cold(true);
-    assert_eq!(qlog.try_read(log, partition, Offset(0), limit).unwrap(), None);
+    assert_eq!(
+        qlog.try_read_within(log, partition, (Offset(0), limit), &Allowance::new(u64::MAX))
+            .unwrap(),
+        None
+    );
     assert_eq!(qlog.read(log, partition, Offset(0), limit).unwrap().len(), 1);
 }
 

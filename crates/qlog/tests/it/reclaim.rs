@@ -126,7 +126,9 @@ impl Run {
                     unlinked += self.qlog.plan_unlink(LogId(log), &[file.number]);
                 } else if dead > 0 {
                     let mut keep = |r: &queen_record::qidx::QidxRecord| r.partition.0 != DEAD;
-                    let done = self.qlog.rewrite(LogId(log), file.number, &mut keep).unwrap();
+                    let done =
+                        crate::common::rewrite(&self.qlog, LogId(log), file.number, &mut keep)
+                            .unwrap();
                     assert!(matches!(done, Rewrite::Planned(len) if len < file.len));
                     rewritten += 1;
                 }
@@ -353,7 +355,7 @@ fn script_with_fault(run: &mut Run) -> Result<(), String> {
     while run.qlog.background().map_err(text)? {}
     for file in run.qlog.cold_files(LogId(A)) {
         let mut keep = |r: &queen_record::qidx::QidxRecord| r.partition.0 != DEAD;
-        let done = run.qlog.rewrite(LogId(A), file.number, &mut keep);
+        let done = crate::common::rewrite(&run.qlog, LogId(A), file.number, &mut keep);
         if done.map_err(|error| error.to_string())? == Rewrite::Pointless {
             run.qlog.plan_unlink(LogId(A), &[file.number]);
         }
@@ -411,11 +413,12 @@ fn a_file_that_was_cut_is_not_rewritten_and_stops_nobody() {
     let good = run.sim.contents(&path).unwrap();
     for cut in [33, 100, good.len() / 2, good.len() - 1] {
         run.sim.set_contents(&path, &good[..cut]);
-        let error = run.qlog.rewrite(LogId(A), file.number, &mut keep).unwrap_err();
+        let error =
+            crate::common::rewrite(&run.qlog, LogId(A), file.number, &mut keep).unwrap_err();
         assert!(matches!(&error, ReadError::Damage { file, .. } if *file == path), "{error}");
     }
     run.sim.set_contents(&path, &good);
-    let done = run.qlog.rewrite(LogId(A), file.number, &mut keep).unwrap();
+    let done = crate::common::rewrite(&run.qlog, LogId(A), file.number, &mut keep).unwrap();
     assert!(matches!(done, Rewrite::Planned(_)), "{done:?}");
     run.write(&[(A, LIVE)], 90, &[]);
 }
@@ -458,7 +461,7 @@ fn readers_go_on_while_files_change_under_them() {
         });
         for file in qlog.cold_files(LogId(A)) {
             let mut keep = |r: &queen_record::qidx::QidxRecord| r.partition.0 != DEAD;
-            let done = qlog.rewrite(LogId(A), file.number, &mut keep).unwrap();
+            let done = crate::common::rewrite(&qlog, LogId(A), file.number, &mut keep).unwrap();
             assert!(matches!(done, Rewrite::Planned(_)));
             point(&qlog);
             assert_eq!(qlog.carry_out().unwrap().rewrites, 1);

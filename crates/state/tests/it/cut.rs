@@ -320,7 +320,10 @@ fn check_timers(state: &State) {
             all.push((timer.due, queue.clone(), timer.key.to_owned()));
         }
     }
-    let due: Vec<_> = state.timers_due(Micros(i64::MAX - 1)).collect();
+    let due: Vec<_> = state
+        .stored_timers_due(Micros(i64::MAX - 1))
+        .map(|(tenant, queue, timer)| (tenant, queue, timer.view))
+        .collect();
     assert!(due.is_sorted_by_key(|(.., timer)| timer.due));
     let mut found: Vec<_> = due
         .into_iter()

@@ -105,13 +105,11 @@ impl Cursors {
     pub(crate) fn keep_exhausted(
         &mut self,
         key: PartKey,
-        failure: Option<Failure>,
+        failure: Failure,
         retry_at: Option<Micros>,
     ) {
         let Some(part) = self.get_mut(key) else { return };
-        if let Some(failure) = failure {
-            part.set_last_failure(failure);
-        }
+        part.set_last_failure(failure);
         part.retry.not_before = retry_at.or(part.retry.not_before);
         part.retry.final_delivery = None;
     }

@@ -5,8 +5,8 @@ mod span;
 use std::sync::Arc;
 
 use queen_model::{
-    CursorSet, DeliveryEffect, Effect, ExtensionEffect, Failures, Feature, Features, Lease,
-    PassedRange, Released, RetryState,
+    CursorSet, DeliveryEffect, Effect, ExtensionEffect, Failures, Lease, PassedRange, Released,
+    RetryState,
 };
 use queen_record::ids::{Micros, Offset, PartitionId, QueueId, TxHash};
 use queen_state::{Group, NO_END, Partition, Progress, Spans, State};
@@ -321,14 +321,8 @@ impl Part {
         listed.unwrap_or(Offset(first.0 + index as u64))
     }
 
-    /// Adds its row to the draft, with whatever else the cluster version stores.
-    pub(super) fn write(
-        &mut self,
-        draft: &mut Draft<'_>,
-        id: PartitionId,
-        name: &Arc<str>,
-        features: Features,
-    ) {
+    /// Adds its row to the draft, with its retry state, failures, holder and passed ranges.
+    pub(super) fn write(&mut self, draft: &mut Draft<'_>, id: PartitionId, name: &Arc<str>) {
         if !self.is_written() {
             self.created = draft.now();
         }
@@ -353,15 +347,12 @@ impl Part {
             draft.add(Effect::CursorSet(rewound), route, 160 + name.len());
         }
         draft.add(Effect::CursorSet(set), route, 160 + name.len());
-        if self.retry != RetryState::default() && features.has(Feature::Retries) {
+        if self.retry != RetryState::default() {
             let effect =
                 DeliveryEffect::CursorRetry { id, group: name.to_string(), state: self.retry };
             draft.add(Effect::Delivery(effect), route, 56 + name.len());
         }
         let (ahead, passed) = self.cursor.take_changes();
-        if !features.has(Feature::DeliveryDetails) {
-            return;
-        }
         let mut add = |effect: ExtensionEffect, bytes: usize| {
             draft.add(effect.into(), route, 24 + name.len() + bytes);
         };
@@ -374,7 +365,6 @@ impl Part {
             add(ExtensionEffect::LeaseHolder { id, group: name.clone(), holder }, bytes);
         }
         if let Some(ahead) = ahead {
-            debug_assert!(features.has(Feature::Lookahead), "nothing is settled alone without it");
             let bytes = size_of_val(&*ahead.settled);
             add(ExtensionEffect::CursorAhead { id, group: name.clone(), ahead }, bytes);
         }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use queen_model::{Breaker, ExtensionEffect, Features, PassReason, SpanChanges, Trial};
+use queen_model::{Breaker, ExtensionEffect, PassReason, SpanChanges, Trial};
 use queen_record::ids::{Micros, Offset, PartitionId, Uuid};
 use queen_state::{Intake, NO_END, Parking, Spans};
 use smallvec::SmallVec;
@@ -292,29 +292,17 @@ impl CursorParts {
     /// A seek back has ended all earlier spans, and writes a row at its position. The spans that
     /// were claimed since are above that frontier, so they must follow it.
     #[cold]
-    fn write_rewind(
-        &mut self,
-        draft: &mut Draft<'_>,
-        id: PartitionId,
-        name: &Arc<str>,
-        features: Features,
-    ) {
+    fn write_rewind(&mut self, draft: &mut Draft<'_>, id: PartitionId, name: &Arc<str>) {
         let Some(set) = &mut self.spans else { return };
         let claimed = std::mem::take(&mut set.open);
-        self.write(draft, id, name, features);
+        self.write(draft, id, name);
         self.spans.get_or_insert_default().open = claimed;
     }
 
     /// Adds the changes of the spans to the draft, and then the cursor's row.
-    pub(super) fn write(
-        &mut self,
-        draft: &mut Draft<'_>,
-        id: PartitionId,
-        name: &Arc<str>,
-        features: Features,
-    ) {
+    pub(super) fn write(&mut self, draft: &mut Draft<'_>, id: PartitionId, name: &Arc<str>) {
         if self.has_spans() && self.head.cursor().is_rewound() {
-            self.write_rewind(draft, id, name, features);
+            self.write_rewind(draft, id, name);
         }
         if let Some(set) = &mut self.spans {
             let mut changes = SpanChanges::default();
@@ -334,6 +322,6 @@ impl CursorParts {
                 draft.add(effect.into(), Route::Partition(self.head.route, id), bytes);
             }
         }
-        self.head.write(draft, id, name, features);
+        self.head.write(draft, id, name);
     }
 }

@@ -3,7 +3,6 @@
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
 
-use queen_model::Feature;
 use queen_ops::consume::{BatchSettled, BatchStep};
 use queen_record::ids::{Micros, Offset, PartitionId, TxHash, Uuid};
 use queen_state::State;
@@ -92,12 +91,7 @@ impl Engine {
     }
 
     pub(super) fn failure_rules(&self, view: &View<'_>) -> FailureRules {
-        FailureRules::new(
-            view,
-            self.features,
-            self.disk.letter_room(),
-            self.limits.command_bytes_max,
-        )
+        FailureRules::new(view, self.disk.letter_room(), self.limits.command_bytes_max)
     }
 
     /// Carries out a decision on a loaded cursor, piece by piece.
@@ -137,17 +131,14 @@ impl Engine {
         let (key, now, decision) = (view.key, draft.now(), &settlement.decided.decision);
         if let Some(part) = decision.dead.first().and_then(|_| self.cursors.get(key)) {
             let filing = Filing { key, group: self.groups.get(key.1), part, call, facts, decision };
-            self.letters.file(draft, &mut self.disk, &filing, self.features);
+            self.letters.file(draft, &mut self.disk, &filing);
         }
         let waited_us = call.items.iter().map(|item| item.waited_us).max().unwrap_or(0);
         if settlement.only_completes {
             return self.advance(view, settlement, (now, waited_us), None, 0);
         }
         let failed = self.flows.count_failures(view, call, settlement);
-        // Below cluster version 8, a key is one partition, which has its own wait.
-        if let Some(delay_ms) = settlement.key_delay_ms(call)
-            && self.features.has(Feature::Limits)
-        {
+        if let Some(delay_ms) = settlement.key_delay_ms(call) {
             self.limiter(view.state).delay_key(key, Micros(now.0 + i64::from(delay_ms) * 1000));
         }
         let backoff = Backoff { view, default_delay_ms: self.default_retry_delay_ms };

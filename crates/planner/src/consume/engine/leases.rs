@@ -7,7 +7,7 @@ use queen_state::State;
 
 use super::Engine;
 use crate::consume::throttle::Ended;
-use crate::consume::{CursorKey, EngineGroup, PartKey, holds};
+use crate::consume::{EngineGroup, PartKey, holds};
 
 impl Engine {
     /// Moves the expiry of the live parts under a lease id whose queue, partition and group names `is_allowed` accepts. Returns how
@@ -48,11 +48,6 @@ impl Engine {
     /// Takes back a lease whose response was not delivered, without counting an attempt.
     pub fn revoke_lease(&mut self, state: &State, lease: Uuid) {
         self.revoke_parts(state, self.cursors.leased_by(lease).to_vec(), lease);
-    }
-
-    /// The same for one partition.
-    pub(crate) fn revoke_cursor(&mut self, state: &State, key: CursorKey, lease: Uuid) {
-        self.revoke_parts(state, self.cursors.keys_of(key), lease);
     }
 
     fn revoke_parts(

@@ -1,4 +1,4 @@
-//! The released methods of the delivery limits.
+//! The engine's methods for delivery limits.
 
 use queen_ops::consume::Throttle;
 use queen_record::ids::{PartitionId, Tenant};

@@ -85,7 +85,7 @@ impl Engine {
     /// Checks that [`Engine::dead_letter_now`] can settle a message without those before it.
     ///
     /// # Errors
-    /// The cluster version cannot store that, or too many messages are settled so.
+    /// Too many messages are settled so.
     pub fn check_dead_letter(
         &mut self,
         state: &State,
@@ -93,9 +93,8 @@ impl Engine {
         offset: Offset,
     ) -> Result<(), Refusal> {
         let Some(view) = self.view(state, head(key)) else { return Ok(()) };
-        let rules = self.failure_rules(&view);
         let parts = self.load_cursor(state, key, Start::Stored);
-        let checked = parts.map_or(Ok(()), |parts| can_give_up(&view, &parts.head, offset, rules));
+        let checked = parts.map_or(Ok(()), |parts| can_give_up(&view, &parts.head, offset));
         self.unload_if_idle(view.key);
         checked
     }

@@ -170,11 +170,6 @@ impl Engine {
             && part().is_some_and(|part| part.is_isolated(state, key.0))
     }
 
-    /// The token of the pop that has reserved a part of a cursor.
-    pub(crate) fn reserving_pop(&self, key: CursorKey) -> Option<u64> {
-        self.cursors.of(key)?.iter().find_map(|part| Some(part.reserved?.token))
-    }
-
     /// Brings a group's ready list up to date. Filling it from the state may take several plans.
     pub(super) fn update_list(&mut self, state: &State, overlay: &Overlay, group: EngineGroup) {
         self.limiter(state).load(group);
@@ -241,7 +236,8 @@ impl Engine {
             && intake.has_room_for_trial()
             && !self.readiness.awaits_recheck(key, now)
         {
-            is_trial = view.queue().is_some_and(|it| intake.makes_trials(it, self.features));
+            is_trial =
+                view.queue().is_some_and(|it| intake.makes_trials(it, view.state.features()));
             if !is_trial && has_new_jobs {
                 self.readiness.wait_for_trials(key, now);
             }
@@ -299,7 +295,7 @@ impl Engine {
         readable: &Readable,
     ) -> Option<Claim> {
         let (state, key) = (view.state, view.key);
-        let batch = pop.batch(view, self.cursors.get(key)?, readable, self.features);
+        let batch = pop.batch(view, self.cursors.get(key)?, readable);
         // A probe delivers nothing, so no limit applies.
         let probe = readable.probe_us.map(|_| 1);
         let Some(messages) = probe.or_else(|| self.limiter(state).admit(key, batch.messages))

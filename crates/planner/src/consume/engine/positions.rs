@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use queen_model::{DeliveryEffect, Effect};
-use queen_record::ids::{Micros, Offset, PartitionId, QueueId};
+use queen_record::ids::{Offset, PartitionId, QueueId};
 use queen_state::State;
 
 use super::Engine;
@@ -22,7 +22,6 @@ impl Engine {
         key: (PartitionId, EngineGroup),
         route: QueueId,
         place: Place,
-        _now: Micros,
     ) {
         self.put_cursor(state, key, route, place, None, Reason::Seek);
     }
@@ -104,7 +103,7 @@ impl Engine {
         self.mark_dirty(head(key));
     }
 
-    /// Restricts a message that this plan has appended to one group. Needs cluster version 7.
+    /// Restricts a message that this plan has appended to one group.
     pub fn address(
         &mut self,
         draft: &mut Draft<'_>,
@@ -118,7 +117,7 @@ impl Engine {
         draft.add(Effect::Delivery(effect), Route::Partition(route, id), 32 + group.len());
     }
 
-    pub(crate) fn put_cursor(
+    fn put_cursor(
         &mut self,
         state: &State,
         key: CursorKey,

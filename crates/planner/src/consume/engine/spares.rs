@@ -1,6 +1,5 @@
 //! Tells whether workers may lease jobs ahead, and whether their acks may wait.
 
-use queen_model::Feature;
 use queen_record::ids::{Micros, PartitionId};
 use queen_state::State;
 
@@ -15,8 +14,7 @@ impl Engine {
     /// Whether the workers of a group that has just claimed may lease jobs before they have a slot.
     pub fn allows_spare_leases(&self, state: &State, group: EngineGroup) -> bool {
         let queue = self.groups.get(group).queue_in(state);
-        self.features.has(Feature::SpareLeases)
-            && queue.is_some_and(|it| !(1..DELIVERIES_MIN).contains(&it.retry.max_deliveries))
+        queue.is_some_and(|it| !(1..DELIVERIES_MIN).contains(&it.retry.max_deliveries))
             && !self.throttles.is_strict(group)
     }
 

@@ -4,9 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use queen_model::{
-    DlqInsert, Effect, ExtensionEffect, Feature, Features, MessageMetadata, Refusal,
-};
+use queen_model::{DlqInsert, Effect, ExtensionEffect, MessageMetadata, Refusal};
 use queen_record::ids::{Offset, PartitionId, Uuid};
 
 use super::DiskLedger;
@@ -100,13 +98,7 @@ impl Letters {
     }
 
     /// Adds the dead letters of a decision to the draft, and their size to `disk`.
-    pub(crate) fn file(
-        &self,
-        draft: &mut Draft<'_>,
-        disk: &mut DiskLedger,
-        filing: &Filing<'_>,
-        features: Features,
-    ) {
+    pub(crate) fn file(&self, draft: &mut Draft<'_>, disk: &mut DiskLedger, filing: &Filing<'_>) {
         let Filing { key, group, part, call, facts, decision } = *filing;
         let any_error = shared_error(call, decision);
         let failed = draft.now();
@@ -134,9 +126,8 @@ impl Letters {
             let id = letter.id;
             draft.add(Effect::DlqInsert(letter), Route::Queue(part.route), bytes);
             disk.spend(stored_bytes(bytes));
-            if features.has(Feature::DeliveryDetails)
-                && let Some(metadata) =
-                    self.metadata.values().find_map(|read| read.get(&(key.0, *offset)))
+            if let Some(metadata) =
+                self.metadata.values().find_map(|read| read.get(&(key.0, *offset)))
             {
                 let bytes = 64
                     + metadata.producer_sub.as_ref().map_or(0, String::len)

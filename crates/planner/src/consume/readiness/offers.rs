@@ -19,7 +19,7 @@ const RECHECK_SECONDS: i64 = 1;
 /// partitions of a key that fails slowly keep about three slots busy.
 const TRIAL_PAUSE_FACTOR: i64 = 20;
 const TRIAL_PAUSE_US: (i64, i64) = (1_000_000, 300_000_000);
-/// The wait if the cluster version, the options or the group's spans rule a trial out.
+/// The wait if the options or the group's spans rule a trial out.
 const NO_TRIALS_RECHECK_SECONDS: i64 = 5;
 /// No part ends here, so a wait with this key only offers its partition again.
 const NO_PART: Offset = Offset(0);

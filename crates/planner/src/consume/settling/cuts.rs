@@ -70,7 +70,6 @@ impl Acks {
                 piece.settlement.rejections = Rejections::default();
             }
             piece.settlement.is_parkable = has_rejected
-                && cx.rules.has_trials()
                 && items.iter().any(|it| it.verdict == Verdict::Retry && it.error.is_some());
             is_deferred |= piece.settlement.deferral.is_some();
             has_rejected |= items.iter().any(|item| item.verdict != Verdict::Completed);

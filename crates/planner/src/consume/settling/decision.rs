@@ -10,6 +10,7 @@ use smallvec::SmallVec;
 
 use super::order::{Order, no_room};
 use super::places::last_named;
+use super::settlement::room_ahead;
 use super::{
     AckContext, AckQuestion, AckResult, ItemResult, MessageAck, PartitionAcks, Settlement, signed,
 };
@@ -161,7 +162,7 @@ fn settle(cx: &AckContext<'_>, part: &Part, places: &[Place]) -> Result<Settleme
     let effective = without_cancelled_verdicts(view, sent, places, is_withdrawn);
     let cx = &AckContext { call: &effective, ..*cx };
     let decided = decide_steps(cx, part, places, is_withdrawn);
-    let mut decided = decided.ok_or_else(|| Undecided::Refused(no_room(part, rules)))?;
+    let mut decided = decided.ok_or_else(|| Undecided::Refused(no_room(part)))?;
     if part.cursor().since().is_some() && !matches!(decided.steps.first(), Some(Step::Pass(..))) {
         // Nothing was delivered, and only the log knows the group's start, which must not move back.
         return Err(Undecided::all(sent, ItemResult::Unresolved));
@@ -232,7 +233,7 @@ fn decide_steps(
         start: view.start,
         conflates: conflated || may_give_up && view.conflates(),
         is_holder: call.lease.is_some(),
-        room: rules.room_ahead(part),
+        room: room_ahead(part),
     };
     decide_among(&cursor, &verdicts, &around)
 }

@@ -10,7 +10,8 @@ use queen_model::Refusal;
 use queen_ops::consume::{NotUnblocked, UnblockAction};
 use queen_record::ids::{Micros, Offset, Tenant, TxHash};
 
-use super::{AckFacts, FailureRules, MessageAck, PartitionAcks, Settlement};
+use super::settlement::{no_room_ahead, room_ahead};
+use super::{AckFacts, MessageAck, PartitionAcks, Settlement};
 use crate::ack::{AckDecision, Decided, Marker, Place, Reason, Step, Verdict};
 use crate::consume::outcomes::Rejections;
 use crate::consume::{CursorParts, DeadMessage, Part, View};
@@ -92,15 +93,10 @@ impl Exhaustion {
 }
 
 /// Checks that a message can be given up without those before it.
-pub(crate) fn can_give_up(
-    view: &View<'_>,
-    part: &Part,
-    offset: Offset,
-    rules: FailureRules,
-) -> Result<(), Refusal> {
+pub(crate) fn can_give_up(view: &View<'_>, part: &Part, offset: Offset) -> Result<(), Refusal> {
     let is_first = || view.log(part).first(part.wanted()) >= offset;
-    let is_possible = rules.room_ahead(part) > 0 || view.conflates() || is_first();
-    if is_possible { Ok(()) } else { Err(rules.no_room_ahead()) }
+    let is_possible = room_ahead(part) > 0 || view.conflates() || is_first();
+    if is_possible { Ok(()) } else { Err(no_room_ahead()) }
 }
 
 /// The error of a dead letter that an operator makes.
@@ -123,7 +119,7 @@ pub(crate) fn blocker(
     let blocked = parts.iter().filter_map(|part| {
         let (log, progress) = (view.log(part), part.progress());
         let first = log.first(part.wanted());
-        // Cluster version 7 stores only the count.
+        // A cursor that was written at cluster version 7 or below has only the count.
         let has_count = part.failures.is_none() && part.retries > 0 && first == part.wanted();
         let has_failed = progress.failure(first).is_some() || has_count;
         let has_expired = progress.expired_leases(first, now) > 0;

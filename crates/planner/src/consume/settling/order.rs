@@ -10,7 +10,8 @@ use queen_state::NO_END;
 
 use super::decision::{NOOP, Undecided};
 use super::places::{Places, place_among, place_in};
-use super::{AckContext, AckQuestion, FailureRules, ItemResult, MessageAck, signed};
+use super::settlement::no_room_ahead;
+use super::{AckContext, AckQuestion, ItemResult, MessageAck, signed};
 use crate::ack::{Place, Verdict};
 use crate::consume::{CursorParts, Part, View};
 
@@ -102,8 +103,8 @@ fn agrees(verdict: Verdict, reason: Option<PassReason>) -> bool {
 }
 
 /// The refusal of a call that needs to settle a message without those before it.
-pub(super) fn no_room(part: &Part, rules: FailureRules) -> Refusal {
-    if part.end == NO_END { rules.no_room_ahead() } else { no_room_for_spans() }
+pub(super) fn no_room(part: &Part) -> Refusal {
+    if part.end == NO_END { no_room_ahead() } else { no_room_for_spans() }
 }
 
 pub(super) fn no_room_for_spans() -> Refusal {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use queen_model::{Ahead, Failure, Feature, Features, Refusal};
+use queen_model::{Ahead, Failure, Refusal};
 use queen_record::ids::{Micros, Offset};
 use queen_state::NO_END;
 
@@ -21,7 +21,6 @@ const ALL_BYTES_MAX: usize = 4 << 20;
 /// How the failures of a partition are recorded.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct FailureRules {
-    features: Features,
     on_exhausted: OnExhausted,
     pub(super) room: LetterRoom,
     /// The most that the dead letters of one command may take.
@@ -39,21 +38,12 @@ enum OnExhausted {
 }
 
 impl FailureRules {
-    pub(crate) fn new(
-        view: &View<'_>,
-        features: Features,
-        room: LetterRoom,
-        letter_bytes_max: usize,
-    ) -> Self {
+    pub(crate) fn new(view: &View<'_>, room: LetterRoom, letter_bytes_max: usize) -> Self {
         let is_large = view.state.failure_bytes() > ALL_BYTES_MAX;
         let error_bytes_max = if is_large { SHORT_ERROR_BYTES_MAX } else { ERROR_BYTES_MAX };
         let on_exhausted =
             if view.holds_exhausted() { OnExhausted::Hold } else { OnExhausted::GiveUp };
-        Self { features, on_exhausted, room, letter_bytes_max, error_bytes_max }
-    }
-
-    pub(super) fn has_trials(self) -> bool {
-        self.features.has(Feature::Trials)
+        Self { on_exhausted, room, letter_bytes_max, error_bytes_max }
     }
 
     /// The rules after earlier dead letters of the same command have taken so many bytes.
@@ -61,39 +51,14 @@ impl FailureRules {
         Self { room: self.room.less(letter_bytes), ..self }
     }
 
-    /// Whether the cluster version can store failures.
-    fn are_stored(self) -> bool {
-        self.features.has(Feature::DeliveryDetails)
-    }
-
-    /// How many more messages of a part may be settled alone.
-    pub(super) fn room_ahead(self, part: &Part) -> usize {
-        if self.features.has(Feature::Lookahead) && part.end == NO_END {
-            Ahead::SETTLED_MAX.saturating_sub(part.cursor().settled().len())
-        } else {
-            0
-        }
-    }
-
-    /// Why a message cannot be dead-lettered before earlier ones.
-    pub(super) fn no_room_ahead(self) -> Refusal {
-        const WHAT: &str = "a dead letter behind unsettled messages";
-        self.features.require(Feature::Lookahead, WHAT).err().unwrap_or_else(|| {
-            Refusal::BadRequest(format!(
-                "a partition can have at most {} dead letters behind unsettled messages: settle those messages first",
-                Ahead::SETTLED_MAX
-            ))
-        })
-    }
-
     /// The failure of a message that has reached `maxDeliveries` and stays: it is held, or else it
     /// waits for room on the disk.
-    pub(crate) fn exhaustion(self, part: &Part, offset: Offset, now: Micros) -> Option<Failure> {
+    pub(crate) fn exhaustion(self, part: &Part, offset: Offset, now: Micros) -> Failure {
         let error = shorten(&part.exhaustion_error(offset), self.error_bytes_max);
         let mut failure = Failure::new(offset, part.attempts, now, error.into());
         failure.is_held = self.holds();
-        failure.waits_for_disk = !self.holds() && self.without_room().marks_disk_wait();
-        (self.holds() || self.are_stored()).then_some(failure)
+        failure.waits_for_disk = !self.holds();
+        failure
     }
 
     pub(crate) fn gives_up(self) -> bool {
@@ -112,10 +77,24 @@ impl FailureRules {
     pub(crate) fn is_without_room(self) -> bool {
         self.on_exhausted == OnExhausted::Retry
     }
+}
 
-    fn marks_disk_wait(self) -> bool {
-        self.is_without_room() && self.features.has(Feature::DiskRetries)
+/// How many more messages of a part may be settled alone.
+pub(super) fn room_ahead(part: &Part) -> usize {
+    if part.end == NO_END {
+        Ahead::SETTLED_MAX.saturating_sub(part.cursor().settled().len())
+    } else {
+        0
     }
+}
+
+/// Why a message cannot be dead-lettered before earlier ones.
+pub(super) fn no_room_ahead() -> Refusal {
+    Refusal::BadRequest(format!(
+        "a partition can have at most {} dead letters behind unsettled messages: settle those \
+         messages first",
+        Ahead::SETTLED_MAX
+    ))
 }
 
 /// A decision, with what follows from it for the messages that remain.
@@ -200,23 +179,16 @@ impl Settlement {
         let is_deferred = |item: &&MessageAck| {
             (item.delays_key || item.waits_for_room) && item.delay_ms.is_some()
         };
-        // Below cluster version 10 there is one count, which is the attempt if there is no limit.
-        let has_delays = rules.features.has(Feature::DelayedAttempts);
-        let is_deferral = (has_delays || view.max_deliveries().is_some())
-            && rejected.values().next().is_some_and(is_deferred)
+        let is_deferral = rejected.values().next().is_some_and(is_deferred)
             && rejected.values().all(|item| item.verdict == Verdict::Retry);
-        settlement.deferral = is_deferral.then_some(has_delays);
-        settlement.rejects_removed =
-            rules.are_stored() && rejected.range(..view.start).next().is_some();
+        settlement.deferral = is_deferral.then_some(true);
+        settlement.rejects_removed = rejected.range(..view.start).next().is_some();
         let Some((&offset, blocker)) = rejected.range(view.start..).next() else {
             return settlement;
         };
         let failed = rejected.range(offset..).filter(|(_, item)| item.verdict == Verdict::Failed);
         let counts = failed.map(|(at, _)| (*at, part.failures_of(*at, decision).saturating_add(1)));
         settlement.failures = counts.clone().next().map(|(_, count)| count);
-        if !rules.are_stored() {
-            return settlement;
-        }
         settlement.counts = counts.collect();
         let is_failed = blocker.verdict == Verdict::Failed;
         if is_failed || blocker.error.is_some() || blocker.delay_ms.is_some() {
@@ -233,11 +205,8 @@ impl Settlement {
             failure.is_held =
                 rules.holds() && is_failed && earlier >= part.retry_limit(view, queue)
                     || part.held(view).is_some_and(|held| decided.leaves(held));
-            failure.waits_for_room = is_deferral
-                && blocker.waits_for_room
-                && !failure.is_held
-                && rules.features.has(Feature::RoomWaits);
-            failure.waits_for_disk = rules.marks_disk_wait() && !failure.is_held;
+            failure.waits_for_room = is_deferral && blocker.waits_for_room && !failure.is_held;
+            failure.waits_for_disk = rules.is_without_room() && !failure.is_held;
             settlement.last = Some(failure);
         }
         settlement

@@ -26,9 +26,7 @@ impl World {
         let changes = changes(&mut words);
         words.end();
         let before = self.overlay.options(&self.state, TENANT, &queue);
-        let version = self.state.catalogue();
-        let done =
-            self.catalog().configure_queue(draft, (TENANT, &queue), &changes, replace, version);
+        let done = self.catalog().configure_queue(draft, (TENANT, &queue), &changes, replace);
         if done.is_ok() {
             self.engine.release_held(TENANT, &queue);
         }
@@ -119,7 +117,7 @@ impl World {
     }
 
     /// `seek queue/partition group end|offset|2.5s`: to the end, to an offset, to a time.
-    pub(crate) fn seek(&mut self, draft: &mut Draft<'_>, mut words: Words, says: &mut Says) {
+    pub(crate) fn seek(&mut self, mut words: Words, says: &mut Says) {
         let place = words.next("place");
         let (group, to) = (words.next("group"), words.next("where"));
         words.end();
@@ -136,8 +134,7 @@ impl World {
             offset => Place::Next(Offset(offset.parse().unwrap())),
         };
         self.seen.place(&to);
-        #[expect(deprecated, reason = "the released method must keep its results")]
-        self.engine.move_cursor(&self.state, (id, group), view.route, (to, None), draft.now());
+        self.engine.seek_cursor(&self.state, (id, group), view.route, to);
     }
 
     /// `delete-letter D1 of queue`.

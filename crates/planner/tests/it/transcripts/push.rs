@@ -9,6 +9,7 @@ use queen_planner::push::{
 use queen_record::ids::{PartitionId, Uuid};
 
 use super::names::{START, time};
+use super::render::entry_number;
 use super::script::{Words, expand};
 use super::world::{Says, TENANT, Waiting, World, split};
 use crate::support::frame;
@@ -76,8 +77,10 @@ impl World {
 
     pub(crate) fn tell_questions(&mut self, questions: &[HashQuestion], says: &mut Says) {
         for HashQuestion { hash, bands } in questions.iter().take(TOLD_MAX) {
-            let bands: Vec<String> =
-                bands.iter().map(|band| format!("{}..{}", band.from, band.to)).collect();
+            let bands: Vec<String> = bands
+                .iter()
+                .map(|band| format!("{}..{}", entry_number(band.from.0), entry_number(band.to.0)))
+                .collect();
             let text = self.names.text(*hash);
             says.push(format!("asks the log for {text} in entries {}", bands.join(", ")));
         }

@@ -9,9 +9,14 @@ use queen_record::frame::FrameReader;
 use super::names::{short, time};
 use super::world::{Says, World};
 
+/// The transcripts do not count the first entry, which raises the cluster version.
+pub(crate) fn entry_number(index: u64) -> u64 {
+    index - 1
+}
+
 impl World {
     pub(crate) fn tell_entry(&mut self, entry: &Entry, says: &mut Says) {
-        says.push(format!("entry {} at {}", self.plan(), time(entry.now)));
+        says.push(format!("entry {} at {}", entry_number(self.plan()), time(entry.now)));
         for effect in entry.effects.iter().filter(|effect| is_shown(effect)) {
             self.seen.effect(effect);
             let line = self.effect(effect);
@@ -100,11 +105,15 @@ impl World {
             Effect::PartitionDelete { id } => format!("{} is gone", self.partition(*id)),
             Effect::Watermark(marks) => {
                 let Watermark { log_start, txns_start, rows_start, freed, .. } = marks;
-                assert_eq!(rows_start, txns_start, "hashes leave with their records");
+                let payloads = if txns_start == log_start {
+                    String::new()
+                } else {
+                    format!(", payloads at {txns_start}")
+                };
                 let oldest = marks.oldest.map_or("nothing".to_owned(), time);
                 let partition = self.partition(marks.id);
                 format!(
-                    "{partition} starts at {log_start} with {oldest}, hashes at {txns_start}; {freed} bytes go"
+                    "{partition} starts at {log_start} with {oldest}{payloads}, hashes at {rows_start}; {freed} bytes go"
                 )
             }
             _ => unreachable!("`Seen::effect` has refused {effect:?}"),

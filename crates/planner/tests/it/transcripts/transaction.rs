@@ -208,11 +208,8 @@ impl World {
                     let mut context = self.push_context();
                     context.make_partition(draft, TENANT, (&queue, &view), &partition)
                 });
-                let place = Place::Next(offset);
-                self.seen.place(&place);
-                let to = (place, note);
-                #[expect(deprecated, reason = "the released method must keep its results")]
-                self.engine.move_cursor(&self.state, (id, group), view.route, to, draft.now());
+                self.seen.place(&Place::Next(offset));
+                self.engine.commit_position(&self.state, (id, group), view.route, (offset, note));
             }
             (None, Some(id)) => {
                 self.engine.forget_cursor(&self.state, draft, (id, group), plan);

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use queen_model::{DeliveryEffect, Effect, Entry, KINDS_VERSION};
+use queen_model::{DeliveryEffect, Effect, Entry};
 use queen_planner::consume::{Claim, Engine, EngineGroup};
 use queen_planner::draft::{Draft, Route, Stamp};
 use queen_planner::filter::{Band, DuplicateFilter};
@@ -66,11 +66,11 @@ pub(crate) struct World {
 
 impl World {
     pub(crate) fn new() -> Self {
-        let state = State::new();
+        let state = crate::support::raised_state();
         Self {
-            engine: engine(&state),
+            engine: Engine::new(&state),
             state,
-            follower: State::new(),
+            follower: crate::support::raised_state(),
             overlay: Overlay::default(),
             filter: DuplicateFilter::default(),
             order: IdOrder::new(START),
@@ -82,7 +82,7 @@ impl World {
             seen: Seen::default(),
             now: START,
             drawn: 0,
-            applied: 0,
+            applied: 1,
             is_slow: false,
             waiting: VecDeque::new(),
             parked: VecDeque::new(),
@@ -170,7 +170,7 @@ impl World {
             "extend" => self.extend(draft, words, says),
             "ack" => self.ack(draft, words, says),
             "transaction" => self.transaction(draft, &command.parts, says),
-            "seek" => self.seek(draft, words, says),
+            "seek" => self.seek(words, says),
             "delete-queue" => self.delete_queue(draft, words, says),
             "delete-group" => self.delete_group(draft, words, says),
             "delete-letter" => self.delete_letter(draft, words, says),
@@ -223,7 +223,7 @@ impl World {
     /// A node that starts on the same logs and state.
     fn restart(&mut self) {
         assert!(self.waiting.is_empty(), "a restart forgets who waits");
-        self.engine = engine(&self.state).with_limits(self.limits);
+        self.engine = Engine::new(&self.state).with_limits(self.limits);
         self.overlay = Overlay::default();
         self.order = IdOrder::new(self.state.last_time());
         self.filter = DuplicateFilter::default();
@@ -369,11 +369,4 @@ pub(crate) fn split(place: &str) -> (String, String) {
     let (queue, partition) =
         place.split_once('/').unwrap_or_else(|| panic!("{place:?}: queue/partition"));
     (expand(queue), expand(partition))
-}
-
-/// An engine that plans for the current cluster version.
-fn engine(state: &State) -> Engine {
-    let mut engine = Engine::new(state);
-    engine.set_retry_context(0, KINDS_VERSION);
-    engine
 }

@@ -71,11 +71,7 @@ impl Volume for Watched {
         files > 1
     }
 
-    fn sync(&self) -> io::Result<()> {
-        unreachable!("the log calls `try_sync`")
-    }
-
-    fn try_sync(&self) -> io::Result<bool> {
+    fn sync(&self) -> io::Result<bool> {
         if self.has_file_error.load(SeqCst) {
             return Ok(false);
         }
