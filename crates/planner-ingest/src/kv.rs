@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use queen_model::{Effect, KvPut};
-pub use queen_ops::kv::{
-    Expiry, KvAction, KvLost, KvOp, KvOutcome, KvRead, KvRefused, KvResult, Number, READ_BYTES_MAX,
+use queen_ops::kv::{
+    Expiry, KvAction, KvLost, KvOp, KvRead, KvRefused, KvResult, Number, READ_BYTES_MAX,
 };
 use queen_record::ids::{Micros, Tenant};
 use queen_state::State;

@@ -1,7 +1,7 @@
 //! The half of the planner that stores data: pushes, queue settings, keys, timers and stream state.
 //!
 //! It also has the [`draft`] of an entry and the [`overlay`] of the entries in flight.
-//! `queen-planner` adds delivery and removal, and exports these modules. Its rules P1 to P3 apply.
+//! `queen-planner` adds delivery and removal. Its rules P1 to P3 apply.
 #![forbid(unsafe_code)]
 
 pub mod caps;

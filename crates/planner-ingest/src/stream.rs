@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use queen_model::{Effect, QuerySet, QueryStatePut};
-pub use queen_ops::stream::{Registered, Registration, StateOp};
+use queen_ops::stream::{Registered, Registration, StateOp};
 use queen_record::ids::{Micros, PartitionId, Tenant, Uuid};
 use queen_state::State;
 

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use queen_model::{Effect, ExtensionEffect, TimerEffect, TimerSchedule, TimerSet};
-pub use queen_ops::timer::{TimerAction, TimerChange, TimerOp, TimerResult};
+use queen_ops::timer::{TimerAction, TimerChange, TimerOp, TimerResult};
 use queen_record::ids::{Micros, Tenant, Uuid};
 use queen_state::State;
 

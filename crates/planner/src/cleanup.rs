@@ -9,10 +9,10 @@
 use std::ops::Range;
 
 use queen_model::{Compaction, CompactionMarks, Effect, ExtensionEffect, StoredOptions, Watermark};
+use queen_planner_ingest::draft::{Draft, Route};
 use queen_record::ids::{Micros, Offset, PartitionId};
 use queen_state::{Partition, Queue, State};
 
-use crate::draft::{Draft, Route};
 use crate::retention::RetentionContext;
 
 /// A message that compaction wants to remove.

@@ -53,11 +53,6 @@ pub use groups::EngineGroup;
 use groups::{GroupName, GroupSet, Groups, PerGroup};
 pub use holds::Passes;
 pub use outcomes::{DeadMessage, DeliveryEvent, DiskLedger, DiskRoom, Exhausted, JobResult};
-pub use queen_ops::consume::{
-    BatchSettled, BatchStep, Flow, NotUnblocked, QuietStatus, Throttle, UnblockAction,
-};
-pub use queen_planner_ingest::consume::{Claim, ClaimFrom, Start};
-pub use queen_state::QUEUE_MODE;
 pub use settling::{
     AckFacts, AckOutcome, AckQuestion, AckResult, BatchDecision, BundleStep, BundleVerdict,
     CursorMove, FILED_FROM_AT_ONCE, GroupAcks, ItemResult, MessageAck, PartitionAcks, Unsettled,

@@ -12,9 +12,3 @@ pub mod ack;
 pub mod cleanup;
 pub mod consume;
 pub mod retention;
-
-pub use queen_ops::kafka;
-use queen_planner_ingest::names;
-pub use queen_planner_ingest::{
-    caps, catalog, draft, ephemeral, filter, kv, limits, overlay, push, stream, timer,
-};

@@ -13,15 +13,15 @@
 mod default;
 
 use queen_model::{CleanupOptions, Effect, QueueOptions, SINK_HOLD_MAX_SECONDS_DEFAULT, Watermark};
+use queen_ops::kafka;
+use queen_planner_ingest::draft::{Draft, Route};
+use queen_planner_ingest::filter::window_s;
+use queen_planner_ingest::overlay::Overlay;
 use queen_record::ids::{Micros, Offset, PartitionId};
 use queen_state::{Partition, Queue, State};
 
 pub use self::default::DefaultHold;
 use crate::consume::Engine;
-use crate::draft::{Draft, Route};
-use crate::filter::window_s;
-use crate::kafka;
-use crate::overlay::Overlay;
 
 /// What applies to all queues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -8,14 +8,13 @@ mod grants;
 
 use std::sync::Arc;
 
+use queen_planner_ingest::consume::{Claim, ClaimFrom, Start};
+use queen_planner_ingest::overlay::{Overlay, QueueView};
 use queen_record::ids::{Micros, Offset};
-use queen_state::{Intake, NO_END, Next, State, Stop, Terms, Verdict};
+use queen_state::{Intake, NO_END, Next, QUEUE_MODE, State, Stop, Terms, Verdict};
 
 use super::readiness::Finding;
-use super::{
-    Claim, ClaimFrom, CursorParts, Ends, GroupName, Part, QUEUE_MODE, Reservation, Start, View,
-};
-use crate::overlay::{Overlay, QueueView};
+use super::{CursorParts, Ends, GroupName, Part, Reservation, View};
 pub use grants::{Delivered, Grant, LeaseTerms, Taken};
 pub(super) use grants::{Read, Reading, quiet_start, start_probe};
 

@@ -17,13 +17,12 @@ mod splits;
 use std::collections::VecDeque;
 
 use hashbrown::hash_map::Entry;
+use queen_planner_ingest::consume::Start;
+use queen_planner_ingest::draft::Draft;
 use queen_record::ids::QueueId;
 use queen_state::{Partition, State};
 
-use super::{
-    CursorKey, EngineGroup, GroupSet, Groups, PartKey, PerGroup, Start, Table, cursor_key,
-};
-use crate::draft::Draft;
+use super::{CursorKey, EngineGroup, GroupSet, Groups, PartKey, PerGroup, Table, cursor_key};
 use cursor::Cursor;
 pub use leases::LeaseSet;
 use leases::Leases;

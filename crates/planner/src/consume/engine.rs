@@ -21,6 +21,9 @@ mod spares;
 
 use std::sync::Arc;
 
+use queen_planner_ingest::consume::Start;
+use queen_planner_ingest::draft::Draft;
+use queen_planner_ingest::limits::Limits;
 use queen_record::ids::{Micros, PartitionId, Tenant};
 use queen_state::State;
 
@@ -32,10 +35,8 @@ use super::readiness::Readiness;
 use super::throttle::{Limiter, Throttles};
 use super::{
     CursorKey, CursorParts, Cursors, DiskLedger, EngineGroup, Groups, LogChanges, Part, PartKey,
-    Start, View, cursor_key, queue_of,
+    View, cursor_key, queue_of,
 };
-use crate::draft::Draft;
-use crate::limits::Limits;
 pub use reports::{EngineStats, GroupLoad};
 
 /// The leases and waits that one plan ends. The rest is left to the next.

@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use foldhash::fast::FixedState;
 use hashbrown::HashSet;
+use queen_planner_ingest::names::{Name, Names};
 use queen_record::ids::Tenant;
 use queen_state::{Queue, State};
 
 use super::Table;
-use crate::names::{Name, Names};
 
 /// A consumer group on one queue, by its number in the engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

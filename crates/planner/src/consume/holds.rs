@@ -7,16 +7,14 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use queen_model::{Failures, Lease, PassReason, RetryState};
+use queen_planner_ingest::caps::Caps;
+use queen_planner_ingest::overlay::{Overlay, Subscription};
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant, Uuid};
-use queen_state::{NO_END, Partition, Queue, Skip, State};
+use queen_state::{NO_END, Partition, QUEUE_MODE, Queue, Skip, State};
 use smallvec::SmallVec;
 
 use super::polls::Polls;
-use super::{
-    CursorKey, CursorParts, Cursors, EngineGroup, Groups, Part, PartKey, QUEUE_MODE, View, queue_of,
-};
-use crate::caps::Caps;
-use crate::overlay::{Overlay, Subscription};
+use super::{CursorKey, CursorParts, Cursors, EngineGroup, Groups, Part, PartKey, View, queue_of};
 use crate::retention::Holds;
 
 /// The most messages of one partition whose sizes count for a commit.

@@ -14,12 +14,12 @@ mod waits;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use queen_planner_ingest::names::Name;
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant};
 
 use super::{
     CursorKey, EngineGroup, GroupName, GroupSet, Groups, PartKey, PerGroup, Table, cursor_key,
 };
-use crate::names::Name;
 use arrivals::Arrivals;
 pub(super) use fill::Walk;
 pub(super) use list::ReadyList;

@@ -18,11 +18,11 @@ mod transaction;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use queen_model::Refusal;
+use queen_planner_ingest::overlay::QueueView;
 use queen_record::ids::{Micros, Offset, PartitionId, QueueId, Tenant, TxHash, Uuid};
 
 use super::{DeadMessage, View};
 use crate::ack::Verdict;
-use crate::overlay::QueueView;
 pub(super) use backoff::Backoff;
 pub use batch::BatchDecision;
 pub(super) use decision::{Acks, Undecided, decide};

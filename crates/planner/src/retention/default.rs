@@ -6,10 +6,9 @@
 use std::ops::Bound;
 
 use queen_model::QueueOptions;
+use queen_ops::kafka;
 use queen_record::ids::{Micros, PartitionId};
 use queen_state::{Queue, State};
-
-use crate::kafka;
 
 /// Why default retention removes nothing from a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]

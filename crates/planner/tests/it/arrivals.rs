@@ -1,8 +1,9 @@
 //! What the engine keeps of the partitions that got messages.
 
 use queen_model::{Append, AppendPayload, Effect, ExtensionEffect, Partitions, PauseScope};
-use queen_planner::consume::{ClaimRequest, Engine, Start};
-use queen_planner::overlay::Overlay;
+use queen_planner::consume::{ClaimRequest, Engine};
+use queen_planner_ingest::consume::Start;
+use queen_planner_ingest::overlay::Overlay;
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant, TxHash, Uuid};
 use queen_state::{State, fixtures};
 

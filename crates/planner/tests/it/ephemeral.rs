@@ -1,8 +1,8 @@
 //! Declarations of ephemeral queues, over what is in flight.
 
 use queen_model::{Entry, EphemeralOptions, FullPolicy, Refusal};
-use queen_planner::draft::{Draft, Stamp};
-use queen_planner::ephemeral::{EphemeralOverlay, declare};
+use queen_planner_ingest::draft::{Draft, Stamp};
+use queen_planner_ingest::ephemeral::{EphemeralOverlay, declare};
 use queen_record::ids::{Micros, Tenant};
 use queen_state::State;
 

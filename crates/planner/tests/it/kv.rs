@@ -2,10 +2,9 @@
 
 use bytes::Bytes;
 use queen_model::{Effect, Entry};
-use queen_planner::draft::{Draft, Stamp};
-use queen_planner::kv::{
-    self, Expiry, KvAction, KvLost, KvOp, KvOverlay, KvRefused, KvResult, Number,
-};
+use queen_ops::kv::{Expiry, KvAction, KvLost, KvOp, KvRefused, KvResult, Number};
+use queen_planner_ingest::draft::{Draft, Stamp};
+use queen_planner_ingest::kv::{self, KvOverlay};
 use queen_record::ids::{Micros, Tenant};
 use queen_state::State;
 
@@ -320,7 +319,7 @@ fn reads_have_a_budget_and_still_get_on() {
     for number in 0..100 {
         world.one(put(&format!("k{number:02}"), &large, None));
     }
-    let fits = kv::READ_BYTES_MAX / (large.len() + 3);
+    let fits = queen_ops::kv::READ_BYTES_MAX / (large.len() + 3);
     let results = world.call(&[page("k", None, 1000), page("k", None, 1000)]);
     let (rows, is_cut) = keys(&results[0]);
     assert_eq!((rows.len(), is_cut), (fits, true));

@@ -2,11 +2,11 @@
 
 use bytes::Bytes;
 use queen_model::{Append, AppendPayload, Effect, Entry, Refusal};
-use queen_planner::draft::{Draft, Stamp};
-use queen_planner::filter::DuplicateFilter;
-use queen_planner::limits::Limits;
-use queen_planner::overlay::Overlay;
-use queen_planner::push::{
+use queen_planner_ingest::draft::{Draft, Stamp};
+use queen_planner_ingest::filter::DuplicateFilter;
+use queen_planner_ingest::limits::Limits;
+use queen_planner_ingest::overlay::Overlay;
+use queen_planner_ingest::push::{
     IdOrder, IdsOf, PushContext, PushFacts, PushPart, PushPlan, PushVerdict, tick_max, tick_of,
 };
 use queen_record::frame::FrameReader;

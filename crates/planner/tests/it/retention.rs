@@ -6,18 +6,17 @@ use proptest::prelude::*;
 use queen_model::{
     Append, AppendPayload, Effect, Entry, GroupUpsert, QueueOptions, SubscriptionMode,
 };
-use queen_planner::catalog::Catalog;
-use queen_planner::consume::{
-    ClaimFrom, ClaimRequest, Delivered, Engine, LeaseTerms, Place, QUEUE_MODE, Start, Taken,
-};
-use queen_planner::draft::{Draft, Route, Stamp};
-use queen_planner::overlay::{Overlay, QueueView, Registration, Subscription, Tip};
+use queen_planner::consume::{ClaimRequest, Delivered, Engine, LeaseTerms, Place, Taken};
 use queen_planner::retention::{
     Boundary, Dropped, Expiry, Judged, Proposal, RetentionContext, RetentionTerms,
 };
+use queen_planner_ingest::catalog::Catalog;
+use queen_planner_ingest::consume::{ClaimFrom, Start};
+use queen_planner_ingest::draft::{Draft, Route, Stamp};
+use queen_planner_ingest::overlay::{Overlay, QueueView, Registration, Subscription, Tip};
 use queen_record::hash::queue_id;
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant, TxHash, Uuid};
-use queen_state::{State, fixtures};
+use queen_state::{QUEUE_MODE, State, fixtures};
 
 use crate::support::{apply, apply_effects};
 

@@ -1,7 +1,7 @@
 //! Entries and messages that the tests share.
 
 use queen_model::{Effect, Entry, KINDS_VERSION};
-use queen_planner::push::PushPartItem;
+use queen_planner_ingest::push::PushPartItem;
 use queen_record::frame::Frame;
 use queen_record::hash::tx_hash;
 use queen_record::ids::{Micros, Uuid};

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
 
 use queen_model::StoredOptions;
+use queen_ops::kafka::Segments;
 use queen_planner::cleanup::{Compacted, CompactionStep};
-use queen_planner::kafka::Segments;
 use queen_planner::retention::{Cutoffs, RetentionTerms};
 use queen_record::ids::{Micros, Offset, PartitionId};
 use queen_state::{Partition, Queue, State};

@@ -4,7 +4,7 @@
 //! it: by a record that arrives `segment.ms` after its first one, or at `segment.bytes`. `max.compaction.lag.ms` closes it even if no
 //! record arrives.
 
-use queen_planner::kafka::Segments;
+use queen_ops::kafka::Segments;
 use queen_record::ids::{Micros, Offset, PartitionId};
 use queen_state::{Partition, State};
 

@@ -1,8 +1,8 @@
 //! What the state alone says about a partition: whether anything of it may be due.
 
 use queen_model::Feature;
-use queen_planner::overlay::Overlay;
 use queen_planner::retention::{Cutoffs, DefaultHold, Holds, RetentionTerms, holds, is_disused};
+use queen_planner_ingest::overlay::Overlay;
 use queen_record::ids::{Micros, Offset, PartitionId, QueueId};
 use queen_state::{Partition, Queue, State};
 

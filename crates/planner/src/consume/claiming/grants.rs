@@ -3,11 +3,12 @@
 use foldhash::fast::FixedState;
 use hashbrown::HashSet;
 use queen_ops::consume::QuietStatus;
+use queen_planner_ingest::consume::{Claim, ClaimFrom};
 use queen_record::ids::{Micros, Offset, TxHash, Uuid};
 use queen_state::{Next, Terms};
 
 use crate::consume::readiness::Finding;
-use crate::consume::{Claim, ClaimFrom, Part, Reservation, View};
+use crate::consume::{Part, Reservation, View};
 
 /// What was read for a claim.
 #[derive(Clone, Debug, PartialEq, Eq)]

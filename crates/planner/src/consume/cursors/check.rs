@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use queen_planner_ingest::consume::Start;
 use queen_record::ids::{Micros, Offset};
 use queen_state::State;
 
 use super::leases::over;
 use super::{CursorParts, Cursors};
 use crate::consume::engine::check::{Checked, require, same};
-use crate::consume::{Groups, Start, queue_of};
+use crate::consume::{Groups, queue_of};
 
 impl Cursors {
     pub(crate) fn check(&self, state: &State, groups: &Groups, now: Micros) -> Checked {

@@ -7,13 +7,13 @@
 use std::sync::{Arc, LazyLock};
 
 use queen_model::{Failure, FailureCounts};
+use queen_planner_ingest::overlay::QueueView;
 use queen_record::ids::Offset;
 
 use super::Part;
 use crate::ack::{AckDecision, earlier_failures};
 use crate::consume::View;
 use crate::consume::settling::Settlement;
-use crate::overlay::QueueView;
 
 /// The start of the error of a message whose final delivery ended without a `failed` ack.
 const MAX_DELIVERIES: &str = "maxDeliveries reached";

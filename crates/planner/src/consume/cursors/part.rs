@@ -8,14 +8,15 @@ use queen_model::{
     CursorSet, DeliveryEffect, Effect, ExtensionEffect, Failures, Lease, PassedRange, Released,
     RetryState,
 };
+use queen_planner_ingest::consume::Start;
+use queen_planner_ingest::draft::{Draft, Route};
+use queen_planner_ingest::overlay::Subscription;
 use queen_record::ids::{Micros, Offset, PartitionId, QueueId, TxHash};
-use queen_state::{Group, NO_END, Partition, Progress, Spans, State};
+use queen_state::{Group, NO_END, Partition, Progress, QUEUE_MODE, Spans, State};
 
 use super::cursor::{Cursor, Pass};
 use crate::ack::{Reason, Step};
-use crate::consume::{QUEUE_MODE, Start, View, queue_of};
-use crate::draft::{Draft, Route};
-use crate::overlay::Subscription;
+use crate::consume::{View, queue_of};
 
 /// A claim that is being read.
 #[derive(Clone, Copy, Debug)]

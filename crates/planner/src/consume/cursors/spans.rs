@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use queen_model::{Breaker, ExtensionEffect, PassReason, SpanChanges, Trial};
+use queen_planner_ingest::draft::{Draft, Route};
 use queen_record::ids::{Micros, Offset, PartitionId, Uuid};
 use queen_state::{Intake, NO_END, Parking, Spans};
 use smallvec::SmallVec;
 
 use super::part::Part;
 use crate::consume::View;
-use crate::draft::{Draft, Route};
 
 /// The parked trials that one success lets run. Their successes release the next.
 const RELEASED_PER_SUCCESS: usize = 8;

@@ -4,6 +4,9 @@ use std::cell::LazyCell;
 use std::collections::BTreeMap;
 
 use queen_ops::consume::{BatchSettled, BatchStep};
+use queen_planner_ingest::consume::Start;
+use queen_planner_ingest::draft::Draft;
+use queen_planner_ingest::overlay::QueueView;
 use queen_record::ids::{Micros, Offset, PartitionId, TxHash, Uuid};
 use queen_state::State;
 
@@ -17,11 +20,9 @@ use crate::consume::settling::{
 use crate::consume::throttle::Ended;
 use crate::consume::{
     AckFacts, AckOutcome, AckQuestion, AckResult, BatchDecision, BundleStep, BundleVerdict,
-    CursorMove, CursorParts, EngineGroup, GroupAcks, ItemResult, PartitionAcks, Start, Unsettled,
-    View, head,
+    CursorMove, CursorParts, EngineGroup, GroupAcks, ItemResult, PartitionAcks, Unsettled, View,
+    head,
 };
-use crate::draft::Draft;
-use crate::overlay::QueueView;
 
 impl Engine {
     /// Settles the items of one call for one partition and lease.

@@ -5,13 +5,14 @@
 
 use std::fmt::Debug;
 
+use queen_planner_ingest::consume::Start;
+use queen_planner_ingest::overlay::{Overlay, QueueView};
 use queen_record::ids::{Micros, PartitionId};
 use queen_state::{NO_END, Next, State, Stop, Terms};
 
 use super::Engine;
 use crate::consume::claiming::GroupStart;
-use crate::consume::{CursorKey, EngineGroup, Start, head};
-use crate::overlay::{Overlay, QueueView};
+use crate::consume::{CursorKey, EngineGroup, head};
 
 pub(crate) type Checked = Result<(), String>;
 

@@ -2,6 +2,8 @@
 
 use queen_model::{PassReason, Refusal};
 use queen_ops::consume::{NotUnblocked, Throttle, UnblockAction};
+use queen_planner_ingest::consume::Start;
+use queen_planner_ingest::draft::Draft;
 use queen_record::ids::{Micros, Offset, PartitionId};
 use queen_state::{NO_END, State};
 
@@ -10,9 +12,8 @@ use crate::consume::settling::{
     Backoff, Exhaustion, GivenUp, blocker, can_give_up, is_awaiting_retry, operator_error,
 };
 use crate::consume::{
-    CursorKey, DeadMessage, EngineGroup, Exhausted, Part, PartKey, Start, View, head, queue_of,
+    CursorKey, DeadMessage, EngineGroup, Exhausted, Part, PartKey, View, head, queue_of,
 };
-use crate::draft::Draft;
 
 impl Engine {
     /// The message that `action` applies to. With `expected`, a message that is leased counts as blocking too. Changes nothing.

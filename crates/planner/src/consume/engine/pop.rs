@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use queen_planner_ingest::consume::{Claim, ClaimFrom};
+use queen_planner_ingest::overlay::Overlay;
 use queen_record::ids::{Offset, PartitionId};
 use queen_state::{NO_END, Next, State, Stop};
 
@@ -9,10 +11,8 @@ use super::Engine;
 use crate::consume::claiming::{Circumstances, FreeSpans, GroupStart, Pop, Readable, messages_max};
 use crate::consume::readiness::Walk;
 use crate::consume::{
-    Claim, ClaimFrom, Claimant, CursorKey, CursorParts, EngineGroup, Reservation, View, cursor_key,
-    head, queue_of,
+    Claimant, CursorKey, CursorParts, EngineGroup, Reservation, View, cursor_key, head, queue_of,
 };
-use crate::overlay::Overlay;
 
 /// Partitions without a deliverable message that one claim visits.
 const VISITED_MAX: usize = 1 << 14;

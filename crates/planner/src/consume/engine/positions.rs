@@ -3,14 +3,15 @@
 use std::ops::Range;
 
 use queen_model::{DeliveryEffect, Effect};
+use queen_planner_ingest::consume::Start;
+use queen_planner_ingest::draft::{Draft, Route};
 use queen_record::ids::{Offset, PartitionId, QueueId};
 use queen_state::State;
 
 use super::Engine;
 use crate::ack::Reason;
 use crate::consume::holds::has_read_up_to;
-use crate::consume::{CursorKey, EngineGroup, Place, Start, head};
-use crate::draft::{Draft, Route};
+use crate::consume::{CursorKey, EngineGroup, Place, head};
 
 impl Engine {
     /// Moves a group's cursor and ends its lease. The messages that it passes count as skipped.

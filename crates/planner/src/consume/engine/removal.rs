@@ -8,14 +8,15 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use queen_model::{Effect, ExtensionEffect};
+use queen_planner_ingest::consume::Start;
+use queen_planner_ingest::draft::{Draft, Route};
 use queen_record::ids::{Offset, PartitionId, Tenant};
 use queen_state::{NO_END, State};
 
 use super::Engine;
 use crate::ack::Reason;
 use crate::consume::holds::Standing;
-use crate::consume::{CursorKey, EngineGroup, GroupSet, Start, cursor_key, head, queue_of};
-use crate::draft::{Draft, Route};
+use crate::consume::{CursorKey, EngineGroup, GroupSet, cursor_key, head, queue_of};
 
 impl Engine {
     /// Cancels applied messages of a partition. Returns the groups that hold one of them under a live lease.

@@ -5,16 +5,16 @@ use std::ops::Range;
 
 use queen_model::MessageMetadata;
 use queen_ops::consume::Flow;
+use queen_planner_ingest::caps::Caps;
+use queen_planner_ingest::consume::Start;
+use queen_planner_ingest::overlay::Overlay;
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant};
 use queen_state::{LetterEntry, QueueNumber, State};
 
 use super::Engine;
-use crate::caps::Caps;
 use crate::consume::{
-    DeliveryEvent, DiskLedger, EngineGroup, Exhausted, JobResult, PartKey, Passes, Start, head,
-    holds,
+    DeliveryEvent, DiskLedger, EngineGroup, Exhausted, JobResult, PartKey, Passes, head, holds,
 };
-use crate::overlay::Overlay;
 
 /// Of one group.
 const LEASES_LISTED_MAX: usize = 65_536;

@@ -1,11 +1,12 @@
 //! Tells the limits and the ready lists about the spans that the cursors split off and remove.
 
+use queen_planner_ingest::consume::Start;
 use queen_record::ids::{Micros, Offset, PartitionId};
 use queen_state::{NO_END, State};
 
 use super::Engine;
 use crate::ack::Reason;
-use crate::consume::{CursorKey, CursorParts, EngineGroup, PartKey, Start, View, cursor_key};
+use crate::consume::{CursorKey, CursorParts, EngineGroup, PartKey, View, cursor_key};
 
 impl Engine {
     /// Whether a group has open spans in a partition, so that its cursor is not one position.

@@ -1,11 +1,11 @@
 //! Tells whether workers may lease jobs ahead, and whether their acks may wait.
 
+use queen_planner_ingest::overlay::Overlay;
 use queen_record::ids::{Micros, PartitionId};
 use queen_state::State;
 
 use super::Engine;
 use crate::consume::EngineGroup;
-use crate::overlay::Overlay;
 
 /// A crash costs a spare job one delivery, which a lower `maxDeliveries` cannot afford.
 const DELIVERIES_MIN: u32 = 5;

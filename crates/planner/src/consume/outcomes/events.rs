@@ -11,13 +11,13 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use queen_model::JobEventKind as Kind;
+use queen_planner_ingest::limits::shorten;
 use queen_record::ids::{Micros, Offset, PartitionId, TxHash, Uuid};
 use queen_state::{LetterEntry, Skip, State};
 
 use crate::ack::{Place, Reason, Step, Verdict};
 use crate::consume::settling::Settlement;
 use crate::consume::{MessageAck, Part, View, queue_of};
-use crate::limits::shorten;
 
 const ERROR_BYTES_MAX: usize = 1024;
 /// Later attempts of a message are recorded only if their number is a power of two.

@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use queen_model::{DlqInsert, Effect, ExtensionEffect, MessageMetadata, Refusal};
+use queen_planner_ingest::draft::{Draft, Route};
+use queen_planner_ingest::limits::{cut_reason, shorten};
 use queen_record::ids::{Offset, PartitionId, Uuid};
 
 use super::DiskLedger;
 use crate::ack::AckDecision;
 use crate::consume::{AckFacts, CursorKey, GroupName, Part, PartKey, PartitionAcks, cursor_key};
-use crate::draft::{Draft, Route};
-use crate::limits::{cut_reason, shorten};
 
 /// A message that has reached `maxDeliveries` for a group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use queen_planner_ingest::names::Name;
 use queen_record::ids::{Micros, PartitionId};
 
 use super::Readiness;
 use crate::consume::engine::check::{Checked, same};
 use crate::consume::{EngineGroup, GroupName, PartKey};
-use crate::names::Name;
 
 impl Readiness {
     pub(crate) fn check(&self) -> Checked {

@@ -1,5 +1,7 @@
 //! Fills a ready list from the state and from the arrivals, in steps that one plan can afford.
 
+use queen_planner_ingest::names::Name;
+use queen_planner_ingest::overlay::Overlay;
 use queen_record::ids::{Offset, PartitionId};
 use queen_state::{Cursor, Queue, State};
 
@@ -7,8 +9,6 @@ use super::{GroupList, QueueEntry, Readiness, ReadyList};
 use crate::consume::cursors::may_have_messages;
 use crate::consume::pace::Pace;
 use crate::consume::{Cursors, EngineGroup, GroupName, Groups, PerGroup, head};
-use crate::names::Name;
-use crate::overlay::Overlay;
 
 /// In a queue with more groups, the arrivals that all have seen are freed only now and then.
 const GROUPS_COMPARED_MAX: usize = 8;

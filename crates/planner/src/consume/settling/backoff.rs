@@ -4,12 +4,12 @@
 //! partition is outside its group's ready list and has no part, so other pops do not visit it.
 
 use queen_model::RetryPolicy;
+use queen_planner_ingest::draft::Draft;
 use queen_record::ids::Micros;
 
 use super::{PartitionAcks, Settlement};
 use crate::ack::{ItemVerdict, Verdict};
 use crate::consume::{Part, View};
-use crate::draft::Draft;
 
 const RETRY_SECONDS_MAX: u32 = 30;
 

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+use queen_planner_ingest::limits::shorten;
 use queen_record::ids::Offset;
 use smallvec::SmallVec;
 
@@ -14,7 +15,6 @@ use super::{AckContext, MessageAck, PartitionAcks};
 use crate::ack::{Place, Verdict};
 use crate::consume::outcomes::Rejections;
 use crate::consume::{CursorParts, Ends, Part};
-use crate::limits::shorten;
 
 /// The offset of an open job, and the index of an item that names it.
 type NamedJob = (Offset, usize);

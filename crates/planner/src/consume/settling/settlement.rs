@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use queen_model::{Ahead, Failure, Refusal};
+use queen_planner_ingest::limits::shorten;
 use queen_record::ids::{Micros, Offset};
 use queen_state::NO_END;
 
@@ -10,7 +11,6 @@ use super::{AckContext, MessageAck};
 use crate::ack::{Decided, Place, Reason, Step, Verdict};
 use crate::consume::outcomes::{LateCompletions, LetterRoom, Rejections};
 use crate::consume::{Part, View};
-use crate::limits::shorten;
 
 /// The bytes of an error that a cursor keeps. They are written again with each delivery of its message.
 pub(super) const ERROR_BYTES_MAX: usize = 1024;

@@ -6,11 +6,11 @@
 use std::ops::{ControlFlow, Range};
 
 use queen_model::Refusal;
+use queen_planner_ingest::overlay::QueueView;
 use queen_record::ids::Offset;
 
 use super::{AckFacts, AckQuestion, AckResult, Acks, ItemResult, PartitionAcks, Undecided};
 use crate::consume::{CursorKey, CursorParts, EngineGroup, Table, View};
-use crate::overlay::QueueView;
 
 /// Partitions of one call whose messages are read at once to be filed: megabytes each.
 pub const FILED_FROM_AT_ONCE: usize = 8;

@@ -1,9 +1,9 @@
 //! Queues, groups, cursors and dead letters of a story, changed by hand.
 
 use queen_model::{Effect, OptionChanges, Patch, QueueOption, QueueOptions, Refusal};
-use queen_planner::catalog::Catalog;
 use queen_planner::consume::Place;
-use queen_planner::draft::{Draft, Route};
+use queen_planner_ingest::catalog::Catalog;
+use queen_planner_ingest::draft::{Draft, Route};
 use queen_record::hash::queue_id;
 use queen_record::ids::{Offset, Uuid};
 

@@ -1,12 +1,12 @@
 //! Pops of a story: register, claim, read, grant; and what becomes of leases that are not acknowledged.
 
-use queen_planner::catalog::{Catalog, GroupTerms};
-use queen_planner::consume::{
-    Claim, ClaimFrom, ClaimRequest, Delivered, EngineGroup, LeaseTerms, QUEUE_MODE, Start, Taken,
-};
-use queen_planner::draft::Draft;
-use queen_planner::overlay::QueueView;
+use queen_planner::consume::{ClaimRequest, Delivered, EngineGroup, LeaseTerms, Taken};
+use queen_planner_ingest::catalog::{Catalog, GroupTerms};
+use queen_planner_ingest::consume::{Claim, ClaimFrom, Start};
+use queen_planner_ingest::draft::Draft;
+use queen_planner_ingest::overlay::QueueView;
 use queen_record::ids::{Micros, Tenant, Uuid};
+use queen_state::QUEUE_MODE;
 
 use super::names::{parse_time, time};
 use super::script::{Words, expand};

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use queen_model::{Append, AppendPayload};
-use queen_planner::consume::{AckFacts, AckQuestion, Claim, ClaimFrom, DeadMessage, Delivered};
-use queen_planner::overlay::Original;
-use queen_planner::push::{HashQuestion, PushFacts};
+use queen_planner::consume::{AckFacts, AckQuestion, DeadMessage, Delivered};
+use queen_planner_ingest::consume::{Claim, ClaimFrom};
+use queen_planner_ingest::overlay::Original;
+use queen_planner_ingest::push::{HashQuestion, PushFacts};
 use queen_record::frame::FrameReader;
 use queen_record::ids::{EntryIndex, Micros, Offset, PartitionId, TxHash, Uuid};
 

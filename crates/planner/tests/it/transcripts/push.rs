@@ -1,9 +1,9 @@
 //! Pushes of a story: what an edge prepares, and what the planner says to each item.
 
 use bytes::Bytes;
-use queen_planner::draft::Draft;
-use queen_planner::overlay::Original;
-use queen_planner::push::{
+use queen_planner_ingest::draft::Draft;
+use queen_planner_ingest::overlay::Original;
+use queen_planner_ingest::push::{
     HashQuestion, IdsOf, PushContext, PushFacts, PushPart, PushPartItem, PushPlan, PushVerdict,
 };
 use queen_record::ids::{PartitionId, Uuid};

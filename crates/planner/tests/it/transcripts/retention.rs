@@ -1,7 +1,7 @@
 //! Retention of a story: what the log holds is proposed whole, and the planner says how much of it goes.
 
-use queen_planner::draft::Draft;
 use queen_planner::retention::{Boundary, Dropped, Expiry, Judged, Proposal, RetentionContext};
+use queen_planner_ingest::draft::Draft;
 use queen_record::ids::{Offset, PartitionId};
 
 use super::script::{Command, Words};

@@ -6,11 +6,11 @@ use std::collections::BTreeSet;
 use queen_model::{Effect, Refusal, SubscriptionMode};
 use queen_planner::ack::{ItemVerdict, Marker, Place as AckPlace, Verdict};
 use queen_planner::consume::{
-    AckOutcome, AckQuestion, BundleVerdict, ClaimFrom, Grant, ItemResult, LeaseTerms, Place, Start,
-    Taken,
+    AckOutcome, AckQuestion, BundleVerdict, Grant, ItemResult, LeaseTerms, Place, Taken,
 };
-use queen_planner::push::{PushJudged, PushPlan, PushVerdict};
 use queen_planner::retention::{Dropped, Judged};
+use queen_planner_ingest::consume::{ClaimFrom, Start};
+use queen_planner_ingest::push::{PushJudged, PushPlan, PushVerdict};
 
 #[derive(Default)]
 pub(crate) struct Seen(BTreeSet<&'static str>);

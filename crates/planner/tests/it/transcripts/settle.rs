@@ -5,9 +5,9 @@ use queen_planner::consume::{
     AckFacts, AckOutcome, AckQuestion, AckResult, EngineGroup, ItemResult, MessageAck,
     PartitionAcks,
 };
-use queen_planner::draft::Draft;
-use queen_planner::limits::check_names;
-use queen_planner::overlay::QueueView;
+use queen_planner_ingest::draft::Draft;
+use queen_planner_ingest::limits::check_names;
+use queen_planner_ingest::overlay::QueueView;
 use queen_record::hash::tx_hash;
 use queen_record::ids::{Offset, PartitionId, Uuid};
 

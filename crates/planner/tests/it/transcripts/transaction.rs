@@ -2,12 +2,11 @@
 #![expect(clippy::disallowed_methods, reason = "stories have no caps")]
 
 use queen_model::Refusal;
-use queen_planner::catalog::{Catalog, GroupTerms};
-use queen_planner::consume::{
-    AckFacts, AckQuestion, BundleStep, BundleVerdict, GroupAcks, Place, Start,
-};
-use queen_planner::draft::Draft;
-use queen_planner::push::{HashQuestion, PushFacts, PushJudged};
+use queen_planner::consume::{AckFacts, AckQuestion, BundleStep, BundleVerdict, GroupAcks, Place};
+use queen_planner_ingest::catalog::{Catalog, GroupTerms};
+use queen_planner_ingest::consume::Start;
+use queen_planner_ingest::draft::Draft;
+use queen_planner_ingest::push::{HashQuestion, PushFacts, PushJudged};
 use queen_record::ids::{Offset, PartitionId};
 
 use super::names::parse_time;

@@ -6,13 +6,14 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use queen_model::{DeliveryEffect, Effect, Entry};
-use queen_planner::consume::{Claim, Engine, EngineGroup};
-use queen_planner::draft::{Draft, Route, Stamp};
-use queen_planner::filter::{Band, DuplicateFilter};
-use queen_planner::limits::Limits;
-use queen_planner::overlay::{Overlay, QueueView};
-use queen_planner::push::IdOrder;
+use queen_planner::consume::{Engine, EngineGroup};
 use queen_planner::retention::RetentionTerms;
+use queen_planner_ingest::consume::Claim;
+use queen_planner_ingest::draft::{Draft, Route, Stamp};
+use queen_planner_ingest::filter::{Band, DuplicateFilter};
+use queen_planner_ingest::limits::Limits;
+use queen_planner_ingest::overlay::{Overlay, QueueView};
+use queen_planner_ingest::push::IdOrder;
 use queen_record::hash::queue_id;
 use queen_record::ids::{EntryIndex, Micros, PartitionId, Tenant};
 use queen_state::State;
