@@ -238,26 +238,6 @@ def test_grants_apply_to_the_members_from_before_a_restart(tmp_path):
             assert client.call("ListGroups")["groups"] == []
 
 
-@pytest.mark.slow
-def test_a_group_is_stored_once_every_node_is_upgraded(tmp_path, monkeypatch):
-    with Cluster(tmp_path) as cluster:
-        *upgraded, old = cluster.nodes
-        for node in upgraded:
-            node.launch()
-        with monkeypatch.context() as patch:
-            patch.setenv("QUEEN_TEST_BINARY", os.environ["QUEEN_TEST_RELEASED_BINARY"])
-            old.start()
-        old.kill()
-        with Client(cluster.leader().port) as client:
-            member = join(client, "g")
-        assert rows(cluster.leader()) == []
-        old.start()
-        until(lambda: rows(cluster.leader()))
-        cluster.transfer()
-        with Client(cluster.leader().port) as client:
-            until(lambda: beat(client, member) == 0, 10)
-
-
 @pytest.mark.differs("Kafka has no offset for a partition without a commit.")
 def test_a_default_consumer_gets_what_arrived_while_it_was_down(broker):
     topic, group = create_topic(broker.bootstrap, 1024), unique("group")

@@ -1,7 +1,6 @@
 """Transactions in the log: true offsets, the last stable offset, gaps, timeouts and leader changes."""
 
 import json
-import os
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
@@ -194,7 +193,6 @@ def test_transactions_and_producers_are_listed(client, topic):
 def test_records_and_offsets_survive_a_leader_change(tmp_path):
     with Cluster(tmp_path) as cluster:
         topic = create_topic(cluster.start().bootstrap, 1)
-        until(lambda: cluster.leader().health()["raft"]["clusterVersion"] >= 8)
         client = transactional(cluster.bootstrap, "payments")
         with consumer(cluster.bootstrap, "billing") as group:
             client.begin_transaction()
@@ -209,25 +207,13 @@ def test_records_and_offsets_survive_a_leader_change(tmp_path):
             assert wire.committed("billing", topic, require_stable=True) == [(0, 1)]
 
 
-@pytest.mark.slow
-def test_a_transaction_from_before_an_upgrade_commits_after_it(tmp_path, monkeypatch):
-    with Cluster(tmp_path) as cluster:
-        *upgraded, old = cluster.nodes
-        for node in upgraded:
-            node.launch()
-        with monkeypatch.context() as patch:
-            patch.setenv("QUEEN_TEST_BINARY", os.environ["QUEEN_TEST_RELEASED_BINARY"])
-            old.launch()
-        for node in cluster.nodes:
-            until(node.health)
-        old.kill()
-        with Client(cluster.leader().port) as client:
-            topic, producer = client.create("orders", 1), Transactional(client, "id")
-            assert (producer.add(topic), producer.produce(topic, 0, b"old"), producer.offset) == (0, 0, -1)
-            assert (producer.commit_offset("billing", topic, 0), client.offset(topic)) == (0, 0)
-            assert client.committed("billing", topic, require_stable=True) == [(88, -1)]
-            old.launch()
-            until(lambda: cluster.leader().health()["raft"]["clusterVersion"] >= 8)
-            assert (producer.produce(topic, 1, b"rest"), producer.end(), client.values(topic)) == (0, 0, [b"old", b"rest"])
-            assert client.committed("billing", topic, require_stable=True) == [(0, 0)]
-            assert (producer.add(topic), producer.produce(topic, 2, b"new"), producer.offset, producer.end()) == (0, 0, 2, 0)
+def test_an_open_row_without_a_transaction_is_lost(broker, client):
+    """Below cluster version 8, the records of such a row were only in the memory of its leader."""
+    topic, producer = client.create(unique("topic"), 1), Transactional(client, unique("id"))
+    row = {"producerId": producer.producer, "epoch": producer.epoch, "timeoutMs": 60_000, "state": "open"}
+    assert broker.http("PUT", f"/api/v1/kv/queen-kafka/qk:txn:{producer.name}", {"value": row, "forever": True})[0] == 200
+    refused = [producer.add(topic), producer.produce(topic, 0, b"lost"), producer.commit_offset("billing", topic, 0), producer.end()]
+    assert refused == [48] * 4  # INVALID_TXN_STATE
+    assert producer.end(commit=False) == 0
+    assert (producer.add(topic), producer.produce(topic, 0, b"next"), producer.end()) == (0, 0, 0)
+    assert client.values(topic) == [b"next"]

@@ -4,7 +4,6 @@ use std::collections::VecDeque;
 
 use queen_api::{Ack, AckDone, AckStatus, Acks, CallError};
 use queen_lookup::{Known, Lookup, LookupError};
-use queen_model::Feature;
 use queen_planner::ack::Verdict;
 use queen_planner::consume::{
     AckFacts, AckOutcome, AckQuestion, AckResult, DeadMessage, EngineGroup, FILED_FROM_AT_ONCE,
@@ -131,7 +130,7 @@ impl PendingAcks {
             reading: 0,
             reads_next: VecDeque::new(),
             failed: None,
-            request: request.filter(|_| cx.features.has(Feature::AckOutcomes)),
+            request,
             reply,
         };
         for at in 0..ack.parts.len() {

@@ -131,11 +131,7 @@ pub(super) fn seek(cx: &mut Context, state: &State, draft: &mut Draft<'_>, comma
     let found: Vec<_> = found.collect();
     if found.iter().any(|(.., has_messages)| *has_messages) {
         let places = found.iter().map(|(id, route, first, _)| (*id, *route, *first));
-        if let Err(refusal) =
-            filters::refilter(cx, state, draft, ((tenant, &queue), &group), places)
-        {
-            return cx.plans.after_plan(draft, Ready::Done(refuse(reply, refusal.into())));
-        }
+        filters::refilter(cx, state, draft, ((tenant, &queue), &group), places);
     }
     let moved = found.len() as u64;
     for (partition, route, first, _) in found {
@@ -189,7 +185,6 @@ fn plan_configure(
     draft: &mut Draft<'_>,
     request: QueueChange,
 ) -> Result<Configured, Refusal> {
-    let version = cx.plans.cluster_version(state);
     let QueueChange { tenant, queue, changes, replace, .. } = request;
     let name = (tenant, queue.as_str());
     // Checked before the options are planned, so that the entry has both them and the limits, or
@@ -200,7 +195,7 @@ fn plan_configure(
     };
     let plan = cx.plans.current();
     let mut catalog = Catalog { state, overlay: &mut cx.overlay, plan };
-    let (queue_id, options) = catalog.configure_queue(draft, name, &changes, replace, version)?;
+    let (queue_id, options) = catalog.configure_queue(draft, name, &changes, replace)?;
     if let Some(limits) = new_limits {
         throttle::add_limits(cx, state, draft, name, queue_id, &limits);
     }

@@ -7,7 +7,7 @@ mod doubt;
 
 use queen_clock::Calendar;
 use queen_model::Effect;
-use queen_model::{ClockReading, ExtensionEffect, Feature, Features};
+use queen_model::{ClockReading, ExtensionEffect};
 use queen_planner::consume::LeaseSet;
 use queen_planner_ingest::draft::{Draft, Route};
 use queen_record::ids::Micros;
@@ -71,7 +71,6 @@ impl Cycle {
 fn lead_change(cx: &Context, state: &State) -> Option<LeadChange> {
     let calendar = cx.calendar.filter(|_| !cx.plans.is_barred())?;
     LeadChange::between(state.doubted_lead_us(), calendar.doubted.0.saturating_sub(calendar.now.0))
-        .filter(|_| Features::of(cx.plans.cluster_version(state)).has(Feature::ClockSteps))
 }
 
 impl Timeline {
@@ -176,9 +175,7 @@ impl Timeline {
         if change_us >= JUMP_MIN_US {
             cx.engine.clock_stepped(now, change_us);
             pops.move_pop_deadlines(now, change_us);
-            if cx.features.has(Feature::LockExtension) {
-                cx.kv.extend_locks(state, draft, cx.plans.current(), change_us);
-            }
+            cx.kv.extend_locks(state, draft, cx.plans.current(), change_us);
             if cx.plans.confirms_leadership() && change_us >= JITTER_US {
                 // Followers compare their clocks with the last entry.
                 draft.add(Effect::Noop, Route::Anywhere, 16);

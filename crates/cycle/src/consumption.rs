@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use queen_model::{CursorSet, Effect, Feature};
+use queen_model::{CursorSet, Effect};
 use queen_ops::kv::{Expiry, KvAction};
 use queen_planner_ingest::draft::Draft;
 use queen_planner_ingest::overlay::Subscription;
@@ -23,10 +23,7 @@ pub(super) fn record_completions(cx: &mut Context, state: &State, draft: &mut Dr
         let Some(queue) = state.queue_by_number(number) else { continue };
         let first = state.first_partial_consumption(queue);
         let retention_s = queue.retry.cleanup.consumed_retention_seconds.into();
-        if is_whole
-            || !cx.features.has(Feature::PartialConsumption)
-            || first.is_some_and(|first| first.plus_seconds(retention_s) <= draft.now())
-        {
+        if is_whole || first.is_some_and(|first| first.plus_seconds(retention_s) <= draft.now()) {
             put(cx, state, draft, queue, (STARTED.to_owned(), None));
         } else if first.is_none() {
             put(cx, state, draft, queue, (draft.now().0.to_string(), Some(0)));
@@ -126,7 +123,7 @@ fn put(
 ) {
     let planned = cx.overlay.queue(state, queue.tenant, &queue.name);
     let is_deleted = planned.is_none_or(|view| view.id != queue.id);
-    if is_deleted || !cx.features.has(Feature::RetentionHolds) {
+    if is_deleted {
         return;
     }
     let key = queue.consumption_key();

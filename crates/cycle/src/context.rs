@@ -3,9 +3,7 @@
 use std::sync::Arc;
 
 use queen_clock::Calendar;
-use queen_model::{
-    DeliveryEffect, Effect, Entry, ExtensionEffect, Features, Flags, TransactionEffect,
-};
+use queen_model::{DeliveryEffect, Effect, Entry, ExtensionEffect, Flags, TransactionEffect};
 use queen_planner::consume::Engine;
 use queen_planner_ingest::ephemeral::EphemeralOverlay;
 use queen_planner_ingest::kv::KvOverlay;
@@ -30,8 +28,6 @@ use super::{Budgets, CycleLimits, EventBuffer, Tallies};
 pub(super) struct Context {
     pub(super) limits: CycleLimits,
     pub(super) budgets: Budgets,
-    /// What the current plan may write.
-    pub(super) features: Features,
     /// The switches as this plan leaves them.
     pub(super) flags: Flags,
     /// `None` if the node does not tell its trusted time. Schedules then follow entry time.
@@ -62,7 +58,6 @@ impl Context {
         Self {
             limits,
             budgets: Budgets::default(),
-            features: Features::default(),
             flags: state.flags(),
             calendar: None,
             plans: Plans::new(state, false),

@@ -2,7 +2,7 @@
 
 use queen_api::{CallError, LeaseRelease, PauseChange, PauseChanged, Retried, Unblock, Unblocked};
 use queen_lookup::{Known, Lookup, LookupError};
-use queen_model::{ExtensionEffect, Feature, PauseScope, Refusal};
+use queen_model::{ExtensionEffect, PauseScope, Refusal};
 use queen_ops::consume::{NotUnblocked, UnblockAction};
 use queen_planner::consume::{AckQuestion, DeadMessage, EngineGroup};
 use queen_planner_ingest::draft::{Draft, Route};
@@ -173,15 +173,6 @@ fn plan_pause(
             ));
         }
     }
-    if !cx.features.has(Feature::Pauses) {
-        let version = Feature::Pauses.version();
-        return Err(Refusal::BadRequest(format!(
-            "pause and resume need cluster version {version}: upgrade every node first"
-        )));
-    }
-    if scope.prefix.is_some() {
-        cx.features.require(Feature::KeyScopes, "a pause of a key or a prefix")?;
-    }
     let Some(view) = cx.overlay.queue(state, tenant, &queue) else { return Ok(None) };
     let mut found = PauseChanged::default();
     if let Some(row) = state.queue(tenant, &queue).filter(|_| !view.in_flight) {
@@ -256,17 +247,15 @@ pub(super) fn cancel(
     (tenant, (id, mut offsets)): (Tenant, (PartitionId, Vec<Offset>)),
     reply: Reply<Vec<String>>,
 ) {
-    let result = cx.features.require(Feature::Removal, "cancel").map(|()| {
-        let row = cx.queue_of_partition(state, tenant, id).and_then(|_| state.partition(id));
-        offsets.retain(|offset| {
-            row.is_some_and(|row| (row.log_start()..row.next_offset()).contains(offset))
-        });
-        if offsets.is_empty() {
-            return Vec::new();
-        }
+    let row = cx.queue_of_partition(state, tenant, id).and_then(|_| state.partition(id));
+    offsets.retain(|offset| {
+        row.is_some_and(|row| (row.log_start()..row.next_offset()).contains(offset))
+    });
+    let holders = if offsets.is_empty() {
+        Vec::new()
+    } else {
         let holders = cx.engine.cancel(state, (cx.plans.current(), draft), id, &offsets);
         holders.iter().map(ToString::to_string).collect()
-    });
-    cx.plans
-        .after_this(Ready::Done(Box::new(move || drop(reply.send(result.map_err(Into::into))))));
+    };
+    cx.plans.after_this(Ready::Done(Box::new(move || drop(reply.send(Ok(holders))))));
 }

@@ -6,7 +6,6 @@ use std::ops::Bound;
 
 use queen_api::INTERNAL_TENANT;
 use queen_api::encryption::{DELETED_NAMESPACE, deleted_key};
-use queen_model::Feature;
 use queen_ops::kv::{Expiry, KvAction};
 use queen_planner_ingest::draft::Draft;
 use queen_record::ids::Tenant;
@@ -23,9 +22,6 @@ pub(super) fn remember_encrypted(
     draft: &mut Draft<'_>,
     (tenant, queue): (Tenant, &str),
 ) {
-    if !cx.features.has(Feature::EncryptionMarks) {
-        return;
-    }
     let key = deleted_key(tenant, queue);
     let rows = state.kv_from(INTERNAL_TENANT, DELETED_NAMESPACE, Bound::Unbounded);
     let mut others: Vec<_> = rows.filter(|row| row.key() != key).collect();

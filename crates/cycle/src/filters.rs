@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use queen_api::{CallError, FilterChange, FilterConflict, QUEUE_MODE, WantedFilter};
 use queen_lookup::{FilterRead, Reader};
-use queen_model::{Effect, Evaluated, ExtensionEffect, Feature, Refusal};
+use queen_model::{Effect, Evaluated, ExtensionEffect, Refusal};
 use queen_planner_ingest::catalog::{Catalog, GroupTerms};
 use queen_planner_ingest::consume::Start;
 use queen_planner_ingest::draft::{Draft, Route};
@@ -114,7 +114,6 @@ fn create_filtered(
     if group == QUEUE_MODE {
         return Err(Refusal::BadRequest("where requires a consumerGroup".to_owned()));
     }
-    cx.features.require(Feature::Filters, "where")?;
     if cx.overlay.queue(state, tenant, name).is_none() {
         let text = "the queue does not exist: create it before a filtered group";
         return Err(FilterConflict::NoQueue.refusal(text));
@@ -142,17 +141,15 @@ pub(super) fn refilter(
     draft: &mut Draft<'_>,
     (queue, group): ((Tenant, &str), &str),
     places: impl Iterator<Item = (PartitionId, QueueId, Offset)>,
-) -> Result<(), Refusal> {
+) {
     let Some(filter) = cx.overlay.filter(state, queue, group).filter(|it| it.has_changed()) else {
-        return Ok(());
+        return;
     };
-    cx.features.require(Feature::Refiltering, "a seek of a group whose filter has changed")?;
     store_filter(cx, state, draft, (queue, group), filter.for_all_times());
     for (id, route, from) in places {
         let effect = ExtensionEffect::MatchesDropped { id, group: group.into(), from };
         draft.add(effect.into(), Route::Partition(route, id), 32 + group.len());
     }
-    Ok(())
 }
 
 fn store_filter(

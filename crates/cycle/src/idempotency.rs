@@ -4,14 +4,15 @@
 //! plans see it while it is in flight. The row belongs to a tenant whose ID is the key's owner. Its key is the digest of the
 //! `idempotencyKey`, and its value is the digest of the request followed by the outcome (`outcome.rs`).
 //!
-//! The `transactionId` of a cancelled timer can name a customer. From cluster version 13 it is therefore not in the outcome,
-//! but in a row of its own, which says whose it is, so that an erasure can delete it.
+//! The `transactionId` of a cancelled timer can name a customer. It is therefore not in the
+//! outcome, but in a row of its own, which says whose it is, so that an erasure can delete it.
+//! Outcomes that were stored below cluster version 13 contain it.
 //!
 //! A rollback changes nothing, so it is not stored and does not use up the key.
 
 use bytes::Bytes;
 use queen_api::{CallError, IdempotencyKey, Rollback, RollbackReason};
-use queen_model::{Feature, Outcome, Partitions};
+use queen_model::{Outcome, Partitions};
 use queen_ops::kv::{Expiry, KvAction, KvOp, KvRead, KvResult};
 use queen_ops::timer::{TimerChange, TimerResult};
 use queen_planner_ingest::draft::Draft;
@@ -32,16 +33,13 @@ pub const CANCELLED_TIMERS_NAMESPACE: &str = "cancelled timers";
 /// The memory of a row besides its key and value.
 const ROW_OVERHEAD_BYTES: u64 = 128;
 
-/// The response to a transaction whose key was used before or cannot be used; `None` if the transaction may proceed.
+/// The response to a transaction whose key was used before or has no room; `None` if the transaction may proceed.
 pub(super) fn check_key(
     cx: &mut Context,
     state: &State,
     draft: &mut Draft<'_>,
     (key, bytes_max): (IdempotencyKey, u64),
 ) -> Option<Result<TransactionOutcome, CallError>> {
-    if !cx.features.has(Feature::IdempotencyKeys) {
-        return Some(Err(IdempotencyKey::unsupported()));
-    }
     let get = KvAction::Get { key: row_key(key) };
     let read = on_row(cx, state, draft, (key, IDEMPOTENCY_NAMESPACE), get);
     if let Some(KvResult::Got(Some(KvRead { value: Some(value), .. }))) = read {
@@ -121,9 +119,7 @@ pub(super) fn store_timer_ids(
 ) -> Vec<TimerResult> {
     let mut results = results.to_vec();
     for (position, (result, scope)) in results.iter_mut().zip(scopes).enumerate() {
-        if let TimerResult::Cancelled { transaction_id } = result
-            && cx.features.has(Feature::CancelledTimers)
-        {
+        if let TimerResult::Cancelled { transaction_id } = result {
             let mut value = scope.tenant.0.0.to_vec();
             for text in [scope.queue, scope.partition, std::mem::take(transaction_id)] {
                 put_blob(&mut value, text.as_bytes());
@@ -179,7 +175,6 @@ fn timer_key(key: IdempotencyKey, position: usize) -> String {
 
 #[cfg(test)]
 mod tests {
-    use queen_model::Features;
     use queen_planner_ingest::draft::Stamp;
     use queen_planner_ingest::filter::DuplicateFilter;
     use queen_record::ids::Micros;
@@ -195,15 +190,12 @@ mod tests {
     }
 
     #[test]
-    fn a_key_needs_the_cluster_version_and_room_and_expires() {
+    fn a_key_needs_room_and_expires() {
         let state = State::new();
         let mut cycle = Cycle::new(&state, DuplicateFilter::default(), CycleLimits::default()).cx;
         let check = |cx: &mut Context, second, bytes_max| {
             at_second(&state, second, |draft| check_key(cx, &state, draft, (KEY, bytes_max)))
         };
-        cycle.features = Features::of(IdempotencyKey::CLUSTER_VERSION - 1);
-        assert_eq!(check(&mut cycle, 1, 1), Some(Err(IdempotencyKey::unsupported())));
-        cycle.features = Features::of(IdempotencyKey::CLUSTER_VERSION);
         assert_eq!(check(&mut cycle, 1, 1), None);
         assert!(matches!(check(&mut cycle, 1, 0), Some(Ok(TransactionOutcome::RolledBack(_)))));
 

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use queen_api::{ImportReport, Imported, QUEUE_MODE, WantedFilter};
 use queen_model::{
-    DlqInsert, Effect, Evaluated, ExtensionEffect, Feature, MessageMetadata, PassReason, Refusal,
+    DlqInsert, Effect, Evaluated, ExtensionEffect, MessageMetadata, PassReason, Refusal,
 };
 use queen_planner_ingest::caps::Earlier;
 use queen_planner_ingest::draft::{Draft, Route};
@@ -105,7 +105,6 @@ fn plan(
     draft: &mut Draft<'_>,
     mut step: ImportStep,
 ) -> Result<Imported, Refusal> {
-    cx.features.require(Feature::Removal, "an import")?;
     let mut report =
         ImportReport { position: std::mem::take(&mut step.to), ..ImportReport::default() };
     let rows = |view: &QueueView| Rows { queue: view.id, export: step.export };
@@ -130,7 +129,7 @@ fn plan(
     let (kept, replaced) = select_letters(cx, state, &mut step);
     report.known_letters = kept + replaced.len() as u64;
     check(cx, state, &step)?;
-    settled::check(cx, state, &step)?;
+    settled::check(state, &step)?;
     let is_busy = |((part, _), group): &(Item, String)| {
         let part = step.parts.get(*part as usize);
         let id = part.and_then(|it| {

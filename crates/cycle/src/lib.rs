@@ -65,7 +65,7 @@ use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use queen_api::{CallError, QuietClaimed};
 use queen_lookup::{Lookup, Reader};
-use queen_model::{Effect, Entry, Feature, Features};
+use queen_model::{Effect, Entry};
 use queen_planner::consume::EngineStats;
 use queen_planner_ingest::draft::{Draft, Route, Stamp};
 use queen_planner_ingest::filter::DuplicateFilter;
@@ -246,13 +246,15 @@ impl Cycle {
     ) -> Planned {
         let now = stamp.now;
         let mut draft = self.cx.plans.new_draft(state, stamp);
-        self.cx.features = Features::of(self.cluster_version(state));
         self.cx.lookups.begin_plan();
         self.left_over.extend(inputs);
         if self.cx.plans.is_barred() {
             return Planned::default();
         }
-        self.retries.apply_defaults(&mut self.cx, state);
+        if self.cx.plans.raise_to_floor(state, &mut draft) {
+            return Planned { entry: self.cx.plans.finish(draft), ..Planned::default() };
+        }
+        self.retries.apply_defaults(&mut self.cx);
         if self.timeline.record_doubt(&mut self.cx, &mut self.pops, state, &mut draft)
             || self.restore.plan(&mut self.cx, (state, reader), &mut draft)
         {
@@ -334,9 +336,7 @@ impl Cycle {
             draft.add(Effect::DeleteChunk { limit }, Route::System, 16);
         }
         let (mut entry, routes) = self.cx.plans.finish(draft)?;
-        if self.cx.features.has(Feature::EffectRuns) {
-            entry.prefer_runs();
-        }
+        entry.prefer_runs();
         self.cx.proposed(&entry);
         Some((entry, routes))
     }
@@ -402,6 +402,7 @@ impl Cycle {
     /// Whether another plan should follow at once.
     pub fn has_work(&self, state: &State) -> bool {
         !self.left_over.is_empty()
+            || self.cx.plans.is_below_floor(state)
             || self.upkeep.has_work()
             || self.cx.overlay.caps().has_work()
             || self.cx.scans.next_group(self.cx.plans.applied()).is_some()

@@ -7,9 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use queen_api::{PositionSet, Subscribe, TransactionStep};
-use queen_model::{
-    ExtensionEffect, Feature, OpenTransactionId, Refusal, StagedPosition, TransactionEffect,
-};
+use queen_model::{ExtensionEffect, OpenTransactionId, Refusal, StagedPosition, TransactionEffect};
 use queen_planner_ingest::draft::{Draft, Route};
 use queen_planner_ingest::push::{PushPart, PushVerdict};
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant};
@@ -103,9 +101,6 @@ pub(super) fn judge_step(
     let in_flight = &cx.open_transactions;
     let open = in_flight.find(state, tenant, *id).filter(|open| now < open.deadline);
     match (step, open) {
-        _ if !cx.features.has(Feature::OpenTransactions) => {
-            refuse("open transactions need cluster version 8: upgrade every node first")
-        }
         (TransactionStep::Begin(..), _)
             if state.open_transaction(*id).is_some() || in_flight.begun.contains_key(id) =>
         {

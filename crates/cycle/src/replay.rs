@@ -13,7 +13,7 @@ mod successor;
 use std::collections::BTreeMap;
 
 use queen_api::{Rollback, RollbackReason};
-use queen_model::{Effect, Evaluated, ExtensionEffect, Feature, PassReason, SharedCopy};
+use queen_model::{Effect, Evaluated, ExtensionEffect, PassReason, SharedCopy};
 use queen_planner_ingest::draft::{Draft, Route};
 use queen_planner_ingest::overlay::Original;
 use queen_planner_ingest::push::{PushFacts, PushPart, PushVerdict};
@@ -77,21 +77,13 @@ struct Source {
 }
 
 impl Source {
-    fn of(
-        cx: &Context,
-        state: &State,
-        queue: &Queue,
-        entry: &LetterEntry,
-        part: &PushPart,
-    ) -> Option<Self> {
+    fn of(state: &State, queue: &Queue, entry: &LetterEntry, part: &PushPart) -> Option<Self> {
         let id = entry.header().partition;
         if *part.queue != *queue.name || state.partition_named(queue, &part.partition) != Some(id) {
             return None;
         }
         let offset = u64::try_from(entry.header().offset).ok().map(Offset);
-        let stand_in =
-            entry.stand_in_offset().filter(|_| cx.features.has(Feature::CopiesWithoutOffset));
-        Some(Self { key: (id, offset.or(stand_in)?), offset })
+        Some(Self { key: (id, offset.or_else(|| entry.stand_in_offset())?), offset })
     }
 
     fn is_superseded(self, cx: &Context, state: &State) -> bool {
@@ -139,28 +131,11 @@ pub(super) fn judge_letters(
         let (queue, _) =
             live_letter(cx, state, (tenant, name), *id).ok_or(TransactionOutcome::LetterGone)?;
         let Some((group, _)) = only_for else { continue };
-        if let Err(refusal) = cx.features.require(Feature::Retries, "failedGroupOnly") {
-            return refuse(refusal.to_string());
-        }
         if queue.group(group).is_none() || cx.overlay.is_group_deleted(tenant, name, group) {
             return refuse(format!(
                 "consumer group {group:?} was deleted, so the message cannot be delivered: replay it with failedGroupOnly=false"
             ));
         }
-    }
-    let replaces_newer = |(letter, (part, _)): (&ReplayedLetter, &Place)| {
-        let (queue, entry) = live_letter(cx, state, (tenant, &letter.queue), letter.id)?;
-        let source = Source::of(cx, state, queue, entry, &parts.get(*part as usize)?.0)?;
-        let is_shared = letter.only_for.is_none()
-            && matches!(earlier_copy(cx, state, (queue, entry.group()), source.key), Earlier::None);
-        (is_shared && queue.groups().any(Group::conflates) && source.is_superseded(cx, state))
-            .then_some(())
-    };
-    let what = "a replay for all groups of an older message, in a queue with a conflating group,";
-    if let Err(refusal) = cx.features.require(Feature::SupersededCopies, what)
-        && letters.iter().zip(places).find_map(replaces_newer).is_some()
-    {
-        return refuse(format!("{refusal}, or replay it with failedGroupOnly=true"));
     }
     for (letter, (part, _)) in letters.iter().zip(places) {
         if let Some((part, _)) = parts.get(*part as usize)
@@ -191,7 +166,7 @@ fn reason_to_stay(
 ) -> Option<&'static str> {
     let (queue, entry) = live_letter(cx, state, (tenant, &letter.queue), letter.id)?;
     let group = queue.group(entry.group()).filter(|group| group.conflates())?;
-    let source = Source::of(cx, state, queue, entry, part)?;
+    let source = Source::of(state, queue, entry, part)?;
     let earlier = earlier_copy(cx, state, (queue, entry.group()), source.key);
     match (source.successor(cx, state, group), earlier) {
         (_, Earlier::Suffices(_)) => None,
@@ -241,7 +216,7 @@ pub(super) fn plan_copies(
             continue;
         };
         let Some((part, _)) = parts.get_mut(part_at as usize) else { continue };
-        let (source, count) = (Source::of(cx, state, queue, entry, part), part.items.len());
+        let (source, count) = (Source::of(state, queue, entry, part), part.items.len());
         let Some(item) = part.items.get_mut(item_at as usize) else { continue };
         // An equal transactionId does not make it a duplicate.
         item.leader = None;
@@ -284,8 +259,7 @@ pub(super) fn plan_copies(
                 let first = *first_items.entry(original).or_insert(item_at);
                 if first == item_at {
                     plan.shared.push((original, place));
-                    let is_marked = cx.features.has(Feature::SupersededCopies)
-                        && source.is_superseded(cx, state);
+                    let is_marked = source.is_superseded(cx, state);
                     plan.superseded.extend(is_marked.then_some(place));
                 } else {
                     item.leader = Some(first);
@@ -350,9 +324,7 @@ pub(super) fn move_letters(
         let Some((part, offset, message_id)) = appended(place) else { continue };
         let copy = Original { offset, created: draft.now(), id: message_id };
         cx.overlay.put_shared_copy(cx.plans.current(), (id, original), copy);
-        if cx.features.has(Feature::DeliveryDetails)
-            && let Some(queue) = state.queue(tenant, &part.queue)
-        {
+        if let Some(queue) = state.queue(tenant, &part.queue) {
             let effect = ExtensionEffect::SharedCopy {
                 id,
                 original,
@@ -441,9 +413,7 @@ pub(super) fn remove_letter(
     draft.add(effect, Route::Queue(queue.route), 80 + name.len());
     // A group that was deleted and created again has not failed the message.
     let filed_by = queue.dead_letter(id).map(|row| row.group);
-    if cx.features.has(Feature::DeliveryDetails)
-        && let Some(group) =
-            queue.group(entry.group()).filter(|group| Some(group.number) == filed_by)
+    if let Some(group) = queue.group(entry.group()).filter(|group| Some(group.number) == filed_by)
         && !cx.overlay.is_group_deleted(tenant, name, &group.name)
         && let Ok(offset) = u64::try_from(entry.header().offset)
     {

@@ -2,7 +2,7 @@
 //! the open transactions, and suspends the expiry that would delete the restored backlog.
 
 use queen_lookup::{Reader, overdue};
-use queen_model::{Effect, Entry, Feature, LinkEffect};
+use queen_model::{Effect, Entry, LinkEffect};
 use queen_ops::kv::{Expiry, KvAction};
 use queen_planner_ingest::draft::{Draft, Route};
 use queen_record::ids::{EntryIndex, Micros};
@@ -63,7 +63,7 @@ impl Restore {
         (state, reader): (&State, &Reader),
         draft: &mut Draft<'_>,
     ) -> bool {
-        if self.progress != Progress::Due || !cx.features.has(Feature::Standby) {
+        if self.progress != Progress::Due {
             return false;
         }
         cx.plans.raise_version(state, draft, Route::System);
@@ -83,13 +83,10 @@ impl Restore {
                 queues.into_iter().map(put).collect(),
             );
         }
-        if cx.features.has(Feature::Truncations) {
-            open_transactions::abort_all(cx, state, draft);
-            let key = truncation_key(draft.now());
-            let put =
-                KvAction::Put { key, value: "true".into(), expires: Expiry::Never, expect: None };
-            kv::change_internal_rows(cx, state, draft, TRUNCATIONS_NAMESPACE, vec![put]);
-        }
+        open_transactions::abort_all(cx, state, draft);
+        let key = truncation_key(draft.now());
+        let put = KvAction::Put { key, value: "true".into(), expires: Expiry::Never, expect: None };
+        kv::change_internal_rows(cx, state, draft, TRUNCATIONS_NAMESPACE, vec![put]);
         let count = state.versions_lost_in_restore(draft.now());
         draft.add(Effect::Link(LinkEffect::SkipKeyVersions { count }), Route::System, 16);
         self.progress = Progress::Planned(cx.plans.current());

@@ -1,7 +1,7 @@
 //! Retries in the cycle: reads and dead-letters messages that reached `maxDeliveries`, and logs stuck and held partitions.
 
 use queen_lookup::{Known, Lookup, LookupError};
-use queen_model::{Feature, OnRetriesExhausted, Preset, RetryState};
+use queen_model::{OnRetriesExhausted, Preset, RetryState};
 use queen_planner::consume::{AckQuestion, DeadMessage, Exhausted, FILED_FROM_AT_ONCE};
 use queen_planner_ingest::draft::Draft;
 use queen_planner_ingest::overlay::QueueView;
@@ -67,17 +67,17 @@ impl Cycle {
         self.retries.defaults.fill_step = partitions;
     }
 
-    /// Sets the preset of queues that are created from now on. It has no effect below cluster version 8.
+    /// Sets the preset of queues that are created from now on.
     pub fn set_default_preset(&mut self, preset: Preset) {
         self.retries.defaults.preset = preset;
     }
 
-    /// Sets `timeline` for new queues. It has no effect below cluster version 11.
+    /// Sets `timeline` for new queues.
     pub fn set_default_timeline(&mut self, is_on: bool) {
         self.retries.defaults.timeline = is_on;
     }
 
-    /// Sets `consumedRetentionSeconds` for new queues. It has no effect below cluster version 11.
+    /// Sets `consumedRetentionSeconds` for new queues.
     pub fn set_default_retention(&mut self, seconds: i32) {
         self.retries.defaults.retention_s = seconds;
     }
@@ -92,21 +92,16 @@ impl Retries {
         self.reading.remove(&ticket)
     }
 
-    /// Passes the node's settings and the cluster version on to this plan.
-    pub(super) fn apply_defaults(&mut self, cx: &mut Context, state: &State) {
+    /// Passes the node's settings on to this plan.
+    pub(super) fn apply_defaults(&self, cx: &mut Context) {
         let Defaults { delay_ms, preset, retention_s, timeline, raft_groups, .. } = self.defaults;
         cx.engine.set_memory_short(self.defaults.is_memory_short);
         cx.engine.set_fill_step(self.defaults.fill_step);
         cx.engine.set_raft_groups(raft_groups);
-        cx.overlay.set_default_timeline(timeline && cx.features.has(Feature::Timeline));
-        let has_retention = cx.features.has(Feature::ConsumedRetention);
-        cx.overlay.set_default_retention(if has_retention { retention_s } else { 0 });
-        cx.engine.set_retry_context(delay_ms, cx.plans.cluster_version(state));
-        cx.overlay.set_default_preset(if cx.features.has(Feature::Presets) {
-            preset
-        } else {
-            Preset::None
-        });
+        cx.engine.set_default_retry_delay_ms(delay_ms);
+        cx.overlay.set_default_timeline(timeline);
+        cx.overlay.set_default_retention(retention_s);
+        cx.overlay.set_default_preset(preset);
     }
 
     /// Starts to read exhausted messages.

@@ -3,7 +3,7 @@
 mod rows;
 
 use queen_api::{CallError, CursorName, LimitScope, LimitsChanged, LimitsPatched};
-use queen_model::{DeliveryLimits, Feature, INTERNAL_TENANT, LimitsPatch, Refusal, Share};
+use queen_model::{DeliveryLimits, INTERNAL_TENANT, LimitsPatch, Refusal};
 use queen_ops::consume::Throttle;
 use queen_ops::kv::{Expiry, KvAction, KvOp, KvRead, KvResult};
 use queen_planner::consume::KeyDelay;
@@ -57,7 +57,7 @@ pub(super) fn set_limits(
     let group = scope.group.as_deref().unwrap_or_default();
     let limits = limits.as_deref();
     let before = &planned_rows(cx, state, draft, &scope, group);
-    let after = &limits.map(|limits| encode(cx, before, limits, group)).unwrap_or_default();
+    let after = &limits.map(|limits| encode(before, limits, group)).unwrap_or_default();
     let result = plan_limits(cx, state, draft, &scope, Change { before, after, limits })
         .map_err(CallError::from);
     cx.plans.after_plan(draft, Ready::Done(Box::new(move || drop(reply.send(result)))));
@@ -101,7 +101,7 @@ fn plan_patch(
         None => limits == DeliveryLimits::default(),
         Some(_) => before.head.is_none() && limits == inherited,
     };
-    let rows = encode(cx, before, &limits, group);
+    let rows = encode(before, &limits, group);
     let none = Rows::default();
     let change = if is_redundant && patch.only_removes() {
         Change { before, after: &none, limits: None }
@@ -111,8 +111,8 @@ fn plan_patch(
     Ok(EncodedPatched { found: plan_limits(cx, state, draft, scope, change)?, rows })
 }
 
-fn encode(cx: &Context, before: &Rows, limits: &DeliveryLimits, group: &str) -> Rows {
-    if limits.keys.len() > INLINE_KEYS_MAX && cx.features.has(Feature::LimitChunks) {
+fn encode(before: &Rows, limits: &DeliveryLimits, group: &str) -> Rows {
+    if limits.keys.len() > INLINE_KEYS_MAX {
         before.with(limits, group, before.chunks.keys())
     } else {
         Rows::inline(limits, group)
@@ -225,10 +225,6 @@ fn plan_limits(
     if queue.is_empty() || scope.group.as_ref().is_some_and(String::is_empty) {
         return refuse("the name of the queue or the group is empty".to_owned());
     }
-    if !cx.features.has(Feature::Limits) {
-        let version = Feature::Limits.version();
-        return refuse(format!("limits need cluster version {version}: upgrade every node first"));
-    }
     let view = cx.overlay.queue(state, tenant, queue);
     let found = LimitsChanged {
         had_limits: before.head.is_some(),
@@ -242,16 +238,10 @@ fn plan_limits(
         (None, Some(view)) => view.id,
         (Some(limits), _) => {
             limits.check().map_err(Refusal::BadRequest)?;
-            if limits.share == Share::Time {
-                cx.features.require(Feature::TimeShare, "perKey.share")?;
-            }
-            if limits.has_caps() {
-                cx.features.require(Feature::Caps, "maxBacklog")?;
-                if !group.is_empty() {
-                    return refuse(
-                        "maxBacklog applies to all groups: set it without consumerGroup".to_owned(),
-                    );
-                }
+            if limits.has_caps() && !group.is_empty() {
+                return refuse(
+                    "maxBacklog applies to all groups: set it without consumerGroup".to_owned(),
+                );
             }
             after.check().map_err(Refusal::BadRequest)?;
             if let Some(view) = view.filter(|_| !found.had_limits) {

@@ -23,16 +23,9 @@ fn has_tag(producer: i64) -> bool {
     producer >> RANDOM_BITS == TAG
 }
 
-/// Makes a producer ID from random bits. `is_long` selects the form of its records' IDs.
-pub fn producer_id(random: i64, is_long: bool) -> i64 {
-    let (any, low) = (random & i64::MAX, random & ((1 << RANDOM_BITS) - 1));
-    if is_long {
-        TAG << RANDOM_BITS | low
-    } else if has_tag(any) {
-        low
-    } else {
-        any
-    }
+/// Makes a producer ID from random bits. Its records' IDs have the long form.
+pub fn producer_id(random: i64) -> i64 {
+    TAG << RANDOM_BITS | random & ((1 << RANDOM_BITS) - 1)
 }
 
 /// What the long form adds.
@@ -108,8 +101,8 @@ mod tests {
     #[test]
     fn the_producer_id_selects_the_form() {
         for random in [0, -1, i64::MIN, TAG << RANDOM_BITS | 5] {
-            let (short, long) = (producer_id(random, false), producer_id(random, true));
-            assert!(short >= 0 && long >= 0);
+            let (short, long) = (random & 0xffff_ffff, producer_id(random));
+            assert!(long >= 0);
             assert_eq!(first_id(short, "a", "0"), format!("k{short}.2.7"));
             let id = first_id(long, "a1", "0");
             assert!(id != first_id(long, "a", "10") && id != first_id(long, "a1", "1"));

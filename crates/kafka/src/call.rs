@@ -8,7 +8,6 @@ use std::time::{Duration, UNIX_EPOCH};
 use queen_access::Need;
 use queen_api::kafka::topic_key;
 use queen_api::{Api, DynApi, Place, QUEUE_MODE, Reads};
-use queen_model::Feature;
 use queen_record::ids::Tenant;
 
 use crate::error::{Closed, Code, Failure};
@@ -42,11 +41,6 @@ impl<'a> Call<'a> {
     ) -> Result<Self, Closed> {
         let (raft_group, api) = (server.brokers)(caller.tenant).map_err(Closed::because)?;
         Ok(Self { server, caller, tenant: caller.tenant, peer, api, raft_group })
-    }
-
-    /// What the cluster version allows. A single node raises its version with its first write.
-    pub(crate) fn has(&self, feature: Feature) -> bool {
-        has(&self.api, feature)
     }
 
     pub(crate) fn may(&self, need: Need<'_>) -> bool {
@@ -135,11 +129,6 @@ impl<'a> Call<'a> {
             "audit"
         );
     }
-}
-
-pub(crate) fn has(api: &DynApi, feature: Feature) -> bool {
-    let health = api.health();
-    !health.is_clustered || health.features().has(feature)
 }
 
 pub(crate) fn is_group_name(name: &str) -> bool {

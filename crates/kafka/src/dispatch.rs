@@ -4,39 +4,25 @@ use kafka_protocol::messages::api_versions_response::{
     ApiVersion, FinalizedFeatureKey, SupportedFeatureKey,
 };
 use kafka_protocol::messages::{ApiVersionsResponse, SaslHandshakeResponse};
-use queen_kafka_wire::request::{Header, Incoming, PRODUCE, SERVED};
-use queen_model::Feature;
-use queen_record::ids::Tenant;
+use queen_kafka_wire::request::{Header, Incoming, SERVED};
 
 use crate::budget::Share;
-use crate::call::{Call, has};
+use crate::call::Call;
 use crate::error::{Closed, Code};
-use crate::listener::Listener;
 use crate::response::{Response, text};
 use crate::{
     cluster_admin, configs, fetch, find_coordinator, group_admin, list_offsets, membership,
     metadata, offsets, old_versions, topic_admin, transaction_admin, transactions,
 };
 
-/// The last versions of Produce, `EndTxn` and `TxnOffsetCommit` that keep one epoch for all transactions.
-const WITHOUT_TRANSACTION_EPOCHS: [(i16, i16); 3] = [(PRODUCE, 11), (26, 3), (28, 3)];
+/// The epoch of the finalized features. Clients keep those with the highest epoch, so all members
+/// must report the same.
+const FEATURES_EPOCH: i64 = 9;
 
-/// A client that has heard of transaction version 2 from one node uses it with all, so every member must have it.
-pub(crate) fn api_versions(
-    server: &Listener,
-    version: i16,
-    request: &Incoming,
-) -> ApiVersionsResponse {
-    let has_epochs =
-        (server.brokers)(Tenant::DEFAULT).is_ok_and(|(_, api)| has(&api, Feature::KafkaProducers));
+pub(crate) fn api_versions(version: i16, request: &Incoming) -> ApiVersionsResponse {
     let versions = SERVED.iter().map(|api| {
         let (min, max) = api.advertised().into_inner();
-        let lower =
-            WITHOUT_TRANSACTION_EPOCHS.iter().find(|(key, _)| *key == api.key && !has_epochs);
-        ApiVersion::default()
-            .with_api_key(api.key)
-            .with_min_version(min)
-            .with_max_version(lower.map_or(max, |it| it.1))
+        ApiVersion::default().with_api_key(api.key).with_min_version(min).with_max_version(max)
     });
     let code = if matches!(request, Incoming::NewerApiVersions) {
         Code::UnsupportedVersion.code()
@@ -45,7 +31,7 @@ pub(crate) fn api_versions(
     };
     let response =
         ApiVersionsResponse::default().with_error_code(code).with_api_keys(versions.collect());
-    if !has_epochs || version < 3 {
+    if version < 3 {
         return response;
     }
     let name = || text("transaction.version");
@@ -56,7 +42,7 @@ pub(crate) fn api_versions(
                 .with_min_version(2)
                 .with_max_version(2),
         ])
-        .with_finalized_features_epoch(Feature::KafkaProducers.version().into())
+        .with_finalized_features_epoch(FEATURES_EPOCH)
         .with_finalized_features(vec![
             FinalizedFeatureKey::default()
                 .with_name(name())
@@ -84,7 +70,7 @@ pub(crate) async fn handle(
     let since_one = || Header { version: version.max(1), ..header.clone() };
     match request {
         Incoming::ApiVersions | Incoming::NewerApiVersions => {
-            respond!(api_versions(call.server, version, &request))
+            respond!(api_versions(version, &request))
         }
         Incoming::Fetch(request) => {
             let (body, share) = fetch::handle(call, request, fetches, &mut held).await;

@@ -7,9 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use parking_lot::Mutex;
 use queen_api::kafka::{HOLD_PREFIX, hold_key, is_topic_name};
-use queen_api::{Api, Expiry, Reads};
+use queen_api::{Expiry, Reads};
 use queen_kafka_coordinator::Group;
-use queen_model::Feature;
 use queen_record::ids::Tenant;
 
 use crate::call::NAMES_BYTES_MAX;
@@ -54,9 +53,6 @@ impl Lead {
 
     /// Makes a group's rows match its members. The caller has locked the group's writes.
     pub(crate) async fn write_holds(&self, key: &Key) -> Result<(), Unwritten> {
-        if !self.api.health().features().has(Feature::RetentionHolds) {
-            return Ok(());
-        }
         let (tenant, group) = key;
         let wanted = self.topics_to_hold(key);
         let held = self.held_topics.0.lock().get(key).cloned().unwrap_or_default();

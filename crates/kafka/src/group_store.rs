@@ -14,7 +14,6 @@ use queen_api::{
     Api, CallError, CallErrorKind, Expiry, KvAction, KvOp, KvOutcome, KvResult, Reads,
 };
 use queen_kafka_coordinator::Snapshot;
-use queen_model::Feature;
 use queen_record::ids::Tenant;
 use serde::{Deserialize, Serialize};
 
@@ -206,9 +205,9 @@ impl Rows<'_> {
 }
 
 impl Lead {
-    /// Whether groups are stored. A leader of an earlier release would let the rows go stale, and a standby has only its source's.
+    /// Whether groups are stored. A standby has only the rows of its source.
     pub(crate) fn stores_groups(&self) -> bool {
-        self.api.health().features().has(Feature::KafkaState) && !self.api.is_standby_cluster()
+        !self.api.is_standby_cluster()
     }
 
     pub(crate) fn check_term(&self) -> Result<(), Failure> {
@@ -302,11 +301,6 @@ impl Lead {
 
     /// Returns when the group's changes so far are in the log.
     pub(crate) async fn save_group(&self, key: &Key) -> Result<(), Code> {
-        let health = self.api.health();
-        if !health.is_clustered && !health.features().has(Feature::KafkaState) {
-            // A single node raises its version with its first write.
-            self.publish_groups().await;
-        }
         if !self.stores_groups() {
             return Ok(());
         }

@@ -3,10 +3,9 @@
 //! A record's envelope keeps all of its headers, so Kafka consumers receive exactly what was produced. The message's own headers are a
 //! copy for HTTP consumers and filters.
 
-use queen_api::{Api, Reads};
+use queen_api::Reads;
 use queen_kafka_wire::batch::Envelopes;
 use queen_kafka_wire::envelope::{Record, headers_of};
-use queen_model::Feature;
 use queen_record::headers::{HeaderBlock, Headers, HeadersBuilder};
 
 use crate::call::Call;
@@ -34,10 +33,7 @@ pub(crate) fn copies(call: &Call<'_>, topic: &str, envelopes: &Envelopes) -> Vec
 
 /// Message headers are never encrypted, so a copy would expose a part of an encrypted record.
 fn may_copy(call: &Call<'_>, topic: &str) -> bool {
-    let health = call.api.health();
-    // A single node raises its version with its next entry.
-    (!health.is_clustered || health.features().has(Feature::Headers))
-        && call.api.queue_options(call.tenant, topic).is_some_and(|it| !it.encryption_enabled)
+    call.api.queue_options(call.tenant, topic).is_some_and(|it| !it.encryption_enabled)
 }
 
 /// Appends the message's headers to a record, except those whose names the record has in any case.

@@ -109,7 +109,7 @@ impl Lead {
         let upkeep = async {
             loop {
                 sleep(UPKEEP_EVERY).await;
-                self.transactions.expire(&self).await;
+                self.transactions.forget_idle();
                 self.save_groups().await;
                 self.publish_groups().await;
             }
@@ -151,7 +151,7 @@ impl Lead {
     }
 
     /// Writes each group's kind and member count to its row, from which any node can list them over HTTP.
-    pub(crate) async fn publish_groups(&self) {
+    async fn publish_groups(&self) {
         let committers = std::mem::take(&mut *self.committers.lock());
         let mut groups: BTreeMap<_, _> =
             committers.iter().map(|key| (key.clone(), KafkaGroup::default())).collect();

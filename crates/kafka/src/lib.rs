@@ -52,7 +52,6 @@ mod records;
 mod response;
 mod rows;
 mod server;
-mod stage;
 mod standby;
 mod time_index;
 mod topic_admin;

@@ -29,8 +29,6 @@ const STOP_GRACE: Duration = Duration::from_secs(5);
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 /// The requests of clients that have not logged in. They cannot use up the memory of those that have.
 const LOGIN_BYTES: usize = 16 << 20;
-/// The open transactions of a node.
-const STAGED_BYTES: usize = 256 << 20;
 /// The requests from followers that wait, and those that are handled at once.
 pub(crate) const FORWARDED_MAX: usize = 256;
 
@@ -64,7 +62,6 @@ pub(crate) struct Budgets {
     /// The fetches that read at once. Their first record may be larger than their share.
     pub(crate) reads: Budget,
     pub(crate) responses: Budget,
-    pub(crate) staged: Budget,
 }
 
 impl Listener {
@@ -85,7 +82,6 @@ impl Listener {
             fetches: Budget::new(bytes),
             waits: Budget::new(bytes),
             responses: Budget::new(bytes / 4),
-            staged: Budget::new(STAGED_BYTES.min(bytes)),
         };
         Self {
             options,

@@ -90,11 +90,7 @@ pub(crate) async fn run(
         server.metrics.count(header.api);
         let (response, mut outcome) = match request {
             Incoming::ApiVersions | Incoming::NewerApiVersions => (
-                Response::new(
-                    &header,
-                    &dispatch::api_versions(server, header.version, &request),
-                    budget,
-                ),
+                Response::new(&header, &dispatch::api_versions(header.version, &request), budget),
                 None,
             ),
             Incoming::SaslHandshake(mechanism) => {

@@ -22,7 +22,6 @@ use queen_api::{
     Api, Bounds, PositionSet, Pushes, Reads, Subscribe, Transaction, TransactionAnswer,
 };
 use queen_kafka_wire::request::{Commit, CommittedOffset, Member, OffsetFetch, Topic};
-use queen_model::Feature;
 use queen_record::ids::Offset;
 
 use crate::call::{Call, NAMES_BYTES_MAX};
@@ -54,8 +53,6 @@ pub(crate) async fn check(
     let count: usize = topics.iter().map(|topic| topic.partitions.len()).sum();
     let lead = if count > PARTITIONS_MAX { Err(Code::InvalidCommitOffsetSize) } else { lead };
     let mut checked = Vec::with_capacity(topics.len());
-    // Earlier releases never have a cursor beyond the end.
-    let may_pass_end = call.api.health().features().has(Feature::KafkaState);
     for Topic { name, partitions } in topics {
         let allowed =
             |index| call.require(Need::Commit(&name, index, group), Code::TopicAuthorizationFailed);
@@ -82,7 +79,7 @@ pub(crate) async fn check(
                 return Err(Code::OffsetMetadataTooLarge);
             }
             let offset = if offset == EARLIEST { signed(bounds.log_start) } else { offset };
-            if offset < NO_OFFSET || offset > signed(bounds.high_watermark) && !may_pass_end {
+            if offset < NO_OFFSET {
                 return Err(Code::OffsetOutOfRange);
             }
             let offset = u64::try_from(offset).ok().map(Offset);

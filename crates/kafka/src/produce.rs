@@ -24,8 +24,8 @@ use crate::lead::{Lead, StreamKey};
 use crate::records::Records;
 use crate::response::{Response, message, signed, topic_name};
 use crate::topic_configs::{AFTER_MAX, BEFORE_MAX, DIFFERENCE_MAX, MESSAGE_BYTES};
-use crate::transactions::{self, Destination};
-use crate::{stage, topics};
+use crate::topics;
+use crate::transactions::{self};
 
 /// What one request may decompress to, and the size of its envelopes.
 const DECODED_BYTES_MAX: usize = 64 << 20;
@@ -65,7 +65,7 @@ struct AppendTime {
     topics: BTreeSet<String>,
 }
 
-/// The base offset, which is -1 in a transaction that is staged.
+/// The base offset.
 type Outcome = Result<i64, Failure>;
 
 /// Returns the responses, and whether the connection must be closed after them (K2).
@@ -283,23 +283,13 @@ async fn store(
                     lead.sequences.lock().announce(key, *sequence)?;
                 }
                 let records = records?;
-                let mut transaction = None;
-                if let (Some(id), Some(stream)) = (&pending.request.transactional_id, stream) {
-                    match transactions::destination(
-                        call,
-                        lead,
-                        (id, stream.1),
-                        pending.header.version,
-                    )
-                    .await?
-                    {
-                        Destination::Log(id) => transaction = Some(id),
-                        Destination::Stage(mut slot) => {
-                            return stage::produce(call, lead, &mut slot, stream, records)
-                                .map(|()| -1);
-                        }
+                let transaction = match (&pending.request.transactional_id, stream) {
+                    (Some(id), Some((_, sequence))) => {
+                        let version = pending.header.version;
+                        Some(transactions::destination(call, lead, id, sequence, version).await?)
                     }
-                }
+                    _ => None,
+                };
                 let (id, place) = (batch_id(call, &records), (all.len(), outcomes.len()));
                 match holds.take_turn(id, transaction) {
                     Turn::Now => {}

@@ -10,7 +10,6 @@ use kafka_protocol::messages::MetadataResponse;
 use parking_lot::Mutex;
 use queen_api::Reads;
 use queen_kafka_wire::request::{Header, Incoming, InitProducerId, Metadata};
-use queen_model::Feature;
 use queen_record::hash::tx_hash;
 use serde::{Deserialize, Serialize};
 
@@ -99,7 +98,7 @@ pub(crate) async fn redirect(
     }
     let visit =
         Visit { client: tx_hash(&format!("{} {}", call.peer.ip(), header.client_id)).0, purpose };
-    let judged = if call.is_leader().await || !call.has(Feature::KafkaProducers) {
+    let judged = if call.is_leader().await {
         judge(call, visit).await
     } else {
         forward::send_visit(call, visit).await

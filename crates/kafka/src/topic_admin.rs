@@ -15,7 +15,6 @@ use queen_access::Need;
 use queen_api::kafka::{segments_key, topic_key};
 use queen_api::{Api, Reads};
 use queen_kafka_wire::request::{CreatePartitions, CreateTopics, NewTopic, TopicId};
-use queen_model::Feature;
 use uuid::Uuid;
 
 use crate::call::Call;
@@ -126,14 +125,7 @@ async fn create_one(
             format_args!("Topic '{}' already exists.", new.name),
         ));
     }
-    // A single node raises its version with its first write.
-    let health = call.api.health();
-    let least = if health.is_clustered { 0 } else { queen_model::EXTENSION_VERSION };
-    let mut topic = Topic {
-        cluster_version: health.catalogue.max(least),
-        has_segments: call.has(Feature::KafkaSegments),
-        ..Topic::new(partitions)
-    };
+    let mut topic = Topic::new(partitions);
     let (patch, configs) = topic.configure((&changes, true), call.dedup_patch())?;
     if !validate_only {
         call.save_topic(&new.name, &topic, Some(patch)).await?;

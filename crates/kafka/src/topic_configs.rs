@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use queen_api::kafka::Segments;
 use queen_kafka_wire::request::ConfigChange;
-use queen_model::{Feature, Features, OptionChanges};
+use queen_model::OptionChanges;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Code, Failure};
@@ -332,22 +332,14 @@ impl Topic {
                 .retention_enabled(policy != COMPACT && (seconds > 0 || completed > 0));
         }
         let bytes = if policy == COMPACT { 0 } else { value(RETENTION_BYTES) };
-        let can_compact = Features::of(self.cluster_version).has(Feature::Cleanup);
-        if can_compact {
-            patch = patch
-                .retention_bytes(bytes)
-                .tombstone_retention_seconds(small(TOMBSTONES).unsigned_abs())
-                .compaction_lag_seconds(small(LAG).unsigned_abs());
-            if names(POLICY) {
-                patch = patch.compaction(policy != DEFAULT_POLICY);
-            }
-        } else if bytes > 0 {
-            return Err(invalid(
-                "retention.bytes needs cluster version 8: finish the upgrade first",
-            ));
+        patch = patch
+            .retention_bytes(bytes)
+            .tombstone_retention_seconds(small(TOMBSTONES).unsigned_abs())
+            .compaction_lag_seconds(small(LAG).unsigned_abs());
+        if names(POLICY) {
+            patch = patch.compaction(policy != DEFAULT_POLICY);
         }
-        let is_obeyed =
-            policy == DEFAULT_POLICY || can_compact && (names(POLICY) || self.cleanup.compaction);
+        let is_obeyed = policy == DEFAULT_POLICY || names(POLICY) || self.cleanup.compaction;
         self.configs.clone_from(&configs);
         if !is_obeyed {
             self.configs.remove(POLICY);
@@ -387,16 +379,9 @@ mod tests {
             .retention_enabled(is_enabled)
             .retention_seconds(seconds)
             .completed_retention_seconds(completed)
-    }
-
-    #[test]
-    fn below_cluster_version_8_compaction_is_only_stored() {
-        let mut topic = Topic::new(1);
-        topic.cluster_version = Feature::Cleanup.version() - 1;
-        assert_eq!(patched(&mut topic, RETENTION_BYTES, "1"), Err(Code::InvalidConfig));
-        assert_eq!(patched(&mut topic, POLICY, COMPACT), Ok(options(false, 0, 0)));
-        assert_eq!(patched(&mut topic, LAG, "5"), Ok(OptionChanges::default()));
-        assert_eq!(topic.policy(), COMPACT);
+            .retention_bytes(0)
+            .tombstone_retention_seconds(86_400)
+            .compaction_lag_seconds(0)
     }
 
     #[test]

@@ -9,7 +9,7 @@ pub(crate) use queen_api::kafka::is_topic_name as is_name;
 use queen_api::kafka::{DECLARED_PARTITIONS_MAX, check_new_topic_name, segments_key, topic_key};
 use queen_api::{Api, Expiry, QueueChange, Reads};
 use queen_kafka_wire::request::TopicId;
-use queen_model::{CleanupOptions, Feature, Features, OptionChanges, QueueOptions};
+use queen_model::{CleanupOptions, OptionChanges, QueueOptions};
 use queen_record::ids::{Tenant, Uuid};
 use serde::{Deserialize, Serialize};
 
@@ -48,12 +48,11 @@ pub(crate) struct Topic {
     pub(crate) configs: BTreeMap<String, String>,
     /// The queue's ID.
     pub(crate) id: TopicId,
-    /// Of every partition; -1 below cluster version 8.
+    /// Of every partition; -1 until the topic is created.
     pub(crate) leader_epoch: i32,
     pub(crate) epochs: Epochs,
     /// Whether compaction spares its open segments. Only a Kafka client creates such a topic.
     pub(crate) has_segments: bool,
-    pub(crate) cluster_version: u32,
     /// False for a queue that no Kafka client has written to or committed in.
     pub(crate) has_row: bool,
     /// The version of the row that was read, or 0. An HTTP request can change the row without
@@ -74,8 +73,7 @@ impl Topic {
             id: TopicId::default(),
             leader_epoch: -1,
             epochs: Epochs::default(),
-            has_segments: false,
-            cluster_version: 0,
+            has_segments: true,
             has_row: false,
             row_version: None,
         }
@@ -119,7 +117,6 @@ impl Call<'_> {
             }
             None => (self.server.options.default_partitions, None, BTreeMap::new()),
         };
-        let has_epoch = Features::of(queue.cluster_version).has(Feature::KafkaState);
         let epochs = Epochs::new(queue.created, &self.api.history().truncations);
         Ok(Topic {
             partitions,
@@ -128,10 +125,9 @@ impl Call<'_> {
             cleanup: queue.retry.cleanup,
             configs,
             id: queue.id.0,
-            leader_epoch: if has_epoch { epochs.current() } else { -1 },
+            leader_epoch: epochs.current(),
             epochs,
             has_segments,
-            cluster_version: queue.cluster_version,
             has_row,
             row_version: Some(version.unwrap_or(0)),
         })
@@ -236,9 +232,7 @@ impl Call<'_> {
     pub(crate) async fn auto_create(&self, lead: &Lead, name: &str) -> Result<Topic, Failure> {
         let _changing = lead.topics.lock().await;
         if self.api.queue_options(self.tenant, name).is_none() {
-            let has_segments = self.has(Feature::KafkaSegments);
-            let topic =
-                Topic { has_segments, ..Topic::new(self.server.options.default_partitions) };
+            let topic = Topic::new(self.server.options.default_partitions);
             let created = self.save_topic(name, &topic, Some(self.dedup_patch())).await;
             self.audit("auto-create", name, &created);
             created?;

@@ -6,22 +6,20 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use queen_api::kafka::transaction_key;
-use queen_api::{DynApi, Expiry, KvOp, PositionSet, Pushes, Reads, TransactionStep};
+use queen_api::{Expiry, KvOp, PositionSet, Pushes, Reads, TransactionStep};
 use queen_kafka_wire::record_id;
 use queen_kafka_wire::request::Member;
-use queen_model::{Feature, OpenTransactionId};
+use queen_model::OpenTransactionId;
 use serde::{Deserialize, Serialize};
 use tokio::sync::OwnedMutexGuard;
 
-use crate::call::has;
 use crate::error::{Code, Failure};
 use crate::lead::{Key, Lead};
 use crate::rows::{self, Rows};
-use crate::stage::Stage;
 
 const ROW_SECONDS: i64 = 7 * 86_400;
 const IDS_MAX: usize = 10_000;
-/// An ID without a stage is forgotten after this time. Its row stays.
+/// An ID is forgotten after this time. Its row stays.
 const IDLE_MAX: Duration = Duration::from_mins(10);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,7 +41,8 @@ pub(crate) struct Row {
     pub(crate) previous: Option<(i64, i16)>,
     pub(crate) timeout_ms: u32,
     pub(crate) state: State,
-    /// The open transaction in the replicated state. An open row without one has a [`Stage`].
+    /// The open transaction in the replicated state. An open row without one was written below
+    /// cluster version 8: its records were in the memory of its leader, and are lost.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) transaction: Option<u64>,
     /// The last truncation before the producer ID was issued. A later one fences the producer, even if the row shows no transaction:
@@ -53,21 +52,27 @@ pub(crate) struct Row {
 }
 
 /// A random producer ID. Any node can issue one, and no other client can guess it to suppress its records as duplicates.
-pub(crate) fn new_producer_id(api: &DynApi) -> i64 {
-    record_id::producer_id(rand::random(), has(api, Feature::KafkaRecordIds))
+pub(crate) fn new_producer_id() -> i64 {
+    record_id::producer_id(rand::random())
 }
 
 impl Row {
     /// Fences the current producer.
-    pub(crate) fn next_epoch(self, api: &DynApi, previous: Option<(i64, i16)>) -> Self {
+    pub(crate) fn next_epoch(self, previous: Option<(i64, i16)>) -> Self {
         let next = self.epoch.checked_add(1).filter(|epoch| *epoch < i16::MAX);
         let (producer_id, epoch) =
-            next.map_or_else(|| (new_producer_id(api), 0), |epoch| (self.producer_id, epoch));
+            next.map_or_else(|| (new_producer_id(), 0), |epoch| (self.producer_id, epoch));
         Self { producer_id, epoch, previous, state: State::Empty, transaction: None, ..self }
     }
 
     pub(crate) fn open_id(&self) -> Option<OpenTransactionId> {
         self.transaction.map(OpenTransactionId)
+    }
+
+    /// The transaction to which the producer may add records and offsets.
+    pub(crate) fn require_open(&self) -> Result<OpenTransactionId, Failure> {
+        let reason = "the transaction is not open, or was lost with its leader";
+        self.open_id().ok_or_else(|| Failure::new(Code::InvalidTxnState, reason))
     }
 
     /// Whether the leader has aborted the transaction at its deadline. The row learns of that with the next request.
@@ -128,36 +133,19 @@ impl Drop for Unstable {
 /// One transactional ID in memory.
 pub(crate) struct Slot {
     pub(crate) id: Key,
-    pub(crate) stage: Option<Stage>,
-    /// Set while a write of `open` by this leader has an unknown outcome.
-    pub(crate) is_opening: bool,
     used: Instant,
     unstable: UnstableOffsets,
 }
 
 impl Slot {
-    /// Reads the row and its version, and drops a stage that no longer belongs to it.
-    fn row(&mut self, rows: &Rows<'_>) -> Result<Option<(Row, u64)>, Failure> {
-        let row = rows.get(&transaction_key(&self.id.1))?;
-        self.stage.take_if(|stage| row.is_none_or(|(_, version)| version != stage.version));
-        Ok(row)
-    }
-
-    /// Replaces the row, which ends any stage.
-    pub(crate) async fn write(
-        &mut self,
-        rows: &Rows<'_>,
-        row: Row,
-        version: u64,
-    ) -> Result<u64, Failure> {
-        let version = rows.write(vec![row.put(&self.id.1, version)?]).await?;
-        (self.stage, self.is_opening) = (None, false);
-        Ok(version)
+    /// Replaces the row, and returns its new version.
+    async fn write(&self, rows: &Rows<'_>, row: Row, version: u64) -> Result<u64, Failure> {
+        rows.write(vec![row.put(&self.id.1, version)?]).await
     }
 
     /// Replaces the row, and takes a step of its transaction in the same entry.
     pub(crate) async fn step(
-        &mut self,
+        &self,
         rows: &Rows<'_>,
         step: Option<(OpenTransactionId, TransactionStep)>,
         (row, version): (Row, u64),
@@ -171,25 +159,15 @@ impl Slot {
         Unstable { id: self.id.clone(), own: BTreeSet::new(), all: self.unstable.clone() }
     }
 
-    fn is_stage_late(&self) -> bool {
-        self.stage.as_ref().is_some_and(|stage| Instant::now() >= stage.deadline)
-    }
-
-    /// Like [`Slot::row`], after fencing the producer of a transaction that has timed out.
-    pub(crate) async fn current_row(
-        &mut self,
-        rows: &Rows<'_>,
-    ) -> Result<Option<(Row, u64)>, Failure> {
-        let Some((row, version)) = self.row(rows)? else { return Ok(None) };
-        if self.is_stage_late() {
-            tracing::warn!(
-                transactional_id = self.id.1,
-                "aborting a transaction after its timeout"
-            );
-        } else if !row.has_timed_out(rows) {
+    /// Reads the row and its version. If its transaction has timed out, it fences the producer first.
+    pub(crate) async fn current_row(&self, rows: &Rows<'_>) -> Result<Option<(Row, u64)>, Failure> {
+        let Some((row, version)) = rows.get::<Row>(&transaction_key(&self.id.1))? else {
+            return Ok(None);
+        };
+        if !row.has_timed_out(rows) {
             return Ok(Some((row, version)));
         }
-        let row = row.next_epoch(rows.api, Some((row.producer_id, row.epoch)));
+        let row = row.next_epoch(Some((row.producer_id, row.epoch)));
         Ok(Some((row, self.write(rows, row, version).await?)))
     }
 }
@@ -203,8 +181,7 @@ pub(crate) struct Transactions {
 
 /// Whether nothing is lost by forgetting a slot. Call it with the map locked.
 fn is_idle(slot: &Arc<tokio::sync::Mutex<Slot>>, time: Duration) -> bool {
-    Arc::strong_count(slot) == 1
-        && slot.try_lock().is_ok_and(|slot| slot.stage.is_none() && slot.used.elapsed() >= time)
+    Arc::strong_count(slot) == 1 && slot.try_lock().is_ok_and(|slot| slot.used.elapsed() >= time)
 }
 
 impl Transactions {
@@ -218,13 +195,8 @@ impl Transactions {
             if slots.len() >= IDS_MAX && !slots.contains_key(&id) {
                 return Err(Failure::new(Code::RequestTimedOut, "too many transactions are open"));
             }
-            let new = Slot {
-                id: id.clone(),
-                stage: None,
-                is_opening: false,
-                used: Instant::now(),
-                unstable: self.unstable.clone(),
-            };
+            let new =
+                Slot { id: id.clone(), used: Instant::now(), unstable: self.unstable.clone() };
             slots.entry(id).or_insert_with(|| Arc::new(new.into())).clone()
         };
         let mut slot = slot.lock_owned().await;
@@ -241,21 +213,8 @@ impl Transactions {
             .collect()
     }
 
-    /// Applies the timeouts of stages.
-    pub(crate) async fn expire(&self, lead: &Lead) {
+    /// Forgets the IDs that have not been used for [`IDLE_MAX`].
+    pub(crate) fn forget_idle(&self) {
         self.slots.lock().retain(|_, slot| !is_idle(slot, IDLE_MAX));
-        let slots: Vec<_> = self.slots.lock().values().cloned().collect();
-        for slot in slots {
-            let Ok(mut slot) = slot.try_lock_owned() else { continue };
-            let rows = lead.rows(slot.id.0);
-            if slot.is_stage_late()
-                && let Err(failure) = slot.current_row(&rows).await
-            {
-                tracing::debug!(
-                    ?failure,
-                    "cannot abort a Kafka transaction that timed out: retrying"
-                );
-            }
-        }
     }
 }

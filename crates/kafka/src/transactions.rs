@@ -14,10 +14,10 @@ use kafka_protocol::messages::{
 };
 use queen_access::Need;
 use queen_api::kafka::transaction_key;
-use queen_api::{Api, OpenTransactionQuery, Pushes, Reads, TransactionStep};
+use queen_api::{OpenTransactionQuery, Pushes, Reads, TransactionStep};
 use queen_kafka_wire::batch::Sequence;
 use queen_kafka_wire::request::{Commit, InitProducerId, Producer, Topic};
-use queen_model::{Feature, OpenTransactionId};
+use queen_model::OpenTransactionId;
 use tokio::sync::OwnedMutexGuard;
 
 use crate::call::Call;
@@ -26,7 +26,6 @@ use crate::group_access::Access;
 use crate::lead::Lead;
 use crate::offsets;
 use crate::response::topic_name;
-use crate::stage::{self, Stage};
 use crate::transactional_ids::{Row, Slot, State, new_producer_id};
 
 const ID_BYTES_MAX: usize = 255;
@@ -87,7 +86,7 @@ async fn producer_row(
     lead: &Lead,
     producer: &Producer,
 ) -> Result<(OwnedMutexGuard<Slot>, (Row, u64)), Failure> {
-    let mut slot = lock(call, lead, &producer.transactional_id).await?;
+    let slot = lock(call, lead, &producer.transactional_id).await?;
     let found = slot.current_row(&call.rows()).await?;
     Ok((slot, check_producer(call, producer, found)?))
 }
@@ -118,7 +117,7 @@ pub(crate) async fn init(
     let issued = match &request.transactional_id {
         None => call
             .require(Need::ProduceToAny, Code::ClusterAuthorizationFailed)
-            .map(|()| (new_producer_id(&call.api), 0)),
+            .map(|()| (new_producer_id(), 0)),
         Some(id) => code(next_epoch(call, id, &request).await, version >= 4),
     };
     let (id, epoch) = issued.unwrap_or((-1, -1));
@@ -137,13 +136,13 @@ async fn next_epoch(
         .ok()
         .filter(|millis| (1..=TIMEOUT_MS_MAX).contains(millis));
     let timeout_ms = timeout_ms.ok_or(Code::InvalidTransactionTimeout)?;
-    let mut slot = lock(call, &*call.lead().await?, id).await?;
+    let slot = lock(call, &*call.lead().await?, id).await?;
     check_current(call).await?;
     let found = slot.current_row(&call.rows()).await?;
     let abort = found.and_then(|(row, _)| Some((row.open_id()?, TransactionStep::Abort)));
     let truncation = last_truncation(call);
     let new = || Row {
-        producer_id: new_producer_id(&call.api),
+        producer_id: new_producer_id(),
         epoch: 0,
         previous: None,
         timeout_ms,
@@ -164,33 +163,15 @@ async fn next_epoch(
         (Some((row, _)), Some(own)) if own != (row.producer_id, row.epoch) => {
             return Err(Code::InvalidProducerEpoch.into());
         }
-        (Some((row, version)), own) => {
-            (Row { timeout_ms, ..row.next_epoch(&call.api, own) }, version)
-        }
+        (Some((row, version)), own) => (Row { timeout_ms, ..row.next_epoch(own) }, version),
     };
     slot.step(&call.rows(), abort, (row, version)).await?;
     Ok((row.producer_id, row.epoch))
 }
 
-/// Opens a transaction unless one is open. Returns its stage if it has one.
-async fn open<'s>(
-    call: &Call<'_>,
-    slot: &'s mut Slot,
-    (row, version): (Row, u64),
-) -> Result<Option<&'s mut Stage>, Failure> {
-    if open_in_log(call, slot, (row, version)).await?.transaction.is_some() {
-        return Ok(None);
-    }
-    slot.open(&call.rows(), (row, version)).await.map(Some)
-}
-
-/// Opens a transaction in the log, unless one is open or it needs a stage. Returns the row.
-async fn open_in_log(
-    call: &Call<'_>,
-    slot: &mut Slot,
-    (row, version): (Row, u64),
-) -> Result<Row, Failure> {
-    if row.state == State::Open || !call.api.health().features().has(Feature::OpenTransactions) {
+/// Opens a transaction unless one is open. Returns the row.
+async fn open(call: &Call<'_>, slot: &Slot, (row, version): (Row, u64)) -> Result<Row, Failure> {
+    if row.state == State::Open {
         return Ok(row);
     }
     // JSON readers keep 53 bits of a number.
@@ -202,32 +183,25 @@ async fn open_in_log(
     Ok(row)
 }
 
-/// Where the records of a transactional producer go.
-pub(crate) enum Destination {
-    Log(OpenTransactionId),
-    Stage(OwnedMutexGuard<Slot>),
-}
-
+/// The transaction that a producer's records go to.
+///
 /// The planner refuses records for a transaction that ends meanwhile, so the ID need not stay locked while they are written.
 pub(crate) async fn destination(
     call: &Call<'_>,
     lead: &Lead,
-    (id, sequence): (&str, Sequence),
+    id: &str,
+    sequence: Sequence,
     version: i16,
-) -> Result<Destination, Failure> {
+) -> Result<OpenTransactionId, Failure> {
     let producer =
         Producer { transactional_id: id.to_owned(), id: sequence.producer, epoch: sequence.epoch };
     let found = producer_row(call, lead, &producer).await;
     if !found.as_ref().is_ok_and(|(_, (row, _))| row.state == State::Open) {
         check_current(call).await?;
     }
-    let (mut slot, found) = found?;
-    let row = if version >= OPENING_PRODUCE {
-        open_in_log(call, &mut slot, found).await?
-    } else {
-        found.0
-    };
-    Ok(row.open_id().map_or(Destination::Stage(slot), Destination::Log))
+    let (slot, found) = found?;
+    let row = if version >= OPENING_PRODUCE { open(call, &slot, found).await? } else { found.0 };
+    row.require_open()
 }
 
 /// The topics and partitions for which an open transaction holds an offset of the group. Call it before the offsets are read, so
@@ -276,10 +250,8 @@ pub(crate) async fn add_partitions(
         if checks.iter().any(Result::is_err) {
             return Err(Code::OperationNotAttempted.into());
         }
-        let (mut slot, row) = current(call, &*lead?, producer).await?;
-        open(call, &mut slot, row)
-            .await?
-            .map_or(Ok(()), |stage| stage::add_partitions(call, stage, &topics))
+        let (slot, row) = current(call, &*lead?, producer).await?;
+        open(call, &slot, row).await?.require_open().map(drop)
     };
     let added = code(added.await, version >= 2);
     let mut checks = checks.into_iter();
@@ -305,8 +277,8 @@ pub(crate) async fn add_offsets(
     let opened = async {
         let lead = call.coordinator(group, Need::JoinGroup(group)).await?;
         call.check_members((Access::Consume, group), lead.groups.lock().get(&call.key(group)), "")?;
-        let (mut slot, row) = current(call, &lead, producer).await?;
-        open(call, &mut slot, row).await.map(drop)
+        let (slot, row) = current(call, &lead, producer).await?;
+        open(call, &slot, row).await?.require_open().map(drop)
     };
     AddOffsetsToTxnResponse::default().with_error_code(number(&code(opened.await, version >= 2)))
 }
@@ -320,19 +292,13 @@ pub(crate) async fn commit_offsets(
     let (member, lead, checked) = offsets::prepare(call, commit, epochs).await;
     let staged = async {
         let lead = lead?;
-        let (mut slot, found) = current(call, &lead, producer).await?;
-        let row = if version >= OPENING_COMMIT {
-            open_in_log(call, &mut slot, found).await?
-        } else {
-            found.0
-        };
+        let (slot, found) = current(call, &lead, producer).await?;
+        let row = if version >= OPENING_COMMIT { open(call, &slot, found).await? } else { found.0 };
         let partitions = checked.iter().flat_map(|topic| &topic.partitions);
         let accepted: Vec<_> = partitions
             .filter_map(|(index, position)| Some((*index, position.clone().ok()?)))
             .collect();
-        let Some(id) = row.open_id() else {
-            return stage::commit_offsets(call, &lead, (&mut slot, &member), accepted);
-        };
+        let id = row.require_open()?;
         let mut unstable = slot.unstable();
         unstable.add(&lead, &member, &accepted)?;
         if !accepted.is_empty() {
@@ -387,7 +353,7 @@ async fn finish(
     raises: bool,
 ) -> Result<Row, Failure> {
     let (lead, own) = (call.lead().await?, Some((producer.id, producer.epoch)));
-    let mut slot = lock(call, &lead, &producer.transactional_id).await?;
+    let slot = lock(call, &lead, &producer.transactional_id).await?;
     check_current(call).await?;
     let found = slot.current_row(&call.rows()).await?;
     if let Some((row, _)) = found.filter(|(row, _)| row.previous == own) {
@@ -407,9 +373,11 @@ async fn finish(
             return Ok(row);
         }
         (State::Open, true) if row.transaction.is_none() => {
-            return stage::commit(call, &lead, &mut slot, (producer, row, version))
-                .await
-                .map(|()| row);
+            tracing::warn!(
+                transactional_id = producer.transactional_id,
+                "cannot commit a Kafka transaction: it was lost with its leader"
+            );
+            return Err(Code::InvalidTxnState.into());
         }
         (State::Open, true) => (State::Committed, TransactionStep::Commit),
         (State::Open, false) => (State::Aborted, TransactionStep::Abort),
@@ -417,11 +385,7 @@ async fn finish(
         (_, false) if raises => (State::Aborted, TransactionStep::Abort),
         _ => return Err(Code::InvalidTxnState.into()),
     };
-    let ended = Row {
-        state,
-        transaction: None,
-        ..if raises { row.next_epoch(&call.api, own) } else { row }
-    };
+    let ended = Row { state, transaction: None, ..if raises { row.next_epoch(own) } else { row } };
     slot.step(&call.rows(), row.open_id().map(|id| (id, step)), (ended, version)).await?;
     Ok(ended)
 }

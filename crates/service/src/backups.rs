@@ -5,7 +5,7 @@ use std::ops::Bound;
 use std::time::Duration;
 
 use queen_api::{CallError, Expiry, ForeignBackups};
-use queen_model::{Feature, INTERNAL_TENANT};
+use queen_model::INTERNAL_TENANT;
 use queen_record::ids::{Micros, Uuid};
 use queen_state::{BACKUPS_NAMESPACE as NAMESPACE, HISTORY_KEY};
 
@@ -25,8 +25,6 @@ impl<N: Node> Service<N> {
     /// # Errors
     /// As `Api`.
     pub async fn record_backup(&self, deadline: Duration) -> Result<(), CallError> {
-        let features = self.features(Feature::BackupTime, deadline).await?;
-        features.require(Feature::BackupTime, "recording a backup")?;
         let op = rows::put((NAMESPACE, KEY.to_owned()), Vec::new(), Expiry::Never, None);
         self.call(deadline, |reply| rows::command(vec![op], reply)).await.map(drop)
     }
@@ -41,8 +39,6 @@ impl<N: Node> Service<N> {
     /// # Errors
     /// As `Api`.
     pub async fn assign_history_id(&self, deadline: Duration) -> Result<Uuid, CallError> {
-        let features = self.features(Feature::HistoryId, deadline).await?;
-        features.require(Feature::HistoryId, "a history ID")?;
         let of_oldest_queue = {
             let state = self.data.state.read();
             if let Some(id) = state.history_id() {
@@ -69,8 +65,6 @@ impl<N: Node> Service<N> {
         found: ForeignBackups,
         deadline: Duration,
     ) -> Result<(), CallError> {
-        let features = self.features(Feature::HistoryId, deadline).await?;
-        features.require(Feature::HistoryId, "recording foreign backups")?;
         let ForeignBackups { count, name, replaces, .. } = found;
         let earlier = replaces.into_iter().filter(|earlier| *earlier != name);
         let mut ops: Vec<_> = earlier.map(|name| rows::delete((FOREIGN, name))).collect();

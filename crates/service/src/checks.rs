@@ -1,10 +1,7 @@
-//! What a write passes before the core gets it: the cluster version, the room on the disk, and the framing of its pushes.
-
-use std::time::Duration;
+//! What a write passes before the core gets it: the room on the disk, and the framing of its pushes.
 
 use queen_api::offload::offload;
 use queen_api::{CallError, Pushes, RequestId};
-use queen_model::{Feature, Features, Refusal};
 use queen_record::ids::Tenant;
 
 use crate::prepare::{MintIds, Prepared, prepare};
@@ -35,33 +32,6 @@ impl<N: Node> Service<N> {
     ) -> Result<Prepared, CallError> {
         let sealing = self.data.reader.vault().sealing(&self.data.state);
         offload(batch.bytes(), || prepare(tenant, batch, ids, self.settings.zstd_level, sealing))
-    }
-
-    /// Refuses headers below cluster version 8.
-    pub(crate) async fn require_headers(&self, deadline: Duration) -> Result<(), CallError> {
-        let features = self.features(Feature::Headers, deadline).await?;
-        if features.has(Feature::Headers) {
-            Ok(())
-        } else {
-            Err(Refusal::cluster_version("headers").into())
-        }
-    }
-
-    /// What the cluster may use. A follower without the wanted feature first catches up, because its version may be behind.
-    pub(crate) async fn features(
-        &self,
-        wanted: Feature,
-        deadline: Duration,
-    ) -> Result<Features, CallError> {
-        let features = || {
-            let state = self.data.state.read();
-            // A single node raises its version with its next entry.
-            Features::of(if self.settings.is_member { state.catalogue() } else { state.reads() })
-        };
-        if !features().has(wanted) {
-            self.node.read_barrier(deadline).await?;
-        }
-        Ok(features())
     }
 
     /// Refuses what makes storage grow while the disk has no room for it.

@@ -77,7 +77,6 @@ impl<N: Node> Service<N> {
         let DlqInsert { queue: source, payload, .. } = &found.letter;
         if is_moved
             && let Some(id) = record_id::of_copy(&transaction_id, source, &found.partition, payload)
-            && self.renames_copies(deadline).await?
         {
             found.letter.transaction_id = id;
         }

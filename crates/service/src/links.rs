@@ -5,14 +5,12 @@
 mod sources;
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use queen_api::{
     Admission, CallError, Link, NewMessage, Pushes, Rollback, RollbackReason, StoredMessage,
 };
 use queen_cycle::PreparedTransaction;
 use queen_kafka_wire::record_id;
-use queen_model::Feature;
 use queen_record::headers::{Headers, HeadersBuilder};
 use queen_record::ids::Tenant;
 
@@ -51,12 +49,6 @@ fn merged(
 }
 
 impl<N: Node> Service<N> {
-    /// Whether copies get the IDs of [`record_id::of_copy`]. A node of an earlier release would
-    /// store the repetition of such a link again.
-    pub(crate) async fn renames_copies(&self, deadline: Duration) -> Result<bool, CallError> {
-        Ok(self.features(Feature::KafkaRecordIds, deadline).await?.has(Feature::KafkaRecordIds))
-    }
-
     /// A transaction with these pushes. `Handed::parts` is empty, because the transaction has them.
     /// The admission is that of its links. Keep it until the transaction has ended.
     pub(crate) async fn prepare_transaction(
@@ -64,30 +56,24 @@ impl<N: Node> Service<N> {
         tenant: Tenant,
         pushes: Pushes<'_>,
         room: RoomCheck,
-        deadline: Duration,
     ) -> Result<(PreparedTransaction, Handed, Admission), CallError> {
         match pushes {
             Pushes::Items(items) if items.iter().any(|item| item.link.is_some()) => {
-                Box::pin(self.prepare_links(tenant, items, room, deadline)).await
+                Box::pin(self.prepare_links(tenant, items, room)).await
             }
             _ => {
-                let (transaction, handed) =
-                    self.prepare_plain(tenant, pushes, room, deadline).await?;
+                let (transaction, handed) = self.prepare_plain(tenant, pushes, room)?;
                 Ok((transaction, handed, Admission::unlimited()))
             }
         }
     }
 
-    async fn prepare_plain(
+    fn prepare_plain(
         &self,
         tenant: Tenant,
         pushes: Pushes<'_>,
         room: RoomCheck,
-        deadline: Duration,
     ) -> Result<(PreparedTransaction, Handed), CallError> {
-        if pushes.has_headers() {
-            Box::pin(self.require_headers(deadline)).await?;
-        }
         let writes = room.finish(&*self.node, pushes)?;
         let mut handed = hand_over(self.frame(tenant, pushes, &|count| self.node.mint_ids(count))?);
         let mut transaction = PreparedTransaction::new(tenant, std::mem::take(&mut handed.parts));
@@ -100,7 +86,6 @@ impl<N: Node> Service<N> {
         tenant: Tenant,
         items: &[NewMessage<'a>],
         room: RoomCheck,
-        deadline: Duration,
     ) -> Result<(PreparedTransaction, Handed, Admission), CallError> {
         let (sources, admission) = self.link_room.read(self, tenant, items).await?;
         let copy = |item: &NewMessage<'a>| {
@@ -114,10 +99,7 @@ impl<N: Node> Service<N> {
             }
         };
         let copies: Result<Vec<_>, Rollback> = items.iter().map(copy).collect();
-        let mut new_ids: BTreeMap<_, _> = sources.iter().flatten().filter_map(new_id).collect();
-        if !new_ids.is_empty() && !self.renames_copies(deadline).await? {
-            new_ids.clear();
-        }
+        let new_ids: BTreeMap<_, _> = sources.iter().flatten().filter_map(new_id).collect();
         let mut resolved = items.to_vec();
         for (item, copy) in resolved.iter_mut().zip(copies.iter().flatten()) {
             if let Some((message, headers)) = copy {
@@ -129,7 +111,7 @@ impl<N: Node> Service<N> {
             }
         }
         let (mut transaction, handed) =
-            self.prepare_plain(tenant, Pushes::Items(&resolved), room, deadline).await?;
+            self.prepare_plain(tenant, Pushes::Items(&resolved), room)?;
         let links = items.iter().zip(&handed.places).filter(|(item, _)| item.link.is_some());
         transaction.links = links.map(|(_, place)| *place).collect();
         transaction.links.sort_unstable();

@@ -38,9 +38,6 @@ impl<N: Node> Service<N> {
     ) -> Result<Vec<PushAnswer>, CallError> {
         let came = Instant::now();
         let until = came + deadline;
-        if batch.has_headers() {
-            Box::pin(self.require_headers(deadline)).await?;
-        }
         // A caller that makes its own ids may have pushed the same ones before.
         let stored_before =
             matches!(batch, Pushes::Framed(..)).then(|| self.data.state.read().last_time());
@@ -108,9 +105,6 @@ impl<N: Node> Service<N> {
         action: BatchAction,
         deadline: Duration,
     ) -> Result<Vec<BatchAnswer>, CallError> {
-        if batches.has_headers() {
-            Box::pin(self.require_headers(deadline)).await?;
-        }
         let parts = self.prepare(tenant, batches)?.parts;
         let command = |reply| Command::PushBatches(parts, action, reply);
         let base_offset = |verdicts: Vec<PushVerdict>| match verdicts.first()? {

@@ -8,7 +8,7 @@ use queen_api::{
     Purged, Selection,
 };
 use queen_cycle::Command;
-use queen_model::{Erasure, Feature, INTERNAL_TENANT, Quota, Refusal, Removed};
+use queen_model::{Erasure, INTERNAL_TENANT, Quota, Refusal, Removed};
 use queen_ops::kafka;
 use queen_planner::cleanup::Trim;
 use queen_planner_ingest::limits::check_names;
@@ -39,34 +39,15 @@ pub enum Erasing {
     Begun(Uuid),
 }
 
-/// What a purge does in each partition.
-#[derive(Clone, Copy)]
-struct PurgeTerms {
-    /// The time of the newest message that it removes.
-    cutoff: Micros,
-    /// Whether the cluster version lets it record itself for Kafka consumers.
-    may_mark: bool,
-}
-
 #[expect(clippy::missing_errors_doc, reason = "as `Api`")]
 impl<N: Node> Service<N> {
-    /// Checks the cluster version, and that the state has every write that was answered before.
-    pub(crate) async fn prepare_removal(
-        &self,
-        what: &str,
-        deadline: Duration,
-    ) -> Result<(), CallError> {
-        self.node.read_barrier(deadline).await?;
-        Ok(self.features(Feature::Removal, deadline).await?.require(Feature::Removal, what)?)
-    }
-
     /// Withdraws a message; `None` if there is none.
     pub async fn cancel(
         &self,
         request: CancelRequest,
         deadline: Duration,
     ) -> Result<Option<Cancelled>, CallError> {
-        self.prepare_removal("cancel", deadline).await?;
+        self.node.read_barrier(deadline).await?;
         let (tenant, name) = (request.tenant, request.transaction_id.clone());
         let Some(found) = self.read(move |data| find(data, &request)).await? else {
             return Ok(None);
@@ -91,7 +72,7 @@ impl<N: Node> Service<N> {
         request: PurgeRequest,
         deadline: Duration,
     ) -> Result<Option<Purged>, CallError> {
-        self.prepare_removal("purge", deadline).await?;
+        self.node.read_barrier(deadline).await?;
         let PurgeRequest { selection, is_dry_run, idempotency_key, .. } = request;
         let (now, queue) = {
             let state = self.data.state.read();
@@ -120,10 +101,9 @@ impl<N: Node> Service<N> {
             store(row, (now, Removed::default()), Some(0)).await?;
         }
         let (cutoff, before) = stored().unwrap_or((now, Removed::default()));
-        let features = self.features(Feature::PurgedOffsets, deadline).await?;
-        let terms = PurgeTerms { cutoff, may_mark: features.has(Feature::PurgedOffsets) };
-        purged.counts =
-            self.purge_until((&selection, queue), terms, (!is_dry_run).then_some(deadline)).await?;
+        purged.counts = self
+            .purge_until((&selection, queue), cutoff, (!is_dry_run).then_some(deadline))
+            .await?;
         if let Some(row) = row {
             let has_removed = purged.counts != Removed::default();
             purged.counts.add(before);
@@ -134,11 +114,11 @@ impl<N: Node> Service<N> {
         Ok(Some(purged))
     }
 
-    /// Without a deadline it only counts.
+    /// Removes the messages up to `cutoff`. Without a deadline it only counts.
     async fn purge_until(
         &self,
         (selection, queue): (&Selection, Uuid),
-        terms: PurgeTerms,
+        cutoff: Micros,
         deadline: Option<Duration>,
     ) -> Result<Removed, CallError> {
         let (mut sum, mut from) = (Removed::default(), Some(PartitionId(0)));
@@ -155,7 +135,7 @@ impl<N: Node> Service<N> {
             // A trim is dropped if retention, compaction or a push changes its partition first.
             while !ids.is_empty() {
                 let found;
-                (ids, found) = self.read(move |data| prepare(data, ids, terms)).await?;
+                (ids, found) = self.read(move |data| prepare(data, ids, cutoff)).await?;
                 let (trims, counts): (Vec<Trim>, Vec<Removed>) = found.into_iter().unzip();
                 for (trim, counts) in trims.iter().zip(counts) {
                     if counted.insert(trim.partition) {
@@ -181,11 +161,7 @@ impl<N: Node> Service<N> {
         let tenant = selection.tenant;
         let (partition, prefix) = selection.partitions.fields();
         check_names(&selection.queue, partition.or(prefix).unwrap_or_default())?;
-        self.prepare_removal("an erasure", deadline).await?;
-        if partition.and(prefix).is_some() {
-            let features = self.features(Feature::KeyScopes, deadline).await?;
-            features.require(Feature::KeyScopes, "an erasure of a key")?;
-        }
+        self.node.read_barrier(deadline).await?;
         let id = idempotency_key
             .map_or_else(|| self.new_id(), |key| Uuid(tx_hash(&purge_key(&selection, &key)).0));
         let is_own = |(_, known): (_, Erasure)| known.tenant == tenant;
@@ -201,13 +177,7 @@ impl<N: Node> Service<N> {
             ))
         });
         let mut erasure = erasure.await?;
-        if keeps_limits {
-            let features = self.features(Feature::KeptLimits, deadline).await?;
-            erasure.keeps_limits = features.has(Feature::KeptLimits);
-            if rows::touches_limits(&self.data.state.read(), &erasure) {
-                features.require(Feature::KeptLimits, "erasing a limited key with this token")?;
-            }
-        }
+        erasure.keeps_limits = keeps_limits;
         if is_dry_run {
             return Ok(Erasing::Counted(erasure));
         }
@@ -228,7 +198,6 @@ impl<N: Node> Service<N> {
         quota: Quota,
         deadline: Duration,
     ) -> Result<(), CallError> {
-        self.features(Feature::Caps, deadline).await?.require(Feature::Caps, "a quota")?;
         let row = (QUOTAS_NAMESPACE, tenant.to_string());
         let op = if quota == Quota::default() {
             rows::delete(row)
@@ -281,18 +250,18 @@ fn find(
 /// The partitions that still have something to purge, and the trims of those that could be measured.
 type Prepared = (Vec<PartitionId>, Vec<(Trim, Removed)>);
 
-fn prepare(data: &Data, ids: Vec<PartitionId>, terms: PurgeTerms) -> Result<Prepared, CallError> {
+fn prepare(data: &Data, ids: Vec<PartitionId>, cutoff: Micros) -> Result<Prepared, CallError> {
     let _fatal = queen_api::panic::fatal();
     let (source, (mut left, mut trims)) = (data.cleanup_source(), Prepared::default());
     for id in ids {
-        let is_marked = terms.may_mark && is_numbered(&data.state.read(), id);
-        match source.purge(id, terms.cutoff) {
+        let is_marked = is_numbered(&data.state.read(), id);
+        match source.purge(id, cutoff) {
             Ok(Some((mut trim, counts))) => {
                 trim.marks_purge = is_marked;
                 trims.push((trim, counts));
             }
             Ok(None) => {
-                let mark = is_marked.then(|| mark_only(&data.state.read(), id, terms.cutoff));
+                let mark = is_marked.then(|| mark_only(&data.state.read(), id, cutoff));
                 let Some(trim) = mark.flatten() else { continue };
                 trims.push((trim, Removed::default()));
             }

@@ -55,7 +55,7 @@ impl<N: Node> Service<N> {
             }
         }
         let (mut transaction, Handed { minted, places, .. }, _admission) =
-            self.prepare_transaction(tenant, pushes, room, deadline).await?;
+            self.prepare_transaction(tenant, pushes, room).await?;
         let outcome = self.call(deadline, |reply| {
             (transaction.cycle, transaction.flush_group) = (Some(cycle), group);
             (transaction.request, transaction.flush_read_at) = (request, read_at);

@@ -124,14 +124,6 @@ async fn without_a_leader_nothing_is_sent() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_member_refuses_an_erasure_below_its_cluster_version() {
-    let (leader, service) = cluster();
-    let refused = service.begin_erasure(purge(false, None), DEADLINE).await.unwrap_err();
-    assert!(refused.to_string().contains("needs cluster version 9"), "{refused}");
-    assert_eq!(leader.commands(), 0);
-}
-
-#[tokio::test(start_paused = true)]
 async fn an_erasure_takes_its_id_from_its_key_or_from_the_node() {
     let (node, service) = Fake::single();
     let begin = async |key| match service.begin_erasure(purge(false, key), DEADLINE).await {

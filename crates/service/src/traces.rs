@@ -103,7 +103,7 @@ impl<N: Node> Service<N> {
             let state = self.data.state.read();
             state.queue(keeper, QUEUE).is_some_and(|queue| {
                 let stored = StoredOptions::new(queue.options.clone(), queue.retry);
-                changes.apply(&stored, false, state.catalogue()) == Ok(stored)
+                changes.apply(&stored, false, queen_model::KINDS_VERSION) == Ok(stored)
             })
         };
         (!is_open).then(|| QueueChange::new(keeper, QUEUE.to_owned(), changes))

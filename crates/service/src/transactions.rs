@@ -47,7 +47,7 @@ impl<N: Node> Service<N> {
         }
         self.prepare_timers(tenant, &mut timers)?;
         let (mut transaction, Handed { minted, places, .. }, _admission) =
-            self.prepare_transaction(tenant, pushes, room, deadline).await?;
+            self.prepare_transaction(tenant, pushes, room).await?;
         (transaction.acks, transaction.positions) = (acks, positions);
         (transaction.kv, transaction.timers, transaction.request) = (kv, timers, request);
         (transaction.idempotency, transaction.step) = (idempotency, step);

@@ -33,7 +33,7 @@ impl<N: Node> Service<N> {
         mut request: ImportStart,
         deadline: Duration,
     ) -> Result<Imported, CallError> {
-        self.prepare_removal("an import", deadline).await?;
+        self.node.read_barrier(deadline).await?;
         let positions = std::mem::take(&mut request.positions);
         let (tenant, queue) = (request.selection.tenant, request.selection.queue.clone());
         let (export, reports) = (request.export, request.reports);

@@ -2,11 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use queen_model::{Feature, Refusal, spread_prefix};
+use queen_model::{Refusal, spread_prefix};
 use queen_state::State;
 
 use super::ImportStep;
-use crate::Context;
 
 /// The spans that an import may leave in one partition. Only an edited file needs more.
 const SPANS_MAX: usize = 2048;
@@ -24,9 +23,8 @@ pub(super) fn runs(step: &ImportStep) -> BTreeMap<(u32, String), Vec<(u32, u32)>
     all
 }
 
-pub(super) fn check(cx: &Context, state: &State, step: &ImportStep) -> Result<(), Refusal> {
+pub(super) fn check(state: &State, step: &ImportStep) -> Result<(), Refusal> {
     for ((part, group), runs) in runs(step) {
-        cx.features.require(Feature::UnorderedSpread, "settledBy")?;
         let name = step.parts.get(part as usize).map_or("", |part| &part.partition);
         let stored = state.queue(step.tenant, &step.queue).and_then(|queue| {
             state.spans(state.partition_named(queue, name)?, queue.group(&group)?.number)

@@ -12,7 +12,7 @@
 
 use queen_api::CallError;
 use queen_clock::Calendar;
-use queen_model::{Feature, Refusal, TimerSchedule};
+use queen_model::{Refusal, TimerSchedule};
 use queen_ops::timer::{TimerAction, TimerChange};
 use queen_planner_ingest::draft::Draft;
 use queen_planner_ingest::timer::{self, Pending};
@@ -73,8 +73,8 @@ pub(super) fn set_due(
     Some(date)
 }
 
-/// Refuses options that the cluster cannot store, and chooses the occurrence of each recurring
-/// timer. It adds no effect, and can be repeated if the request has to wait.
+/// Refuses invalid schedules, and chooses the occurrence of each recurring timer. It adds no
+/// effect, and can be repeated if the request has to wait.
 pub(crate) fn resolve_timers(
     cx: &Context,
     state: &State,
@@ -84,14 +84,7 @@ pub(crate) fn resolve_timers(
 ) -> Result<(), CallError> {
     let invalid = |error: ScheduleError| Refusal::BadRequest(error.to_string());
     for TimerChange { op, at, options, .. } in changes {
-        let Some(field) = options.first_field() else { continue };
-        cx.features.require(Feature::TimerOptions, field)?;
         let Some(schedule) = &options.schedule else { continue };
-        let mut starts =
-            schedule.cron.split([' ', '\t', ',']).filter_map(|item| item.split_once('/'));
-        if starts.any(|(start, _)| !start.contains(['*', '-', '?'])) {
-            cx.features.require(Feature::OpenSteps, "a cron step after a single number")?;
-        }
         let schedule = parse(schedule).map_err(invalid)?;
         let is_same = |old: &TimerSchedule| parse(old).is_ok_and(|old| old.is_same(&schedule));
         *at = Some(match cx.timers.overlay.pending(state, tenant, &op.queue, &op.key) {
@@ -133,35 +126,6 @@ pub(super) fn advance_timer(
         Err(error) => {
             tracing::warn!(queue, key, "removing a timer that has no next occurrence: {error}");
             timer::remove(&mut cx.timers.overlay, draft, plan, place);
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use queen_model::Features;
-    use queen_ops::timer::TimerOp;
-    use queen_planner_ingest::filter::DuplicateFilter;
-
-    use super::*;
-    use crate::{Cycle, CycleLimits};
-
-    #[test]
-    fn a_schedule_that_an_earlier_release_cannot_parse_needs_the_cluster_version() {
-        let state = State::new();
-        let mut cx = Cycle::new(&state, DuplicateFilter::default(), CycleLimits::default()).cx;
-        for (cron, version, is_accepted) in
-            [("*/15 1-5/2 * * *", 8, true), ("0/15 * * * *", 8, false), ("0/15 * * * *", 9, true)]
-        {
-            cx.features = Features::of(version);
-            let mut change = TimerChange::from(TimerOp {
-                queue: "q".into(),
-                key: "k".into(),
-                action: TimerAction::Cancel,
-            });
-            change.options.schedule = Some(TimerSchedule::new(cron.into(), "UTC".into()));
-            let resolved = resolve_timers(&cx, &state, Micros(1), Tenant::DEFAULT, &mut [change]);
-            assert_eq!(resolved.is_ok(), is_accepted, "{cron} at {version}");
         }
     }
 }

@@ -1,6 +1,5 @@
 //! Compaction, trims and erasures in the cycle. They are judged at the end of a plan, when no further claim can join it.
 
-use queen_model::{Feature, Refusal};
 use queen_planner::cleanup::{Compacted, CompactionStep, Trim};
 use queen_planner::retention::{Cause, RetentionContext};
 use queen_planner_ingest::draft::Draft;
@@ -30,25 +29,23 @@ impl Upkeep {
             return;
         }
         let (terms, plan) = (cx.limits.retention_terms(), cx.plans.current());
-        let is_supported = cx.features.has(Feature::Cleanup);
         for cleanup in std::mem::take(&mut self.cleanups) {
             let (overlay, engine) = (&mut cx.overlay, &cx.engine);
             let mut context = RetentionContext { state, overlay, engine, terms: &terms, plan };
             let answer: Box<dyn FnOnce() + Send> = match cleanup {
                 Cleanup::Erase(mut ids, reply) => {
-                    let allowed = cx.features.require(Feature::Removal, "an erasure");
-                    ids.retain(|id| allowed.is_ok() && context.erase(draft, *id).is_some());
+                    ids.retain(|id| context.erase(draft, *id).is_some());
                     for id in ids {
                         cx.engine.drop_partition(state, plan, id);
                         cx.plans.bar_next();
                     }
-                    Box::new(move || drop(reply.send(allowed.map_err(Into::into))))
+                    Box::new(move || drop(reply.send(Ok(()))))
                 }
                 Cleanup::Compact(step, reply) => {
                     let done = context.compact(draft, &step);
                     Box::new(move || drop(reply.send(Ok(done))))
                 }
-                Cleanup::Trim(trims, reply) if is_supported => {
+                Cleanup::Trim(trims, reply) => {
                     for trim in &trims {
                         // Only `retentionBytes` names options. Other trims are requests of clients.
                         if context.trim(draft, trim).is_some()
@@ -62,10 +59,6 @@ impl Upkeep {
                         }
                     }
                     Box::new(move || drop(reply.send(Ok(()))))
-                }
-                Cleanup::Trim(_, reply) => {
-                    let text = "deleting records needs cluster version 8: upgrade every node first";
-                    Box::new(move || drop(reply.send(Err(Refusal::BadRequest(text.into()).into()))))
                 }
             };
             cx.plans.after_this(Ready::Done(answer));

@@ -204,17 +204,3 @@ fn key_removal(
         LimitsPatch { keys: covered.map(|key| (key, None)).collect(), ..LimitsPatch::default() };
     (!patch.keys.is_empty()).then_some(patch)
 }
-
-/// Whether a leader of an earlier release would remove limits with an erasure.
-pub(crate) fn touches_limits(state: &State, erasure: &Erasure) -> bool {
-    let queue = state.queue(erasure.tenant, &erasure.queue);
-    queue.zip(erasure.partitions.as_ref()).is_some_and(|(queue, partitions)| {
-        state.all_limits(queue).any(|(_, limits)| {
-            let separator = limits.separator.as_deref().unwrap_or_default();
-            let mut keys = limits.keys.keys();
-            keys.any(|key| {
-                partitions.covers(key) || partitions.covers(&format!("{key}{separator}"))
-            })
-        })
-    })
-}

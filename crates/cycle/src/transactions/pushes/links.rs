@@ -1,7 +1,7 @@
 //! Finds the duplicates of a part that has links.
 //!
-//! From cluster version 10, the link of an older Kafka producer's record gets a longer ID than its
-//! source. An earlier link of the same record has the source's ID, which records of other
+//! The link of an older Kafka producer's record gets a longer ID than its source. A link of the
+//! same record that was stored below cluster version 10 has the source's ID, which records of other
 //! partitions share, so only its message ID shows that it is the same record.
 
 use queen_kafka_wire::record_id;
