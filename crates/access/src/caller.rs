@@ -1,6 +1,5 @@
 //! The grants and the tenant of a token's holder. Every front end decides them here.
 
-use queen_api::Health;
 use queen_auth::{Denied, Level, Principal, Roles};
 use queen_record::ids::Tenant;
 
@@ -80,17 +79,4 @@ impl AccessOptions {
     pub fn has_tenant_claim(&self) -> bool {
         self.tenant_claim.is_some()
     }
-}
-
-/// Checks that a request with grants or a tenant claim may be forwarded: an older member would ignore those limits.
-///
-/// # Errors
-/// The text for the caller, who should retry.
-pub fn check_cluster_version(health: &Health) -> Result<(), &'static str> {
-    if health.is_clustered && !health.features().has(queen_model::Feature::Grants) {
-        return Err(
-            "grants and tenant claims need every node of the cluster to be upgraded and running",
-        );
-    }
-    Ok(())
 }

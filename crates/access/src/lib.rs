@@ -22,7 +22,7 @@ mod permissions;
 mod policy;
 mod scoped;
 
-pub use caller::{AccessOptions, NotAllowed, check_cluster_version};
+pub use caller::{AccessOptions, NotAllowed};
 pub use error::{Error, Forbidden, InvalidGrant};
 pub use grant::{Action, GrantSpec};
 pub use grants::Grants;

@@ -216,7 +216,6 @@ forward! {
         fn queue_counters() -> Vec<QueueCounters>;
         fn group_results() -> Vec<(Tenant, String, String, GroupResults)>;
         fn is_storage_full() -> bool;
-        fn is_version_refusal_temporary() -> bool;
         fn is_standby_cluster() -> bool;
         fn queue_options(tenant: Tenant, queue: &str) -> Option<QueueOptions>;
         fn queue_definition(tenant: Tenant, queue: &str) -> Option<QueueDefinition>;
@@ -263,8 +262,8 @@ forward! {
         fn kv_namespaces(tenant: Tenant) -> Result<Vec<KvNamespace>, CallError>;
         fn kv_page(query: KvQuery) -> Result<KvPage, CallError>;
         fn timer(tenant: Tenant, queue: String, key: String)
-            -> Result<Option<TimerDetail>, CallError>;
-        fn list_timers(query: TimerQuery) -> Result<TimerListing, CallError>;
+            -> Result<Option<TimerRow>, CallError>;
+        fn list_timers(query: TimerQuery) -> Result<TimerPage, CallError>;
         fn timer_count(tenant: Tenant, queue: String, prefix: String) -> Result<u64, CallError>;
         fn query_state(query: QueryStateQuery) -> Result<Option<Vec<QueryStateRow>>, CallError>;
         fn traced(tenant: Tenant, partition: PartitionRef)

@@ -103,12 +103,11 @@ pub use letters::{
 };
 pub use members::{ClusterStats, Member, Members, MembersChange, MembersError};
 pub use message_status::{
-    Attempts, DeliveryStatus, GroupReport, MessageList, MessageReport, OutcomeQuery, SkipReason,
-    Uncompleted,
+    Attempts, DeliveryStatus, GroupReport, MessageReport, OutcomeQuery, SkipReason, Uncompleted,
 };
 pub use messages::{
-    ConsumeMode, DamagedMessages, DescribedMessage, MESSAGES_DEPTH_MAX, MessageEntries,
-    MessageEntry, MessageGroup, MessageQuery, MessageStatus, PartitionRef,
+    ConsumeMode, DamagedMessages, DescribedMessage, MESSAGES_DEPTH_MAX, MessageEntry, MessageGroup,
+    MessageList, MessageQuery, PartitionRef,
 };
 pub use monitoring::{LAGGING_DEFAULT, LagReport, Limited, QueueLag, QueueTotals};
 pub use open_transactions::{
@@ -156,7 +155,7 @@ pub use streams::{
     BatchSettle, CycleAnswer, CycleCommit, CycleDone, QueryCycle, QueryStateQuery, QueryStateRow,
 };
 pub use timeline::{JobEvent, JobEventKind};
-pub use timers::{TimerDetail, TimerListing, TimerPage, TimerQuery, TimerRow};
+pub use timers::{TimerPage, TimerQuery, TimerRow};
 pub use traces::{Trace, TraceName, TraceNames, TracePage, TraceQuery, TracesOf};
 pub use transaction::{
     GroupAck, IdempotencyKey, PositionSet, Rollback, RollbackReason, Transaction, TransactionAnswer,

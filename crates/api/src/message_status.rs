@@ -3,7 +3,7 @@
 use queen_record::ids::Offset;
 pub use queen_state::{DeliveryStatus, SkipReason};
 
-use crate::{DescribedMessage, MessageEntries, MessageGroup, MessageStatus};
+use crate::{DescribedMessage, MessageGroup};
 
 /// One message with its status for each group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,62 +67,6 @@ impl GroupReport {
     /// A report without a skip reason.
     pub fn new(group: MessageGroup, offset: Offset, status: DeliveryStatus) -> Self {
         Self { group, offset, status, skip_reason: None, attempts: None, wait: None }
-    }
-}
-
-/// A page of messages with the status of each.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct MessageList {
-    /// The messages.
-    pub page: MessageEntries,
-    /// For each row, the status over all groups, and the status for queue mode if that reads the partition.
-    pub statuses: Vec<(DeliveryStatus, Option<DeliveryStatus>)>,
-}
-
-impl From<MessageStatus> for DeliveryStatus {
-    fn from(status: MessageStatus) -> Self {
-        match status {
-            MessageStatus::Pending => Self::Pending,
-            MessageStatus::Processing => Self::Processing,
-            MessageStatus::Completed => Self::Completed,
-            MessageStatus::DeadLetter => Self::DeadLetter,
-        }
-    }
-}
-
-/// Every other status means that the cursors are past the message.
-impl From<DeliveryStatus> for MessageStatus {
-    fn from(status: DeliveryStatus) -> Self {
-        match status {
-            DeliveryStatus::Pending => Self::Pending,
-            DeliveryStatus::Processing => Self::Processing,
-            DeliveryStatus::DeadLetter => Self::DeadLetter,
-            _ => Self::Completed,
-        }
-    }
-}
-
-impl From<DescribedMessage> for MessageReport {
-    fn from(detail: DescribedMessage) -> Self {
-        let report = |group: &MessageGroup| {
-            let status = match group.lease_expires {
-                _ if group.consumed => DeliveryStatus::Completed,
-                Some(_) => DeliveryStatus::Processing,
-                None => DeliveryStatus::Pending,
-            };
-            GroupReport::new(group.clone(), detail.message.offset, status)
-        };
-        let (status, groups) = (detail.status.into(), detail.groups.iter().map(report).collect());
-        Self::new(detail, status, groups)
-    }
-}
-
-impl From<MessageEntries> for MessageList {
-    fn from(page: MessageEntries) -> Self {
-        let rows = page.rows.iter();
-        let statuses =
-            rows.map(|row| (row.status.into(), row.queue_status.map(Into::into))).collect();
-        Self { page, statuses }
     }
 }
 

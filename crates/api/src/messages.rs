@@ -6,6 +6,8 @@ use std::sync::Arc;
 use queen_model::QueueOptions;
 use queen_record::ids::{EntryIndex, Micros, PartitionId, Tenant, TxHash, Uuid};
 
+use crate::DeliveryStatus;
+
 use super::StoredMessage;
 
 /// How a partition is named in a path.
@@ -15,20 +17,6 @@ pub enum PartitionRef {
     Number(PartitionId),
     /// By UUID.
     Uuid(Uuid),
-}
-
-/// What a message is doing.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum MessageStatus {
-    /// Waiting.
-    #[default]
-    Pending,
-    /// Under a live lease.
-    Processing,
-    /// Consumed by every named group, or by queue mode when there is none.
-    Completed,
-    /// A dead letter holds it.
-    DeadLetter,
 }
 
 /// A group's view of one message.
@@ -59,8 +47,6 @@ pub struct DescribedMessage {
     pub queue: String,
     /// The queue's options.
     pub options: QueueOptions,
-    /// What it is doing.
-    pub status: MessageStatus,
     /// Reason, when it is a dead letter.
     pub error: Option<String>,
     /// Retry counter, when it is a dead letter.
@@ -72,7 +58,7 @@ pub struct DescribedMessage {
 impl Default for DescribedMessage {
     fn default() -> Self {
         let (message, encrypted, partition_uuid, partition, queue) = Default::default();
-        let (status, error, retries, groups) = Default::default();
+        let (error, retries, groups) = Default::default();
         let options = QueueOptions::configured();
         Self {
             message,
@@ -81,7 +67,6 @@ impl Default for DescribedMessage {
             partition,
             queue,
             options,
-            status,
             error,
             retries,
             groups,
@@ -106,7 +91,7 @@ pub struct MessageQuery {
     /// Only of queues with this label.
     pub task: Option<String>,
     /// Only those that do this.
-    pub status: Option<MessageStatus>,
+    pub status: Option<DeliveryStatus>,
     /// Only appended at or after; one hour ago when absent.
     pub from: Option<Micros>,
     /// Only appended before; the next full minute when absent.
@@ -118,7 +103,7 @@ pub struct MessageQuery {
 }
 
 /// One listed message.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MessageEntry {
     /// The message.
     pub message: StoredMessage,
@@ -141,9 +126,9 @@ pub struct MessageEntry {
     /// Partition UUID.
     pub partition_uuid: Uuid,
     /// What it is doing.
-    pub status: MessageStatus,
+    pub status: DeliveryStatus,
     /// What it is doing in queue mode; `None` when nobody consumes its partition so.
-    pub queue_status: Option<MessageStatus>,
+    pub queue_status: Option<DeliveryStatus>,
     /// Named groups with a cursor on its partition that consumed it.
     pub consumed_by: usize,
     /// Named groups with a cursor on its partition.
@@ -180,7 +165,7 @@ pub struct DamagedMessages {
 
 /// A page of messages.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct MessageEntries {
+pub struct MessageList {
     /// Newest first; fewer than asked for when their payloads are large.
     pub rows: Vec<MessageEntry>,
     /// What would stand among them and cannot be read.

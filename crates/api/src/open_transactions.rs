@@ -1,4 +1,4 @@
-//! Transactions that stay open over several calls, and what they hide from readers. They need cluster version 8.
+//! Transactions that stay open over several calls, and what they hide from readers.
 
 use std::time::Duration;
 

@@ -21,7 +21,7 @@ pub struct NewMessage<'a> {
     pub producer_sub: Option<&'a str>,
     /// Stored with the message; only transactions carry one.
     pub trace_id: Option<Uuid>,
-    /// The front end has checked them against its limits. They need cluster version 8.
+    /// The front end has checked them against its limits.
     pub headers: HeaderBlock<'a>,
     /// Replaces the ID that the broker would make.
     pub message_id: Option<Uuid>,

@@ -11,8 +11,8 @@ use super::{
     FetchRequest, FetchedMessages, GroupOnQueue, GroupSummary, KvNamespace, KvPage, KvQuery, Label,
     LabelSummary, LagRequest, LaggingCursor, ListedLetters, OffsetFound, OffsetQuery, Overview,
     PartitionRef, Position, QueryStateQuery, QueryStateRow, QueueDepth, QueueDetail, QueueLiveness,
-    QueueSummary, QueueTally, SearchRequest, Stored, TimerDetail, TimerListing, TimerQuery,
-    TraceNames, TracePage, TraceQuery,
+    QueueSummary, QueueTally, SearchRequest, Stored, TimerPage, TimerQuery, TimerRow, TraceNames,
+    TracePage, TraceQuery,
 };
 
 /// What front ends read.
@@ -143,10 +143,6 @@ pub trait Reads: Send + Sync + 'static {
     /// The truncations and the last change of role, from memory only.
     fn history(&self) -> super::History;
 
-    /// Whether a request that was just refused for the cluster version needs no upgrade: a new
-    /// cluster has yet to set its version, or has set it since.
-    fn is_version_refusal_temporary(&self) -> bool;
-
     /// Whether this cluster is a standby, which rejects writes.
     fn is_standby_cluster(&self) -> bool;
 
@@ -266,13 +262,13 @@ pub trait Reads: Send + Sync + 'static {
         tenant: Tenant,
         queue: String,
         key: String,
-    ) -> impl Future<Output = Result<Option<TimerDetail>, CallError>> + Send;
+    ) -> impl Future<Output = Result<Option<TimerRow>, CallError>> + Send;
 
     /// A page of a queue's timers.
     fn list_timers(
         &self,
         query: TimerQuery,
-    ) -> impl Future<Output = Result<TimerListing, CallError>> + Send;
+    ) -> impl Future<Output = Result<TimerPage, CallError>> + Send;
 
     /// How many timers of a queue have keys that begin with `prefix`.
     fn timer_count(

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use queen_model::TimerOptions;
 use queen_record::ids::{Micros, Tenant, Uuid};
 
-/// A message that will be pushed.
+/// A message that will be pushed. For a recurring timer, it is the next occurrence.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TimerRow {
     /// What it is known by in its queue.
@@ -29,6 +29,8 @@ pub struct TimerRow {
     pub updated: Micros,
     /// The payload as JSON, where it was asked for.
     pub payload: Option<Bytes>,
+    /// The optional parts, such as a schedule.
+    pub options: TimerOptions,
 }
 
 /// Which timers of a queue are wanted.
@@ -47,58 +49,8 @@ pub struct TimerQuery {
 /// Timers in the order of their keys' bytes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TimerPage {
-    /// They.
+    /// The timers.
     pub rows: Vec<TimerRow>,
     /// Whether there are more behind them.
     pub is_cut: bool,
-}
-
-/// A timer with its options.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TimerDetail {
-    /// The parts that every timer has. For a recurring timer, they describe the next occurrence.
-    pub row: TimerRow,
-    /// The optional parts.
-    pub options: TimerOptions,
-}
-
-impl TimerDetail {
-    /// The arguments are the fields of the same names.
-    pub fn new(row: TimerRow, options: TimerOptions) -> Self {
-        Self { row, options }
-    }
-}
-
-impl From<TimerRow> for TimerDetail {
-    fn from(row: TimerRow) -> Self {
-        Self::new(row, TimerOptions::default())
-    }
-}
-
-/// A page of timers with their options, in the order of their keys' bytes.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct TimerListing {
-    /// The timers.
-    pub timers: Vec<TimerDetail>,
-    /// Whether more follow.
-    pub is_cut: bool,
-}
-
-impl TimerListing {
-    /// The arguments are the fields of the same names.
-    pub fn new(timers: Vec<TimerDetail>, is_cut: bool) -> Self {
-        Self { timers, is_cut }
-    }
-}
-
-impl From<TimerPage> for TimerListing {
-    fn from(page: TimerPage) -> Self {
-        Self::new(page.rows.into_iter().map(Into::into).collect(), page.is_cut)
-    }
-}
-
-impl From<TimerListing> for TimerPage {
-    fn from(page: TimerListing) -> Self {
-        Self { rows: page.timers.into_iter().map(|timer| timer.row).collect(), is_cut: page.is_cut }
-    }
 }

@@ -1,15 +1,11 @@
 //! Requests that apply a query to some [`Partitions`]. A row must match both.
-//!
-//! The released queries cannot get fields, so new ones go into these requests.
 
 use queen_model::Partitions;
 use queen_record::ids::Uuid;
 
-use crate::{
-    BulkReplay, DeadLetterQuery, DeliveryStatus, MessageQuery, PartitionLagQuery, SearchQuery,
-};
+use crate::{BulkReplay, DeadLetterQuery, MessageQuery, PartitionLagQuery, SearchQuery};
 
-/// Declares requests. Each further field has an initial value, which may depend on the query.
+/// Declares requests. Each further field has an initial value.
 macro_rules! requests {
     ($(#[$doc:meta] $name:ident($query:ident: $type:ty) {
         $($(#[$field_doc:meta])* $field:ident: $field_type:ty = $initial:expr,)*
@@ -52,8 +48,5 @@ requests! {
     /// A request to replay dead letters.
     BulkReplayRequest(replay: BulkReplay) {}
     /// A request for a page of messages.
-    BrowseRequest(query: MessageQuery) {
-        /// Only messages with this status. It starts as the query's status, and replaces that.
-        status: Option<DeliveryStatus> = query.status.map(Into::into),
-    }
+    BrowseRequest(query: MessageQuery) {}
 }

@@ -335,7 +335,7 @@ pub trait Api: Reads + ephemeral::EphemeralQueues + Switches {
         deadline: Duration,
     ) -> impl Future<Output = Result<Configured, CallError>> + Send;
 
-    /// Sends a request to the leader's Kafka listener, and returns its response. It needs cluster version 8.
+    /// Sends a request to the leader's Kafka listener, and returns its response.
     fn forward_kafka(
         &self,
         request: Vec<u8>,

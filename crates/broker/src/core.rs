@@ -62,7 +62,6 @@ pub(crate) struct Core {
     pub(crate) checkpoint_due: tokio::sync::mpsc::Sender<()>,
     pub(crate) checkpoint_bytes: u64,
     pub(crate) seen: Seen,
-    pub(crate) metrics: crate::metrics::CoreMetrics,
     pub(crate) clock_monitor: ClockMonitor,
     /// `None` on a single node.
     pub(crate) clock_check: Option<ClockCheck>,
@@ -456,11 +455,11 @@ impl Core {
         (self.seen.syncs, self.seen.appended) = (stats.syncs, stats.appended_bytes);
         metrics.groups.absolute(stats.groups);
         let cache = self.shared.data.reader.unpacked().usage();
-        self.metrics.record_cache_bytes.set(cache.bytes as f64);
-        self.metrics.record_cache_loaded.absolute(cache.loaded_bytes);
+        metrics.record_cache_bytes.set(cache.bytes as f64);
+        metrics.record_cache_loaded.absolute(cache.loaded_bytes);
         if self.shared.data.reader.qlog().layout().shards().number() == 0 {
             let is_advised = self.seen.spread.observe(Instant::now(), stats);
-            self.metrics.shared_logs_advised.set(u8::from(is_advised));
+            metrics.shared_logs_advised.set(u8::from(is_advised));
         }
         let [log, committed, applied, durable] = &metrics.index;
         let at = self.shared.progress.applied.load(Ordering::Relaxed) as f64;
@@ -468,7 +467,7 @@ impl Core {
         committed.set(at);
         applied.set(at);
         durable.set(self.shared.progress.durable.load(Ordering::Relaxed) as f64);
-        self.metrics.pipelined.absolute(self.machine.pipelined_entries());
+        metrics.pipelined.absolute(self.machine.pipelined_entries());
         metrics.in_flight.set(self.machine.in_flight() as f64);
         metrics.queue_depth.set(self.shared.node.inbox.depth() as f64);
         let engine = self.machine.cycle().engine_stats();

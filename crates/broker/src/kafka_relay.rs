@@ -8,7 +8,6 @@
 use std::time::Duration;
 
 use queen_api::CallError;
-use queen_model::{Feature, Features};
 use queen_raft::NotRun;
 use tokio::sync::{mpsc, oneshot};
 
@@ -25,8 +24,7 @@ pub(crate) async fn forward(
     request: &[u8],
     limit: Duration,
 ) -> Result<Vec<u8>, CallError> {
-    let is_understood = Features::of(shared.data.state.read().catalogue()).has(Feature::KafkaState);
-    let cluster = shared.node.lifecycle.cluster.get().filter(|_| is_understood);
+    let cluster = shared.node.lifecycle.cluster.get();
     let sent = cluster.ok_or(CallError::NoLeader)?.errand([PREFIX, request].concat().into());
     match tokio::time::timeout(limit, sent).await {
         Ok(Ok(response)) if !response.is_empty() => Ok(response.to_vec()),

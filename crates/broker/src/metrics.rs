@@ -1,33 +1,26 @@
 //! The series this crate feeds, as handles: no recorder is global, so a process can hold several nodes.
 
 mod compaction;
-mod core;
 mod ephemeral;
 
 use metrics::{Counter, Gauge, Histogram, Key, Label, Level, Metadata, Recorder};
 use queen_api::admission::AdmissionSeries;
 use queen_cycle::RetentionDone;
 
-pub(crate) use self::core::CoreMetrics;
 pub(crate) use compaction::CompactionMetrics;
 pub(crate) use ephemeral::EphemeralMetrics;
 
-/// Declares a struct of handles, the list of their descriptions, and `new`, which registers them.
+/// Declares a struct of handles, and `new`, which describes and registers them.
 ///
 /// A row is `field: Type = kind("name", label: values), "help";`. The kind is `counter`, `gauge`
 /// or `summary`. An array of label values gives an array of handles.
 macro_rules! series {
     (
-        $(#[$list_doc:meta])* $list_vis:vis const $list:ident;
         $(#[$doc:meta])* $vis:vis struct $handles:ident {$(
             $field_vis:vis $field:ident: $type:ty =
                 $kind:ident($name:literal $(, $label:ident: $values:tt)?) $(, $help:literal)?;
         )*}
     ) => {
-        $(#[$list_doc])*
-        $list_vis const $list: &[(&str, &str, &str)] =
-            &[$($(($name, stringify!($kind), $help),)?)*];
-
         $(#[$doc])*
         $vis struct $handles {
             $(#[doc = concat!("`", $name, "`.")] $field_vis $field: $type,)*
@@ -36,9 +29,7 @@ macro_rules! series {
         impl $handles {
             /// Registers every series with a recorder.
             $vis fn new(recorder: &dyn Recorder) -> Self {
-                for &(name, _, help) in $list {
-                    recorder.describe_gauge(name.into(), None, help.into());
-                }
+                $($(recorder.describe_gauge($name.into(), None, $help.into());)?)*
                 Self { $($field: series!(@register recorder $kind $name $($label $values)?),)* }
             }
         }
@@ -56,9 +47,6 @@ macro_rules! series {
 use series;
 
 series! {
-    /// Name, unit and meaning of the broker's series, for `# HELP` and the document.
-    pub const DESCRIPTIONS;
-
     /// Handles of the broker's series; described in `docs/metrics.md`.
     pub struct BrokerMetrics {
         pub plan_seconds: Histogram = summary("queen_raft_plan_seconds"), "time to plan one cycle";
@@ -170,6 +158,14 @@ series! {
         pub forward_prepared: Counter = counter("queen_raft_forward_total", kind: "prepared");
         pub slow_commands: Counter = counter("queen_raft_slow_commands_total"),
             "commands other than pops that took longer than QUEEN_RAFT_SLOW_COMMAND_MS";
+        pub pipelined: Counter = counter("queen_raft_pipelined_entries_total"),
+            "entries planned while earlier ones were in flight";
+        pub shared_logs_advised: Gauge = gauge("queen_shared_logs_advised"),
+            "1 if a log for each queue has cost many syncs in the last hour, which shared logs would save";
+        pub record_cache_bytes: Gauge = gauge("queen_record_cache_bytes"),
+            "bytes of messages that were read ahead";
+        pub record_cache_loaded: Counter = counter("queen_record_cache_loaded_bytes_total"),
+            "decompressed bytes of the records that were loaded for a partial read";
     }
 }
 

@@ -75,7 +75,6 @@ async fn take<A: Api>(call: &Call<'_, A>) -> Handled {
     post, path = "/api/v1/backup/history", tag = "administration", operation_id = "AssignHistoryId",
     responses(
         (status = 200, body = BackupHistory, description = "The history ID"),
-        (status = 400, body = ErrorResponse, description = "Not every node is upgraded"),
     ),
 )]
 async fn history<A: Api>(call: &Call<'_, A>) -> Handled {
@@ -102,7 +101,7 @@ pub(crate) struct BackupHistory {
     ),
     responses(
         (status = 200, body = BackupRecorded, description = "The time is recorded"),
-        (status = 400, body = ErrorResponse, description = "Not every node is upgraded"),
+        (status = 400, body = ErrorResponse, description = "A parameter is missing or invalid"),
     ),
 )]
 async fn verified<A: Api>(call: &Call<'_, A>) -> Handled {

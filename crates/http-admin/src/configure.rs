@@ -11,8 +11,7 @@ use queen_http_core::warning::{quoted, warn, with_suggestion};
 use queen_http_core::wire::{self, Id, Null};
 use queen_http_core::{encryption, routes, shared};
 use queen_model::{
-    DelaySource, OptionChanges, OptionKind, OptionRange, OptionValue, Patch, QUEUE_OPTIONS,
-    QueueOption,
+    OptionChanges, OptionKind, OptionRange, OptionValue, Patch, QUEUE_OPTIONS, QueueOption,
 };
 use serde::Serialize;
 use serde::de::MapAccess;
@@ -47,7 +46,6 @@ routes! {
 )]
 async fn configure<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
     let Request { queue, changes, replace, named } = request(body)?;
-    let sets_delay = matches!(changes.get("retryDelay"), Patch::Set(_));
     let preset_limits = changes.preset_limits();
     let mut request = QueueChange::new(call.tenant, queue.clone(), changes);
     request.replace = replace;
@@ -79,9 +77,6 @@ async fn configure<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
         warn(
             "compaction keeps every message without a key: over HTTP, only a payload in the form of a Kafka envelope has one",
         );
-    }
-    if sets_delay && policy.is_some_and(|policy| policy.source != DelaySource::Queue) {
-        warn("retryDelay 1000 has no effect during a rolling upgrade: set it again afterwards");
     }
     if let Some(preset) = preset_limits {
         let stored = call.api()?.stored_limits(call.tenant, Some(&queue)).value;

@@ -45,7 +45,7 @@ routes! {
     request_body = PauseRequest<'static>,
     responses(
         (status = 200, body = PauseResponse<'static>, description = "The scope is paused"),
-        (status = 400, body = ErrorResponse, description = "Invalid body, or not every node is upgraded"),
+        (status = 400, body = ErrorResponse, description = "Invalid body"),
         (status = 404, body = ErrorResponse, description = "The queue does not exist"),
     ),
 )]
@@ -61,7 +61,7 @@ async fn pause<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
     request_body = PauseRequest<'static>,
     responses(
         (status = 200, body = PauseResponse<'static>, description = "No pause with this scope is left"),
-        (status = 400, body = ErrorResponse, description = "Invalid body, or not every node is upgraded"),
+        (status = 400, body = ErrorResponse, description = "Invalid body"),
         (status = 404, body = ErrorResponse, description = "The queue does not exist"),
     ),
 )]

@@ -227,13 +227,6 @@ async fn replay<A: Api>(
     if matches!(replay.end, ReplayEnd::Moved(_)) {
         HiddenPartition::among(call, [(&*replay.queue, &*replay.partition)]).warn();
     }
-    let is_temporary =
-        || call.groups().is_ok_and(|all| all.iter().any(|api| api.is_version_refusal_temporary()));
-    if let ReplayEnd::Refused(rollback) = &replay.end
-        && let Some(error) = ApiError::version_pending(&rollback.error, is_temporary)
-    {
-        return Err(error);
-    }
     render_replay(&replay)
 }
 

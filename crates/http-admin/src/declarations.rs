@@ -24,7 +24,7 @@ routes! {
 /// Creates a group as its first pop would, without delivering anything. The group then has a
 /// backlog, and holds back the retention of consumed messages. A group that has a subscription is
 /// never changed. One that has only popped partitions by name keeps its cursors, and `start` applies
-/// to all other partitions. A node or leader of an earlier release responds 405.
+/// to all other partitions.
 #[utoipa::path(
     put, path = "/api/v1/consumer-groups/{group}/queues/{queue}", tag = "consumer groups", operation_id = "DeclareGroup",
     request_body = DeclareGroupRequest,

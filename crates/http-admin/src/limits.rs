@@ -56,7 +56,7 @@ fn no_queue() -> ApiError {
     request_body = LimitsDocument,
     responses(
         (status = 200, body = LimitsDocument, description = "The limits apply to every later pop"),
-        (status = 400, body = ErrorResponse, description = "A field is unknown or invalid, or not every node is upgraded. Nothing was changed"),
+        (status = 400, body = ErrorResponse, description = "A field is unknown or invalid. Nothing was changed"),
     ),
 )]
 async fn put<A: Api>(call: &Call<'_, A>, queue: String, body: &[u8]) -> Handled {
@@ -72,8 +72,7 @@ async fn put<A: Api>(call: &Call<'_, A>, queue: String, body: &[u8]) -> Handled 
 ///
 /// Sets the fields that the body names, removes those that are `null`, and keeps all others, in one
 /// atomic step. `"keys": {"acme": null}` removes a key, and so does the removal of its last field.
-/// A queue that does not exist is created, unless the body only removes. A node of an earlier
-/// release responds 405.
+/// A queue that does not exist is created, unless the body only removes.
 #[utoipa::path(
     patch, path = "/api/v1/limits/{queue}", tag = "consumer groups", operation_id = "PatchLimits",
     params(

@@ -28,7 +28,7 @@ routes! {
     request_body = QuotaRequest,
     responses(
         (status = 200, body = QuotaResponse, description = "The quota applies to every later push"),
-        (status = 400, body = ErrorResponse, description = "A field is unknown or invalid, or not every node is upgraded"),
+        (status = 400, body = ErrorResponse, description = "A field is unknown or invalid"),
     ),
 )]
 async fn put<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {

@@ -39,7 +39,7 @@ routes! {
     request_body = CancelBody<'static>,
     responses(
         (status = 200, body = CancelResponse, description = "The message is cancelled"),
-        (status = 400, body = ErrorResponse, description = "Invalid body, or not every node is upgraded"),
+        (status = 400, body = ErrorResponse, description = "Invalid body"),
         (status = 404, body = ErrorResponse, description = "`message_not_found`: the partition retains no such message"),
     ),
 )]
@@ -160,7 +160,7 @@ pub(crate) fn selection<A: Api>(
     request_body = RemovalBody<'static>,
     responses(
         (status = 200, body = PurgedMessages, description = "What was removed, or would be"),
-        (status = 400, body = ErrorResponse, description = "Invalid body, or not every node is upgraded. Nothing was changed"),
+        (status = 400, body = ErrorResponse, description = "Invalid body. Nothing was changed"),
         (status = 404, body = ErrorResponse, description = "The queue does not exist"),
     ),
 )]
@@ -235,7 +235,7 @@ pub(crate) struct PurgedMessages {
     responses(
         (status = 202, body = ErasureResponse, description = "The erasure has begun, and will continue after any failure"),
         (status = 200, body = ErasureResponse, description = "The counts of a dry run"),
-        (status = 400, body = ErrorResponse, description = "Invalid body, a Kafka topic, or not every node is upgraded. Nothing was changed"),
+        (status = 400, body = ErrorResponse, description = "Invalid body, or a Kafka topic. Nothing was changed"),
         (status = 404, body = ErrorResponse, description = "`key` is given, and the queue does not exist"),
     ),
 )]

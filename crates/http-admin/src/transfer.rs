@@ -101,7 +101,7 @@ pub(crate) struct ExportBody<'a> {
     request_body = serde_json::Value,
     responses(
         (status = 200, body = ImportResponse, description = "The position of the import; empty at the start"),
-        (status = 400, body = ErrorResponse, description = "Invalid body, or not every node is upgraded"),
+        (status = 400, body = ErrorResponse, description = "Invalid body"),
     ),
 )]
 async fn begin<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {

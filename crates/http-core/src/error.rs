@@ -3,7 +3,6 @@
 mod access;
 mod ephemeral;
 mod pop;
-mod version;
 
 use bytes::Bytes;
 use hyper::header::{

@@ -10,10 +10,10 @@ use utoipa::openapi::schema::SchemaType;
 use utoipa::openapi::{KnownFormat, ObjectBuilder, RefOr, Schema, SchemaFormat, Type};
 use utoipa::{PartialSchema, ToSchema};
 
-/// The options that every cluster version has, without the labels.
+/// The options of `BASIC`, which the status of a queue and the report of a message show.
 pub struct Options(StoredOptions);
 
-/// The options that need a later cluster version.
+/// The other options, without the labels.
 pub struct RetryOptions(StoredOptions);
 
 /// The `options` of a configure request.
@@ -31,22 +31,45 @@ impl RetryOptions {
     }
 }
 
+/// The names of the options in [`Options`].
+const BASIC: &[&str] = &[
+    "leaseTime",
+    "retryLimit",
+    "retryDelay",
+    "deadLetterQueue",
+    "dlqAfterMaxRetries",
+    "dedupWindowSeconds",
+    "delayedProcessing",
+    "windowBuffer",
+    "retentionEnabled",
+    "retentionSeconds",
+    "completedRetentionSeconds",
+    "maxWaitTimeSeconds",
+    "retentionSinkHold",
+    "retentionSinkHoldMaxSeconds",
+    "encryptionEnabled",
+    "priority",
+    "ttl",
+    "maxSize",
+    "minPopWaitTime",
+];
+
 /// The fields of [`Options`] or of [`RetryOptions`].
-fn fields(are_later: bool) -> impl Iterator<Item = (&'static str, &'static QueueOption)> {
+fn fields(are_basic: bool) -> impl Iterator<Item = (&'static str, &'static QueueOption)> {
     let options = QUEUE_OPTIONS
         .iter()
-        .filter(move |option| !option.is_label() && (option.cluster_version > 0) == are_later);
+        .filter(move |option| !option.is_label() && BASIC.contains(&option.name) == are_basic);
     options.flat_map(|option| option.names().map(move |name| (name, option)))
 }
 
 macro_rules! response {
-    ($type:ty, are_later: $are_later:literal) => {
+    ($type:ty, are_basic: $are_basic:literal) => {
         impl Serialize for $type {
             fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
                 let field = |(name, option): (_, &QueueOption)| {
                     (name, to_json(option, option.value(&self.0)))
                 };
-                serializer.collect_map(fields($are_later).map(field))
+                serializer.collect_map(fields($are_basic).map(field))
             }
         }
 
@@ -55,7 +78,7 @@ macro_rules! response {
                 let add = |object: ObjectBuilder, (name, option)| {
                     object.property(name, typed(option, false)).required(name)
                 };
-                fields($are_later).fold(ObjectBuilder::new(), add).into()
+                fields($are_basic).fold(ObjectBuilder::new(), add).into()
             }
         }
 
@@ -63,8 +86,8 @@ macro_rules! response {
     };
 }
 
-response!(Options, are_later: false);
-response!(RetryOptions, are_later: true);
+response!(Options, are_basic: true);
+response!(RetryOptions, are_basic: false);
 
 /// A value as the API writes it. A whole decimal has no fraction.
 pub fn to_json(option: &QueueOption, value: OptionValue) -> Value {

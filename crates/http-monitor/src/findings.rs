@@ -130,7 +130,7 @@ async fn report<A: Api>(call: &Call<'_, A>, queue: Option<String>) -> Result<Wor
     let unchecked = |why: &str| format!("The queues were not checked, because {why}.");
     let node = call.gate.group(call.group).map_err(|_| unchecked("the node is starting"))?;
     if !leads(call) {
-        return Err(unchecked("no leader has answered, or it runs an earlier release"));
+        return Err(unchecked("no leader has answered"));
     }
     // No worker is expected on a cluster that refuses writes.
     if matches!(node.link_status().role, ClusterRole::Standby | ClusterRole::Demoted) {

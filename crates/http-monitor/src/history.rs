@@ -133,8 +133,7 @@ struct Written {
     server: String,
     port: u16,
     rows: Vec<(u32, Vec<u64>)>,
-    /// One for each row; earlier releases send none.
-    #[serde(default)]
+    /// One for each row.
     disk: Vec<Vec<u64>>,
 }
 

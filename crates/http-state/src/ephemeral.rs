@@ -113,12 +113,6 @@ fn push<A: Api>(call: &Call<'_, A>, body: &Bytes) -> Handled {
     let queue = queue(read.queue.as_ref())?;
     let partition = read.partition.as_ref().map_or(PARTITION_DEFAULT, |name| &*name.0);
     check_name("partition", partition)?;
-    if read.has_headers() {
-        let health = call.gate.group(call.group)?.health();
-        if health.is_clustered && !health.features().has(queen_model::Feature::Headers) {
-            return Err(queen_model::Refusal::cluster_version("headers").into());
-        }
-    }
     let payloads = read.payloads(call.header_limits)?;
     let payloads: Vec<&[u8]> = payloads.iter().map(AsRef::as_ref).collect();
     if !payloads.is_empty() {

@@ -9,8 +9,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use queen_access::Error;
 use queen_api::{
-    Api, CallError, TimerAction, TimerChange, TimerDetail, TimerOp, TimerQuery, TimerResult,
-    TimerRow,
+    Api, CallError, TimerAction, TimerChange, TimerOp, TimerQuery, TimerResult, TimerRow,
 };
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
@@ -140,12 +139,11 @@ async fn peek<A: Api>(call: &Call<'_, A>, queue: String, key: String) -> Handled
     let found = call.api()?.timer(call.tenant, queue.clone(), key.clone()).await?;
     let response = match &found {
         None => TimerResponse::Absent(TimerAbsent { found: false, queue: &queue, timer_key: &key }),
-        Some(timer) => {
-            let row = &timer.row;
+        Some(row) => {
             let payload = row.payload.as_deref().unwrap_or_default();
             TimerResponse::Found(TimerFound {
                 found: true,
-                timer: fields(&queue, timer),
+                timer: fields(&queue, row),
                 payload: raw_of(row, payload)
                     .map_or_else(|| STANDARD.encode(payload), str::to_owned),
             })
@@ -210,9 +208,9 @@ async fn page<A: Api>(call: &Call<'_, A>, queue: String) -> Handled {
     let query = TimerQuery { tenant: call.tenant, queue: queue.clone(), after, limit };
     let page = call.api()?.list_timers(query).await?;
     let response = TimerListResponse::Page(TimerList {
-        rows: page.timers.iter().map(|timer| fields(&queue, timer)).collect(),
+        rows: page.rows.iter().map(|timer| fields(&queue, timer)).collect(),
         truncated: page.is_cut,
-        next_after: page.timers.last().filter(|_| page.is_cut).map(|timer| &*timer.row.key),
+        next_after: page.rows.last().filter(|_| page.is_cut).map(|timer| &*timer.key),
     });
     call.respond_done(&response).await
 }
@@ -343,8 +341,8 @@ pub(crate) enum TimerStatus {
     Absent,
 }
 
-fn fields<'a>(queue: &'a str, timer: &'a TimerDetail) -> Timer<'a> {
-    let (row, schedule) = (&timer.row, timer.options.schedule.as_ref());
+fn fields<'a>(queue: &'a str, row: &'a TimerRow) -> Timer<'a> {
+    let schedule = row.options.schedule.as_ref();
     // The row is due later than that while stored times are ahead of the clock.
     let occurrence = schedule.and_then(|_| queen_time::occurrence_time(&row.transaction_id));
     // A message is pushed by the entry that removes its timer: nothing is ever tried, or held.
@@ -357,7 +355,7 @@ fn fields<'a>(queue: &'a str, timer: &'a TimerDetail) -> Timer<'a> {
         timezone: schedule.map(|it| &*it.timezone),
         txn: &row.transaction_id,
         message_id: Id(row.id),
-        headers: ShownHeaders::of(&timer.options.headers),
+        headers: ShownHeaders::of(&row.options.headers),
         payload_zstd: false,
         encrypted: row.encrypted,
         producer_sub: row.producer_sub.as_deref(),

@@ -89,7 +89,6 @@ pub struct App<A> {
     pub(crate) warnings: warning::Publisher,
     pub(crate) guard: Guard,
     pub(crate) deliveries: Deliveries,
-    poll_ends: polls::Support,
     /// How long idle keep-alive connections stay open at a stop.
     pub(crate) drain: Duration,
 }
@@ -135,7 +134,6 @@ impl<A: Api> App<A> {
             warnings: warning::Publisher::default(),
             guard: Guard::default(),
             deliveries: Deliveries::default(),
-            poll_ends: polls::Support::default(),
             drain: Duration::ZERO,
         }
     }
@@ -199,7 +197,6 @@ impl<A: Api> App<A> {
         // A long poll would keep its connection through the whole drain.
         let from = if is_poll { Phase::Draining } else { Phase::Finishing };
         let answer = self.answer(parts, (matched, caller), body, taker, link.reached(from)).await;
-        let answer = answer.map_err(|error| crate::mixed_versions::unless_starting(self, error));
         if let Some(audit) = &caller.audit {
             audit
                 .set_status(answer.as_ref().map_or_else(ApiError::status, |ok| ok.status().into()));
@@ -257,7 +254,7 @@ impl<A: Api> App<A> {
             _ => (None, group.unwrap_or(0)),
         };
         let wait = Self::leader_wait(parts, route);
-        let terms = self.poll_ends.terms(&self.gate, parts, rules);
+        let terms = polls::Terms::of(parts, rules);
         let unread = buffered_bytes(parts, &body);
         let leader = match rules.locality {
             _ if fan_out.is_some() => None,
@@ -368,19 +365,6 @@ impl<A: Api> App<A> {
         let mut attempt = Attempt::new(&parts.headers);
         loop {
             if let Some(leader) = leader.take() {
-                if rules.leases && Query::new(parts.uri.query()).pairs().any(|it| it.0 == "where") {
-                    let api = self.gate.group(group)?;
-                    Box::pin(crate::mixed_versions::require(api, "where")).await?;
-                }
-                if let Some(name) = crate::mixed_versions::scope_parameter(route, parts.uri.query())
-                {
-                    let (api, feature) = (self.gate.group(group)?, queen_model::Feature::KeyScopes);
-                    Box::pin(crate::mixed_versions::require_feature(api, feature, name)).await?;
-                }
-                if crate::mixed_versions::applies_to(route.path) {
-                    let api = self.gate.group(group)?;
-                    Box::pin(crate::mixed_versions::check(api, route.path, &body)).await?;
-                }
                 let forwarded =
                     self.forward(parts, (route, group), &body, (leader, wait), &mut attempt);
                 let handed = Box::pin(forwarded).await;

@@ -5,14 +5,13 @@ use std::time::SystemTime;
 
 use axum::http::request::Parts;
 use axum::http::{HeaderName, StatusCode};
-use queen_access::{Forbidden, Grants, check_cluster_version};
+use queen_access::{Forbidden, Grants};
 use queen_api::Api;
 use queen_auth::{Level, Principal};
 use queen_http_core::error::ApiError;
 use queen_http_core::route::Route;
 use queen_http_core::route::rules::Scope;
 use queen_http_core::{body, tenancy};
-use queen_model::Feature;
 use queen_record::ids::Tenant;
 
 use crate::app::App;
@@ -105,21 +104,6 @@ fn named_tenant<A: Api>(
     Ok(Some(tenant))
 }
 
-/// Without a proxy, a leader of an earlier release reads the header on these routes only, and
-/// would act on the default tenant.
-fn check_leader_obeys<A: Api>(app: &App<A>, route: Option<&Route>) -> Result<(), ApiError> {
-    let paths = ["/api/v1/quota", "/api/v1/export", "/api/v1/imports"];
-    if route.is_some_and(|route| paths.iter().any(|path| route.path.starts_with(path))) {
-        return Ok(());
-    }
-    app.gate.all()?;
-    let health = app.gate.health();
-    if health.is_clustered {
-        health.features().require(Feature::NamedTenants, "x-queen-tenant on this route")?;
-    }
-    Ok(())
-}
-
 fn decide<A: Api>(
     app: &App<A>,
     principal: &Principal,
@@ -130,7 +114,6 @@ fn decide<A: Api>(
     if grants.as_ref().is_some_and(|grants| app.access.grants_metrics(principal, grants))
         && route.is_some_and(|route| matches!(route.path, "/metrics" | "/metrics/prometheus"))
     {
-        // These are never forwarded, so they need no cluster version.
         return Ok((header?.unwrap_or(Tenant::DEFAULT), None));
     }
     let (header, claimed) = (header?, app.access.tenant(principal)?);
@@ -147,15 +130,7 @@ fn decide<A: Api>(
         }
         _ => {}
     }
-    if grants.is_some() || claimed.is_some() {
-        check_cluster_version(&app.gate.health())
-            .map_err(|text| ApiError::unavailable("retry", text.to_owned()))?;
-    }
     let tenant = claimed.or(header).unwrap_or(Tenant::DEFAULT);
-    if claimed.is_none() && tenant != Tenant::DEFAULT && !app.options.tenancy_header {
-        check_leader_obeys(app, route)
-            .map_err(|error| crate::mixed_versions::unless_starting(app, error))?;
-    }
     Ok((tenant, grants.map(Arc::new)))
 }
 

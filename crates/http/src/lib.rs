@@ -33,7 +33,6 @@ mod conn;
 mod delivery;
 mod forward;
 mod groups;
-mod mixed_versions;
 mod openapi;
 mod origin;
 mod parameters;

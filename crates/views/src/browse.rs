@@ -41,14 +41,13 @@ const ROW_JSON_MAX: u64 = 1024;
 const READ_MAX: usize = 128 * 1024 * 1024;
 const MINUTE_US: i64 = 60_000_000;
 
-/// A page of messages. `status` replaces the query's own.
+/// A page of messages.
 ///
 /// # Errors
 /// A refusal when the page is too deep, or its filter leaves too many partitions to look into.
 pub fn list_messages(
     views: &Views,
     query: &MessageQuery,
-    status: Option<DeliveryStatus>,
     scope: &Partitions,
 ) -> Result<Limited<MessageList>, CallError> {
     let depth = query.offset.saturating_add(query.limit);
@@ -64,6 +63,7 @@ pub fn list_messages(
     let from = query.from.unwrap_or(now.plus_seconds(-3600));
     let next_minute = newest.0.div_euclid(MINUTE_US).saturating_add(1).saturating_mul(MINUTE_US);
     let to = query.to.unwrap_or(Micros(next_minute));
+    let status = query.status;
     let filter = Filter { from, to, status, now };
     let (targets, mode) = targets(views, query);
     let range = (query.offset, depth);
@@ -84,7 +84,7 @@ pub fn list_messages(
         return Err(Refusal::BadRequest(text).into());
     };
     let Limited { mut value, truncated } = rows(views, &targets, &places, status, &mut unread)?;
-    (value.page.damaged, value.page.mode) = (unread.named(views, &targets), mode);
+    (value.damaged, value.mode) = (unread.named(views, &targets), mode);
     Ok(Limited { value, truncated: truncated || has_more })
 }
 
@@ -253,10 +253,9 @@ fn rows(
         }
         // It was removed since it was found.
         let Some(shown) = read.remove(&key) else { continue };
-        if let Some((row, statuses)) = row(views, target, place.id, shown, status) {
+        if let Some(row) = row(views, target, place.id, shown, status) {
             bytes += json_len(&row);
-            rows.page.rows.push(row);
-            rows.statuses.push(statuses);
+            rows.rows.push(row);
         }
         if bytes >= BYTES_MAX || read_bytes >= READ_MAX {
             return Ok(Limited { value: rows, truncated: places.last() != Some(place) });
@@ -309,7 +308,7 @@ fn row(
     id: PartitionId,
     shown: Shown,
     wanted: Option<DeliveryStatus>,
-) -> Option<(MessageEntry, (DeliveryStatus, Option<DeliveryStatus>))> {
+) -> Option<MessageEntry> {
     let now = views.clock.now();
     let state = views.state.read();
     let at = At { state: &state, queue: target.queue(&state)?, id, row: state.partition(id)? };
@@ -331,12 +330,12 @@ fn row(
         priority: options.priority,
         partition: at.name().to_owned(),
         partition_uuid: at.row.uuid,
-        status: status.into(),
-        queue_status: tally.queue_mode.map(Into::into),
+        status,
+        queue_status: tally.queue_mode,
         consumed_by: tally.completed,
         groups: tally.named_groups,
         lease_expires: status::lease_expires(at, offset, now)
             .filter(|_| status == DeliveryStatus::Processing),
     };
-    Some((row, (status, tally.queue_mode)))
+    Some(row)
 }

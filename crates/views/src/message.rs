@@ -114,7 +114,6 @@ fn report(
         partition: state.partition_name(row).to_owned(),
         queue: queue.name.to_string(),
         options: queue.options.clone(),
-        status: status.into(),
         error: None,
         retries: letter.map_or(0, |entry| entry.header().retries),
         groups: groups.iter().map(|report| report.group.clone()).collect(),

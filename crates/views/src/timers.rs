@@ -3,7 +3,7 @@
 use std::ops::Bound;
 
 use bytes::Bytes;
-use queen_api::{CallError, TimerDetail, TimerListing, TimerQuery, TimerRow};
+use queen_api::{CallError, TimerPage, TimerQuery, TimerRow};
 use queen_record::ids::Tenant;
 use queen_state::TimerView;
 
@@ -19,29 +19,26 @@ pub fn timer(
     tenant: Tenant,
     queue: &str,
     key: &str,
-) -> Result<Option<TimerDetail>, CallError> {
+) -> Result<Option<TimerRow>, CallError> {
     let found = {
         let state = views.state.read();
         let timer = state.stored_timer(tenant, queue, key);
-        timer.map(|it| (row(&it.view), it.options, Bytes::copy_from_slice(it.view.payload)))
+        timer.map(|it| (row(&it.view, it.options), Bytes::copy_from_slice(it.view.payload)))
     };
-    let Some((row, options, payload)) = found else { return Ok(None) };
+    let Some((row, payload)) = found else { return Ok(None) };
     let place = || format!("timer {key} of queue {queue}");
     let payload = Some(opened(views, (&payload, row.encrypted), place)?);
-    Ok(Some(TimerDetail::new(TimerRow { payload, ..row }, options)))
+    Ok(Some(TimerRow { payload, ..row }))
 }
 
 /// A page of a queue's timers, without their payloads.
-pub fn list_timers(views: &Views, query: &TimerQuery) -> TimerListing {
+pub fn list_timers(views: &Views, query: &TimerQuery) -> TimerPage {
     let state = views.state.read();
     let from = query.after.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
     let mut timers = state.stored_timers_from(query.tenant, &query.queue, from);
-    let rows = timers
-        .by_ref()
-        .take(query.limit)
-        .map(|timer| TimerDetail::new(row(&timer.view), timer.options))
-        .collect();
-    TimerListing::new(rows, timers.next().is_some())
+    let rows =
+        timers.by_ref().take(query.limit).map(|timer| row(&timer.view, timer.options)).collect();
+    TimerPage { rows, is_cut: timers.next().is_some() }
 }
 
 /// How many timers of a queue have keys that begin with this.
@@ -61,8 +58,9 @@ pub fn timer_count(views: &Views, tenant: Tenant, queue: &str, prefix: &str) -> 
     }
 }
 
-fn row(timer: &TimerView<'_>) -> TimerRow {
+fn row(timer: &TimerView<'_>, options: queen_model::TimerOptions) -> TimerRow {
     TimerRow {
+        options,
         key: timer.key.to_owned(),
         partition: timer.partition.to_owned(),
         due: timer.due,

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use queen_api::{
     Api, KvAction, KvNamespace, KvOp, KvOutcome, KvPage, KvQuery, RequestId, TimerAction,
-    TimerChange, TimerDetail, TimerListing, TimerQuery, TimerResult,
+    TimerChange, TimerPage, TimerQuery, TimerResult, TimerRow,
 };
 use queen_record::ids::Tenant;
 
@@ -116,14 +116,14 @@ impl<A: Api> Scoped<'_, A> {
         tenant: Tenant,
         queue: String,
         key: String,
-    ) -> Result<Option<TimerDetail>, Error> {
+    ) -> Result<Option<TimerRow>, Error> {
         self.check_timer_key(Read, &queue, &key)?;
         let timer = self.api.timer(tenant, queue.clone(), key).await?;
-        Ok(timer.filter(|it| self.allows(Read, Resource::partition(&queue, &it.row.partition))))
+        Ok(timer.filter(|it| self.allows(Read, Resource::partition(&queue, &it.partition))))
     }
 
     /// Needs `read` on the whole queue.
-    pub async fn list_timers(self, query: TimerQuery) -> Result<TimerListing, Error> {
+    pub async fn list_timers(self, query: TimerQuery) -> Result<TimerPage, Error> {
         self.require(Read, Resource::queue(&query.queue))?;
         Ok(self.api.list_timers(query).await?)
     }

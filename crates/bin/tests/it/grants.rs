@@ -12,7 +12,7 @@ mod removal;
 mod routes;
 mod tenants;
 mod tokens;
-mod versions;
+mod unordered;
 
 use serde_json::{Value, json};
 

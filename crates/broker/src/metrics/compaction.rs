@@ -6,8 +6,6 @@ use queen_reclaim::cleanup::Progress;
 use super::{counter, gauge, series};
 
 series! {
-    const DESCRIPTIONS;
-
     /// Handles of the series of compaction.
     pub(crate) struct CompactionMetrics {
         messages: Counter = counter("queen_compaction_messages_total"),

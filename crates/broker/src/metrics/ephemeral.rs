@@ -6,8 +6,6 @@ use queen_ephemeral::Totals;
 use super::{counter, gauge, series};
 
 series! {
-    const DESCRIPTIONS;
-
     /// Handles of the series of ephemeral queues.
     pub(crate) struct EphemeralMetrics {
         pub(crate) bytes: Gauge = gauge("queen_ephemeral_bytes"),

@@ -38,7 +38,7 @@ use crate::lifecycle::Lifecycle;
 use crate::local::LocalNode;
 use crate::machine::Machine;
 use crate::memory::Memory;
-use crate::metrics::{BrokerMetrics, CoreMetrics, EphemeralMetrics};
+use crate::metrics::{BrokerMetrics, EphemeralMetrics};
 use crate::options::{NodeOptions, NodeParts};
 use crate::peers::PeerRequests;
 use crate::prepare::ClockIds;
@@ -346,7 +346,6 @@ impl Assembly {
             checkpoint_due,
             checkpoint_bytes: options.durable_every_bytes,
             seen: Seen::default(),
-            metrics: CoreMetrics::new(recorder),
             clock_monitor: ClockMonitor::new(recorder),
             clock_check: (!is_alone).then(ClockCheck::default),
             restored: self.restored,

@@ -7,8 +7,8 @@ use queen_api::{
     FETCH_WAIT_MAX, FetchRequest, FetchedMessages, GroupOnQueue, GroupSummary, KvNamespace, KvPage,
     KvQuery, Label, LabelSummary, LagRequest, LaggingCursor, ListedLetters, OffsetFound,
     OffsetQuery, Overview, PartitionRef, Position, QueryStateQuery, QueryStateRow, QueueDepth,
-    QueueDetail, QueueLiveness, QueueSummary, QueueTally, Reads, SearchRequest, Stored,
-    TimerDetail, TimerListing, TimerQuery, TraceNames, TracePage, TraceQuery,
+    QueueDetail, QueueLiveness, QueueSummary, QueueTally, Reads, SearchRequest, Stored, TimerPage,
+    TimerQuery, TimerRow, TraceNames, TracePage, TraceQuery,
 };
 use queen_api::{ConsumerActivity, PartitionLag, SearchHits};
 use queen_api::{GroupResults, WorkQuery, WorkReport, WorkerReport};
@@ -218,10 +218,10 @@ impl Reads for Broker {
 
     async fn list_messages(
         &self,
-        BrowseRequest { query, status, scope, .. }: BrowseRequest,
+        BrowseRequest { query, scope }: BrowseRequest,
     ) -> Result<Limited<MessageList>, CallError> {
         let service = &self.shared.service;
-        service.read(move |data| views::list_messages(&data.views, &query, status, &scope)).await
+        service.read(move |data| views::list_messages(&data.views, &query, &scope)).await
     }
 
     fn partition_numbers(
@@ -249,11 +249,11 @@ impl Reads for Broker {
         tenant: Tenant,
         queue: String,
         key: String,
-    ) -> Result<Option<TimerDetail>, CallError> {
+    ) -> Result<Option<TimerRow>, CallError> {
         self.shared.service.read(move |data| views::timer(&data.views, tenant, &queue, &key)).await
     }
 
-    async fn list_timers(&self, query: TimerQuery) -> Result<TimerListing, CallError> {
+    async fn list_timers(&self, query: TimerQuery) -> Result<TimerPage, CallError> {
         self.shared.service.read(move |data| Ok(views::list_timers(&data.views, &query))).await
     }
 
@@ -324,23 +324,13 @@ impl Reads for Broker {
         let is_restoring = lifecycle.is_restoring.load(std::sync::atomic::Ordering::Acquire)
             && lifecycle.is_planning();
         let state = self.shared.data.state.read();
-        let version =
-            if lifecycle.cluster.get().is_none() { state.reads() } else { state.catalogue() };
         History {
             truncations: state.truncations().collect(),
-            is_truncating: is_restoring
-                && queen_model::Features::of(version).has(queen_model::Feature::Standby),
+            is_truncating: is_restoring,
             is_standby: lifecycle.cluster.get().is_some()
                 && state.link().is_some_and(queen_model::Link::refuses_writes),
             role_since: state.link().map(|link| link.since),
         }
-    }
-
-    fn is_version_refusal_temporary(&self) -> bool {
-        let Some(cluster) = self.shared.node.lifecycle.cluster.get() else { return false };
-        let version = self.shared.data.state.read().catalogue();
-        let is_unset = version == queen_state::State::new().catalogue();
-        version == queen_model::KINDS_VERSION || is_unset && cluster.is_new_and_upgraded()
     }
 
     fn is_standby_cluster(&self) -> bool {

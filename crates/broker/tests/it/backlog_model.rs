@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use queen_broker::RetentionOptions;
 use queen_broker::api::{
-    AckStatus, Api, DeadLetterQuery, LAGGING_DEFAULT, Label, LetterRef, MessageQuery,
-    MessageStatus, PopAnswer, PopRequest, PopTarget, QUEUE_MODE, Reads, ReplayRequest, ReplayTo,
+    AckStatus, Api, DeadLetterQuery, DeliveryStatus, LAGGING_DEFAULT, Label, LetterRef,
+    MessageQuery, PopAnswer, PopRequest, PopTarget, QUEUE_MODE, Reads, ReplayRequest, ReplayTo,
     Seek, SeekTo, Subscribe,
 };
 use queen_model::OptionChanges;
@@ -264,12 +264,9 @@ impl Run {
         }
         if listed.iter().any(|row| row.subscription.is_some()) {
             assert_eq!(of_queue, slowest);
-            let status = Some(MessageStatus::Pending);
+            let status = Some(DeliveryStatus::Pending);
             let query = MessageQuery { tenant: T, status, limit: 1, ..MessageQuery::default() };
-            assert_eq!(
-                self.rig.api().list_messages(query.into()).await.unwrap().value.page.rows,
-                []
-            );
+            assert_eq!(self.rig.api().list_messages(query.into()).await.unwrap().value.rows, []);
         } else if listed.is_empty() {
             assert_eq!(of_queue, self.drain(QUEUE_MODE).await);
         }

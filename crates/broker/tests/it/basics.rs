@@ -1,7 +1,7 @@
 //! Push, pop, ack, and what a restart keeps of them.
 
 use queen_broker::api::{
-    AckDone, AckStatus, Api, DeadLetterQuery, MessageStatus, PartitionRef, PopRequest, QUEUE_MODE,
+    AckDone, AckStatus, Api, DeadLetterQuery, DeliveryStatus, PartitionRef, PopRequest, QUEUE_MODE,
     QueueChange, Reads,
 };
 use queen_model::OptionChanges;
@@ -98,15 +98,15 @@ async fn message_detail_shows_who_consumed_it() {
     let rig = Rig::new();
     rig.push("q", "p", &["1"]).await;
     let partition = PartitionRef::Number(queen_record::ids::PartitionId(1));
-    let detail = rig.api().message_report(T, partition, "1".into()).await.unwrap().unwrap().detail;
-    assert_eq!(detail.status, MessageStatus::Pending);
+    let report = rig.api().message_report(T, partition, "1".into()).await.unwrap().unwrap();
+    assert_eq!(report.status, DeliveryStatus::Pending);
     let request = PopRequest { commit_on_delivery: true, ..pop("q", QUEUE_MODE, 1) };
     let popped = rig.consume(request).await;
     assert_eq!((popped.lease, ids(&popped)), (None, vec!["1".to_owned()]));
-    let detail = rig.api().message_report(T, partition, "1".into()).await.unwrap().unwrap().detail;
-    assert_eq!(detail.status, MessageStatus::Completed);
-    assert_eq!(detail.groups.len(), 1);
-    assert!(detail.groups[0].consumed);
+    let report = rig.api().message_report(T, partition, "1".into()).await.unwrap().unwrap();
+    assert_eq!(report.status, DeliveryStatus::Completed);
+    assert_eq!(report.groups.len(), 1);
+    assert!(report.detail.groups[0].consumed);
     assert!(rig.api().message_report(T, partition, "2".into()).await.unwrap().is_none());
 }
 

@@ -231,7 +231,7 @@ async fn by_offset(rig: &Rig, offset: u64) -> Result<(String, String, bool), Cal
     let request = fetch(vec![FetchEntry { bytes_max: 1, ..entry("q", "p", offset) }]);
     let fetched = rig.api().fetch(request).await;
     let query = MessageQuery { tenant: T, limit: 10, ..MessageQuery::default() };
-    let listed = rig.api().list_messages(query.into()).await?.value.page;
+    let listed = rig.api().list_messages(query.into()).await?.value;
     assert_eq!(fetched.is_err(), !listed.damaged.is_empty(), "{listed:?}");
     let mut fetched = fetched?;
     let message = fetched.remove(0).messages.remove(0);

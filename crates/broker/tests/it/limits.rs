@@ -41,9 +41,9 @@ fn urgent(key: &str, priority: i32) -> LimitsPatch {
 }
 
 impl Member {
-    fn at_version(version: u32) -> Self {
+    fn leading() -> Self {
         let mut member = Self::new();
-        member.cycle.others_read(version);
+        member.cycle.others_read(KINDS_VERSION);
         member.run(Command::Progress);
         member
     }
@@ -89,12 +89,18 @@ impl Member {
 }
 
 #[test]
-fn a_change_of_one_of_10000_keys_writes_one_chunk_once_every_member_reads_chunks() {
-    let mut member = Member::at_version(11);
-    member.set_limits(Some(&named(10_000)));
-    assert!(member.patch_limits(urgent("1", 1)).unwrap() > 100_000 && !member.has_chunks());
-    member.cycle.others_read(KINDS_VERSION);
-    member.run(Command::Progress);
+fn a_change_of_one_of_10000_keys_writes_one_chunk_also_if_they_were_stored_in_one_row() {
+    let mut member = Member::leading();
+    // Cluster version 11 stores any number of keys in one row.
+    let set = Command::SetLimits(scope(None), Some(Box::new(named(1))), channel().0);
+    let mut entry = member.plan(member.next_second(), set).0.unwrap();
+    for effect in &mut entry.effects {
+        if let Effect::KvPut(put) = effect {
+            put.value = named(10_000).to_bytes("").into();
+        }
+    }
+    member.apply(&entry, true);
+    assert!(member.limits() == Some(named(10_000)) && !member.has_chunks());
     member.patch_limits(urgent("2", 1)).unwrap();
     assert!(member.patch_limits(urgent("one too many", 1)).is_err());
     assert!(member.patch_limits(patch("3", Some(LimitField::Weight(Some(0))))).is_err());
@@ -112,7 +118,7 @@ fn a_change_of_one_of_10000_keys_writes_one_chunk_once_every_member_reads_chunks
 
 #[test]
 fn patches_in_flight_add_up_while_the_layout_changes() {
-    let mut member = Member::at_version(KINDS_VERSION);
+    let mut member = Member::leading();
     let mut expected = named(250);
     member.set_limits(Some(&expected));
     let added: Vec<_> = (250..270).map(|key| urgent(&key.to_string(), 1)).collect();
@@ -137,7 +143,7 @@ fn patches_in_flight_add_up_while_the_layout_changes() {
 
 #[test]
 fn a_fill_takes_bounded_steps_and_holds_up_only_the_pops_of_its_group() {
-    let mut member = Member::at_version(KINDS_VERSION);
+    let mut member = Member::leading();
     member.set_limits(Some(&named(1)));
     let names: Vec<_> = (0..8000).map(|key| key.to_string()).collect();
     let mut items: Vec<_> = names.iter().map(|name| item("q", name, None)).collect();
@@ -285,7 +291,7 @@ fn jobs_preset() -> QueueChange {
 
 #[test]
 fn the_preset_jobs_stores_its_options_and_limits_in_one_entry() {
-    let mut member = Member::at_version(12);
+    let mut member = Member::leading();
     member.run(Command::ConfigureQueue(jobs_preset(), channel().0));
     assert!(member.state.queue(T, "q").unwrap().retry.unordered_spread);
     assert_eq!(member.limits().unwrap(), jobs_preset().changes.preset_limits().unwrap());
@@ -293,7 +299,7 @@ fn the_preset_jobs_stores_its_options_and_limits_in_one_entry() {
 
 #[test]
 fn the_preset_jobs_keeps_limits_that_are_in_flight() {
-    let mut member = Member::at_version(KINDS_VERSION);
+    let mut member = Member::leading();
     let set = Command::SetLimits(scope(None), Some(Box::new(named(1))), channel().0);
     let entries = [set, Command::ConfigureQueue(jobs_preset(), channel().0)]
         .map(|command| member.plan(member.next_second(), command).0.unwrap());
@@ -306,7 +312,7 @@ fn the_preset_jobs_keeps_limits_that_are_in_flight() {
 
 #[test]
 fn the_preset_jobs_changes_nothing_if_the_queue_has_no_room_for_its_limits() {
-    let mut member = Member::at_version(KINDS_VERSION);
+    let mut member = Member::leading();
     for group in 0..256 {
         let scope = scope(Some(&group.to_string()));
         member.run(Command::SetLimits(scope, Some(Box::new(named(1))), channel().0));

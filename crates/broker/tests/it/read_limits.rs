@@ -36,7 +36,7 @@ async fn one_answer_holds_so_many_bytes_and_the_rest_is_asked_for_again() {
     let query = |offset| MessageQuery { tenant: T, limit: 40, offset, ..MessageQuery::default() };
     let mut found = Vec::new();
     while found.len() < 40 {
-        let page = rig.api().list_messages(query(found.len()).into()).await.unwrap().value.page;
+        let page = rig.api().list_messages(query(found.len()).into()).await.unwrap().value;
         assert!((1..=16).contains(&page.rows.len()), "{}", page.rows.len());
         found.extend(page.rows.into_iter().map(|row| row.partition));
     }
@@ -62,7 +62,7 @@ async fn one_entry_holds_so_many_messages() {
     assert!((100_000..300_000).contains(&count), "{count}");
     let query =
         |offset, limit| MessageQuery { tenant: T, limit, offset, ..MessageQuery::default() };
-    let page = rig.api().list_messages(query(9_990, 10).into()).await.unwrap().value.page;
+    let page = rig.api().list_messages(query(9_990, 10).into()).await.unwrap().value;
     assert_eq!(page.rows.last().unwrap().message.offset.0, 50);
     for (offset, limit) in [(MESSAGES_DEPTH_MAX, 1), (usize::MAX, usize::MAX)] {
         let refused = rig.api().list_messages(query(offset, limit).into()).await;
@@ -108,7 +108,7 @@ async fn a_queue_with_many_partitions() {
     assert!(depth.truncated && depth.partitions.len() == 10);
 
     let query = MessageQuery { tenant: T, limit: 5, offset: 3, ..MessageQuery::default() };
-    let page = api.list_messages(query.into()).await.unwrap().value.page;
+    let page = api.list_messages(query.into()).await.unwrap().value;
     let found: Vec<String> = page.rows.into_iter().map(|row| row.partition).collect();
     let expected: Vec<String> = (0..5).map(|n| format!("p{}", PARTITIONS - 4 - n)).collect();
     assert_eq!(found, expected);
@@ -189,7 +189,7 @@ async fn damage_is_an_error_and_a_flag_and_never_an_empty_answer() {
     let health = api.health();
     assert!(!health.serving && health.reason.is_some());
     let query = MessageQuery { tenant: T, limit: 10, ..MessageQuery::default() };
-    let page = api.list_messages(query.into()).await.unwrap().value.page;
+    let page = api.list_messages(query.into()).await.unwrap().value;
     let [lost] = &*page.damaged else { panic!("{page:?}") };
     assert_eq!((page.rows.len(), &*lost.partition, lost.offsets.clone()), (1, "p", 0..2));
     assert_eq!(lost.left_out, 2, "{lost:?}");

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 use queen_broker::PageLimits;
 use queen_broker::api::{
-    AckStatus, ChangedQuery, FetchEntry, FetchError, FetchRequest, LAGGING_DEFAULT, MessageQuery,
-    MessageStatus, OffsetQuery, PartitionRef, QUEUE_MODE, Reads,
+    AckStatus, ChangedQuery, DeliveryStatus, FetchEntry, FetchError, FetchRequest, LAGGING_DEFAULT,
+    MessageQuery, OffsetQuery, PartitionRef, QUEUE_MODE, Reads,
 };
 use queen_model::OptionChanges;
 use queen_record::ids::{Micros, PartitionId};
@@ -64,7 +64,7 @@ struct Known {
     id: String,
     data: String,
     created: Micros,
-    status: Option<MessageStatus>,
+    status: Option<DeliveryStatus>,
 }
 
 #[derive(Debug)]
@@ -171,7 +171,7 @@ async fn check_fetch_of_all(rig: &Rig, model: &Model) -> Vec<Part> {
                 );
                 let partition = PartitionRef::Uuid(row.uuid);
                 let detail = rig.api().message_report(T, partition, id.clone()).await.unwrap();
-                let status = Some(detail.unwrap().detail.status);
+                let status = Some(detail.unwrap().status);
                 let (id, data, created) = (id.clone(), data.clone(), message.created);
                 messages.push(Known { id, data, created, status });
             }
@@ -261,10 +261,10 @@ async fn check_fetch(rig: &Rig, parts: &[Part], dice: &mut Roll) {
 
 async fn check_browse(rig: &Rig, parts: &[Part], dice: &mut Roll) {
     let statuses = [
-        MessageStatus::Pending,
-        MessageStatus::Processing,
-        MessageStatus::Completed,
-        MessageStatus::DeadLetter,
+        DeliveryStatus::Pending,
+        DeliveryStatus::Processing,
+        DeliveryStatus::Completed,
+        DeliveryStatus::DeadLetter,
     ];
     let query = MessageQuery {
         tenant: T,
@@ -310,7 +310,7 @@ async fn check_browse(rig: &Rig, parts: &[Part], dice: &mut Roll) {
             )
         })
         .collect();
-    let page = rig.api().list_messages(query.clone().into()).await.unwrap().value.page;
+    let page = rig.api().list_messages(query.clone().into()).await.unwrap().value;
     let found: Vec<_> = page
         .rows
         .iter()

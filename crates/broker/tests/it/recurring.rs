@@ -1,11 +1,8 @@
 //! Recurring timers, one plan at a time.
 
-use queen_broker::api::{CallError, LimitScope, QueueChange, TimerChange};
-use queen_broker::cycle::{Command, PreparedTransaction, TimerChanges};
-use queen_model::{
-    DeliveryLimits, EXTENSION_VERSION, Effect, Entry, KINDS_VERSION, OptionChanges, Refusal,
-    TimerSchedule,
-};
+use queen_broker::api::{LimitScope, QueueChange, TimerChange};
+use queen_broker::cycle::{Command, TimerChanges};
+use queen_model::{DeliveryLimits, Effect, Entry, KINDS_VERSION, OptionChanges, TimerSchedule};
 use queen_record::ids::Micros;
 use tokio::sync::oneshot::channel;
 
@@ -22,9 +19,9 @@ fn register(payload: &str) -> Command {
     Command::Timers(TimerChanges::new(T, vec![every_minute(payload)], None), channel().0)
 }
 
-fn leader(others_read: u32) -> Member {
+fn leader() -> Member {
     let mut member = Member::new();
-    member.cycle.others_read(others_read);
+    member.cycle.others_read(KINDS_VERSION);
     let entry = member.plan(1, Command::Progress).0.unwrap();
     member.apply(&entry, true);
     member
@@ -35,28 +32,8 @@ fn appends(entry: &Entry) -> usize {
 }
 
 #[test]
-fn a_schedule_is_refused_while_a_member_cannot_read_it() {
-    let mut member = leader(EXTENSION_VERSION - 1);
-    let refused = CallError::from(Refusal::cluster_version("cron"));
-    let changes = vec![timer("plain", SECOND, "1"), every_minute("1")];
-
-    let (reply, mut answer) = channel();
-    let command = Command::Timers(TimerChanges::new(T, changes.clone(), None), reply);
-    assert!(member.plan(2, command).0.is_none());
-    member.cycle.release();
-    assert_eq!(answer.try_recv().unwrap().unwrap_err(), refused);
-
-    let (mut transaction, (reply, mut answer)) =
-        (PreparedTransaction::new(T, Vec::new()), channel());
-    transaction.timers = changes;
-    assert!(member.plan(3, Command::Transaction(Box::new(transaction), reply)).0.is_none());
-    member.cycle.release();
-    assert_eq!(answer.try_recv().unwrap().unwrap_err(), refused);
-}
-
-#[test]
 fn registrations_in_flight_neither_delay_nor_repeat_an_occurrence() {
-    let mut member = leader(EXTENSION_VERSION);
+    let mut member = leader();
     let entry = member.plan(2, register("1")).0.unwrap();
     member.apply(&entry, true);
     // None of these is applied when the next is planned.
@@ -73,7 +50,7 @@ fn registrations_in_flight_neither_delay_nor_repeat_an_occurrence() {
 
 #[test]
 fn after_a_day_without_a_leader_a_timer_fires_once() {
-    let mut member = leader(EXTENSION_VERSION);
+    let mut member = leader();
     let entry = member.plan(2, register("1")).0.unwrap();
     member.apply(&entry, true);
     let entry = member.plan(86_430, Command::Progress).0.unwrap();
@@ -99,7 +76,7 @@ fn a_timer_that_waited_for_a_cap_still_fires_after_a_slow_commit() {
     let mut other = timer("other", 128 * SECOND, "1");
     other.op.queue = "full".to_owned();
     let other = Command::Timers(TimerChanges::new(T, vec![other], None), channel().0);
-    let mut member = leader(KINDS_VERSION);
+    let mut member = leader();
     let commands = [other, create("q"), create("full"), cap("q", 0), cap("full", 0), register("1")];
     for (seconds, command) in (2..).zip(commands) {
         let entry = member.plan(seconds, command).0.unwrap();

@@ -54,11 +54,6 @@ impl<'a> EphemeralPushRequest<'a> {
         Ok(read)
     }
 
-    pub(super) fn has_headers(&self) -> bool {
-        let mut messages = self.messages.iter().flat_map(|messages| &messages.items);
-        messages.any(|Object(message)| message.headers.as_ref().is_some_and(|it| !it.0.is_empty()))
-    }
-
     /// The payloads, each with its headers.
     pub(super) fn payloads(&self, limits: HeaderLimits) -> Result<Vec<Cow<'a, [u8]>>, ApiError> {
         let messages = self.messages.as_ref().map(|messages| &*messages.items).unwrap_or_default();

@@ -30,12 +30,6 @@ impl BinaryTransaction {
         body.starts_with(MAGIC)
     }
 
-    /// The JSON part of a binary transaction; `None` for any other body.
-    pub(crate) fn head_of(body: &[u8]) -> Option<&[u8]> {
-        let mut reader = Reader::new(body.strip_prefix(MAGIC)?.get(1..)?);
-        take_blob(&mut reader, "the JSON header").ok()
-    }
-
     pub(crate) fn read(body: &Bytes, limits: &mut GroupReader<'_>) -> Result<Self, ApiError> {
         let mut reader = Reader::new(body.get(MAGIC.len()..).unwrap_or_default());
         let flags = reader.u8().ok_or_else(|| bad("unexpected end of data before the flags"))?;

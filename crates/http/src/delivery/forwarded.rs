@@ -2,8 +2,7 @@
 //!
 //! The leader's response is delivered once the follower's socket has it. The follower therefore gives each send of a leasing
 //! request a random ID. If it does not pass the response on, it sends the leader a notice with that ID. The notice can overtake the
-//! grant, so the leader remembers both recent receipts and recent notices. A leader of an older release responds 404, and the
-//! lease expires.
+//! grant, so the leader remembers both recent receipts and recent notices.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError};

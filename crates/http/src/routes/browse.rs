@@ -4,8 +4,7 @@ use std::borrow::Cow;
 use std::ops::Not;
 
 use queen_api::{
-    Api, BrowseRequest, DamagedMessages, DeliveryStatus, Limited, MessageEntry, MessageList,
-    MessageQuery, escaped_len,
+    Api, BrowseRequest, DamagedMessages, Limited, MessageEntry, MessageQuery, escaped_len,
 };
 use queen_http_core::call::Call;
 use queen_http_core::error::Handled;
@@ -68,14 +67,14 @@ async fn list<A: Api>(call: &Call<'_, A>) -> Handled {
         partition: None,
         namespace: owned("namespace")?,
         task: owned("task")?,
-        status: None,
+        status,
         from: query.time("from")?,
         to: query.time("to")?,
         limit,
         offset,
     };
-    let Limited { value: MessageList { page, statuses, .. }, truncated } =
-        api.list_messages(BrowseRequest { query, status, scope }).await?;
+    let Limited { value: page, truncated } =
+        api.list_messages(BrowseRequest { query, scope }).await?;
     let damaged = page.damaged.iter().map(damaged_len).sum::<u64>();
     let bytes = page.rows.iter().map(json_len).sum::<u64>() + damaged + 256;
     let room = call.room(bytes).await?;
@@ -89,7 +88,7 @@ async fn list<A: Api>(call: &Call<'_, A>) -> Handled {
         error: &part.reason,
     });
     let response = MessagesResponse {
-        messages: page.rows.iter().zip(statuses).map(render).collect(),
+        messages: page.rows.iter().map(render).collect(),
         total: page.rows.len(),
         truncated,
         pagination: shared::pagination(limit, offset),
@@ -135,9 +134,7 @@ fn damaged_len(part: &DamagedMessages) -> u64 {
     256 + escaped_len(&*part.queue) + escaped_len(&part.partition) + escaped_len(&part.reason)
 }
 
-fn render(
-    (row, (status, queue_status)): (&MessageEntry, (DeliveryStatus, Option<DeliveryStatus>)),
-) -> ListedMessage<'_> {
+fn render(row: &MessageEntry) -> ListedMessage<'_> {
     let message = &row.message;
     ListedMessage {
         id: Id(message.id),
@@ -153,8 +150,8 @@ fn render(
         queue: &row.queue,
         partition: &row.partition,
         partition_id: Id(row.partition_uuid),
-        status: shared::shown_status(status),
-        queue_status: queue_status.map(shared::shown_status),
+        status: shared::shown_status(row.status),
+        queue_status: row.queue_status.map(shared::shown_status),
         bus_status: BusStatus { consumed_by: row.consumed_by, total_groups: row.groups },
         queue_path: format!("{}/{}", row.queue, row.partition),
         namespace: &row.labels.0,

@@ -124,7 +124,7 @@ async fn release<A: Api>(call: &Call<'_, A>, lease: String) -> Handled {
 /// Releases only the listed partitions, and counts neither a failure nor an attempt for them. The lease keeps its other partitions.
 /// Use it when the consumer stops while it cannot end a job in one of those.
 ///
-/// Partitions that the token may not consume are not released. A node of release 0.6 or earlier responds with 404, and releases nothing.
+/// Partitions that the token may not consume are not released.
 #[utoipa::path(
     post, path = "/api/v1/lease/{lease}/release-partitions", tag = "messages", operation_id = "ReleasePartitions",
     request_body = ReleasePartitionsRequest,

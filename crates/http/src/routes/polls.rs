@@ -3,13 +3,11 @@
 //! To the broker, an ended poll is one whose client has left: the call is dropped, which gives
 //! back any lease that it was being granted.
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use hyper::header::{HeaderName, HeaderValue};
 use hyper::http::request::Parts;
 use queen_api::{Api, PopRequest, PopTarget};
-use queen_groups::Gate;
 use queen_http_core::call::Call;
 use queen_http_core::error::{self, Answer, ApiError, Handled};
 use queen_http_core::query::Query;
@@ -23,11 +21,9 @@ use utoipa::ToSchema;
 
 use super::{pop, pop_keys};
 
-/// A header, because earlier releases warn about an unknown parameter.
+/// The ID by which a client can end its poll.
 pub(super) static POLL_ID: HeaderName = HeaderName::from_static("queen-poll-id");
 const CAN_END: HeaderName = HeaderName::from_static("queen-can-end-polls");
-/// The first cluster version in which every member has the route.
-const CLUSTER_VERSION: u32 = 11;
 /// How long after its timeout a poll with an ID responds at the latest.
 const OVERRUN_MAX: Duration = Duration::from_millis(1500);
 /// How long pops may still be answered when the node stops.
@@ -149,32 +145,6 @@ impl<'a> Name<'a> {
     }
 }
 
-/// Whether the cluster can end polls. Its version never decreases, so a yes is kept.
-#[derive(Debug, Default)]
-pub(crate) struct Support(AtomicBool);
-
-impl Support {
-    /// The terms of a request that arrives now.
-    pub(crate) fn terms<A: Api>(&self, gate: &Gate<A>, parts: &Parts, rules: &Rules) -> Terms {
-        let can_end = self.covers(gate, parts, rules);
-        Terms { can_end, deadline: can_end.then(|| deadline(parts)).flatten() }
-    }
-
-    /// Whether a request is a poll that can be ended, whichever member leads.
-    fn covers<A: Api>(&self, gate: &Gate<A>, parts: &Parts, rules: &Rules) -> bool {
-        if !(rules.leases && rules.long_poll.is_some() && parts.headers.contains_key(&POLL_ID)) {
-            return false;
-        }
-        let is_upgraded = |api: &A| api.health().catalogue >= CLUSTER_VERSION;
-        if !self.0.load(Ordering::Relaxed)
-            && gate.all().is_ok_and(|groups| groups.iter().all(|api| is_upgraded(api)))
-        {
-            self.0.store(true, Ordering::Relaxed);
-        }
-        self.0.load(Ordering::Relaxed)
-    }
-}
-
 /// What the node that receives a poll owes to its client.
 pub(crate) struct Terms {
     can_end: bool,
@@ -182,6 +152,13 @@ pub(crate) struct Terms {
 }
 
 impl Terms {
+    /// The terms of a request that arrives now.
+    pub(crate) fn of(parts: &Parts, rules: &Rules) -> Self {
+        let can_end =
+            rules.leases && rules.long_poll.is_some() && parts.headers.contains_key(&POLL_ID);
+        Self { can_end, deadline: can_end.then(|| deadline(parts)).flatten() }
+    }
+
     /// Completes when the poll must respond without messages.
     pub(crate) async fn cut_short(&self, stopping: impl Future<Output = ()>) {
         let stopped = async {

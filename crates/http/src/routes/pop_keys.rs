@@ -19,7 +19,7 @@ use super::lease::ReleaseResponse;
 use super::polls::{self, Kind, Name};
 use super::pop;
 
-/// A header, because earlier releases warn about an unknown parameter.
+/// The key by which a client can release a pop whose response it has lost.
 pub(super) static POP_KEY: HeaderName = HeaderName::from_static("queen-pop-key");
 
 routes! {

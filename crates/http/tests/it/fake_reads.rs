@@ -4,18 +4,16 @@ use std::sync::Mutex;
 
 use queen_api::{
     Bounds, BrowseRequest, BusyPartitions, CallError, Changed, ChangedQuery, ConsumerActivity,
-    DeadLetterQuery, DeadLetterRequest, DescribedMessage, FetchRequest, FetchedMessages,
-    GroupOnQueue, GroupSummary, KvNamespace, KvPage, KvQuery, KvRead, Label, LabelSummary,
-    LagReport, LagRequest, LaggingCursor, LetterOrigin, LetterRef, Limited, ListedLetters,
-    MessageEntries, MessageQuery, OffsetFound, OffsetQuery, Overview, PartitionLag, PartitionRef,
-    Position, QueryStateQuery, QueryStateRow, QuerySummary, QueueDepth, QueueDetail, QueueLiveness,
+    DeadLetterQuery, DeadLetterRequest, FetchRequest, FetchedMessages, GroupOnQueue, GroupSummary,
+    KvNamespace, KvPage, KvQuery, KvRead, Label, LabelSummary, LagReport, LagRequest,
+    LaggingCursor, LetterOrigin, LetterRef, Limited, ListedLetters, MessageList, MessageQuery,
+    MessageReport, OffsetFound, OffsetQuery, Overview, PartitionLag, PartitionRef, Position,
+    QueryStateQuery, QueryStateRow, QuerySummary, QueueDepth, QueueDetail, QueueLiveness,
     QueueSummary, QueueTally, QueueTotals, Reads, SearchHits, SearchRequest, StatePartitions,
-    StatePartitionsQuery, Stored, TimerDetail, TimerListing, TimerPage, TimerQuery, TraceNames,
-    TracePage, TraceQuery, WindowEnd,
+    StatePartitionsQuery, Stored, TimerPage, TimerQuery, TimerRow, TraceNames, TracePage,
+    TraceQuery, WindowEnd,
 };
-use queen_api::{
-    KeyPage, KeyQuery, MessageList, OutcomeQuery, QueueCounters, Selection, Uncompleted,
-};
+use queen_api::{KeyPage, KeyQuery, OutcomeQuery, QueueCounters, Selection, Uncompleted};
 use queen_model::{Partitions, QueueOptions};
 use queen_record::ids::{Micros, PartitionId, Tenant};
 
@@ -31,9 +29,9 @@ pub(crate) struct FakeReads {
     pub(crate) queue: Mutex<Option<QueueDetail>>,
     pub(crate) letters: Mutex<ListedLetters>,
     pub(crate) letter_queries: Mutex<Vec<DeadLetterQuery>>,
-    pub(crate) message: Mutex<Option<DescribedMessage>>,
+    pub(crate) message: Mutex<Option<MessageReport>>,
     pub(crate) messages: Mutex<Vec<(PartitionRef, String)>>,
-    pub(crate) page: Mutex<MessageEntries>,
+    pub(crate) page: Mutex<MessageList>,
     pub(crate) page_queries: Mutex<Vec<MessageQuery>>,
     pub(crate) depth: Mutex<Option<QueueDepth>>,
     pub(crate) depth_queries: Mutex<Vec<(String, Option<String>)>>,
@@ -83,7 +81,6 @@ impl Reads for Fake {
         [async] find_job(queen_api::JobQuery) -> Called<queen_api::JobPage> = Ok(queen_api::JobPage::default());
         [async] outcomes(Tenant, Vec<OutcomeQuery>) -> Called<Vec<Option<Uncompleted>>> = Ok(Vec::new());
         [] foreign_backups() -> u64 = 0;
-        [] is_version_refusal_temporary() -> bool = false;
         [] last_backup() -> Option<Micros> = None;
         [] count_fetched(Tenant, &str, u64) -> () = ();
         [] queue_counters() -> Vec<QueueCounters> = Vec::new();
@@ -120,14 +117,14 @@ impl Reads for Fake {
         Ok(self.reads.keys.lock().unwrap().clone().unwrap_or(none))
     }
 
-    async fn timer(&self, _: Tenant, queue: String, key: String) -> Called<Option<TimerDetail>> {
+    async fn timer(&self, _: Tenant, queue: String, key: String) -> Called<Option<TimerRow>> {
         self.reads.timer_queries.lock().unwrap().push((queue, key));
-        Ok(self.reads.timers.lock().unwrap().rows.first().cloned().map(Into::into))
+        Ok(self.reads.timers.lock().unwrap().rows.first().cloned())
     }
 
-    async fn list_timers(&self, query: TimerQuery) -> Called<TimerListing> {
+    async fn list_timers(&self, query: TimerQuery) -> Called<TimerPage> {
         self.reads.timer_queries.lock().unwrap().push((query.queue, format!("{:?}", query.after)));
-        Ok(self.reads.timers.lock().unwrap().clone().into())
+        Ok(self.reads.timers.lock().unwrap().clone())
     }
 
     async fn timer_count(&self, _: Tenant, queue: String, prefix: String) -> Called<u64> {
@@ -158,16 +155,16 @@ impl Reads for Fake {
         _: Tenant,
         partition: PartitionRef,
         transaction_id: String,
-    ) -> Called<Option<queen_api::MessageReport>> {
+    ) -> Called<Option<MessageReport>> {
         self.reads.messages.lock().unwrap().push((partition, transaction_id));
-        Ok(self.reads.message.lock().unwrap().clone().map(Into::into))
+        Ok(self.reads.message.lock().unwrap().clone())
     }
 
     async fn list_messages(&self, request: BrowseRequest) -> Called<Limited<MessageList>> {
-        let mut query = MessageQuery { status: request.status.map(Into::into), ..request.query };
+        let mut query = request.query;
         narrow(&mut query.partition, request.scope);
         self.reads.page_queries.lock().unwrap().push(query);
-        Ok(Limited::whole(self.reads.page.lock().unwrap().clone().into()))
+        Ok(Limited::whole(self.reads.page.lock().unwrap().clone()))
     }
 
     async fn query_state(&self, query: QueryStateQuery) -> Called<Option<Vec<QueryStateRow>>> {

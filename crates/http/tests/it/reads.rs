@@ -2,8 +2,9 @@
 
 use bytes::Bytes;
 use queen_api::{
-    Counts, DescribedMessage, ListedLetter, ListedLetters, MessageGroup, MessageStatus,
-    PartitionRef, PartitionSummary, QUEUE_MODE, QueueDetail, QueueSummary,
+    Counts, DeliveryStatus, DescribedMessage, GroupReport, ListedLetter, ListedLetters,
+    MessageGroup, MessageReport, PartitionRef, PartitionSummary, QUEUE_MODE, QueueDetail,
+    QueueSummary,
 };
 use queen_model::QueueOptions;
 use queen_record::ids::{Micros, PartitionId};
@@ -134,18 +135,20 @@ async fn a_message_with_its_groups() {
     let message = message(1, "t/1", "null");
     let group =
         MessageGroup { name: QUEUE_MODE.into(), committed: 1, consumed: true, lease_expires: None };
-    *node.fake.reads.message.lock().unwrap() = Some(DescribedMessage {
+    let status = DeliveryStatus::Completed;
+    let groups = vec![GroupReport::new(group.clone(), message.offset, status)];
+    let detail = DescribedMessage {
         message,
         encrypted: true,
         partition_uuid: ID,
         partition: "p".into(),
         queue: "q".into(),
         options: QueueOptions::configured(),
-        status: MessageStatus::Completed,
         error: None,
         retries: 0,
         groups: vec![group],
-    });
+    };
+    *node.fake.reads.message.lock().unwrap() = Some(MessageReport { detail, status, groups });
     let answer = node.get(path).await.json();
     assert_eq!(
         answer["consumerGroups"],

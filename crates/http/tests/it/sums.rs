@@ -1,8 +1,8 @@
 //! What is left to do, sums over queues, and the message list.
 
 use queen_api::{
-    Backlog, BusyPartition, BusyPartitions, ConsumeMode, Counts, DamagedMessages, LabelSummary,
-    MessageEntries, MessageEntry, MessageStatus, Overview, QueueDepth, Spread, StoredMessage,
+    Backlog, BusyPartition, BusyPartitions, ConsumeMode, Counts, DamagedMessages, DeliveryStatus,
+    LabelSummary, MessageEntry, MessageList, Overview, QueueDepth, Spread, StoredMessage,
 };
 use queen_record::ids::{EntryIndex, Micros, TxHash};
 use serde_json::json;
@@ -120,7 +120,7 @@ async fn the_message_list() {
         priority: -1,
         partition: "p".into(),
         partition_uuid: ID,
-        status: MessageStatus::Processing,
+        status: DeliveryStatus::Processing,
         queue_status: None,
         consumed_by: 1,
         groups: 2,
@@ -134,11 +134,8 @@ async fn the_message_list() {
         left_out: 1,
         reason: "byte 7".into(),
     }];
-    *node.fake.reads.page.lock().unwrap() = MessageEntries {
-        rows: vec![row],
-        damaged,
-        mode: ConsumeMode { queue_mode: true, groups: 2 },
-    };
+    *node.fake.reads.page.lock().unwrap() =
+        MessageList { rows: vec![row], damaged, mode: ConsumeMode { queue_mode: true, groups: 2 } };
     let path = "/api/v1/messages?queue=q&partition=&status=dead_letter&limit=5000&offset=-3\
                 &from=2026-10-02&namespace=n";
     assert_eq!(
@@ -157,7 +154,7 @@ async fn the_message_list() {
     );
     let query = node.fake.reads.page_queries.lock().unwrap().pop().unwrap();
     assert_eq!((query.queue.as_deref(), query.partition, query.task), (Some("q"), None, None));
-    assert_eq!(query.status, Some(MessageStatus::DeadLetter));
+    assert_eq!(query.status, Some(DeliveryStatus::DeadLetter));
     assert_eq!((query.from, query.to), (Some(Micros(1_790_899_200_000_000)), None));
     assert_eq!((query.limit, query.offset, query.namespace.as_deref()), (1000, 0, Some("n")));
     node.get("/api/v1/messages").await;

@@ -6,7 +6,7 @@ use super::trio::{Trio, eventually};
 use crate::client::call_at;
 
 #[test]
-fn newer_features_get_503_until_a_new_cluster_has_set_its_version() {
+fn requests_get_503_until_a_new_cluster_has_set_its_version() {
     let item = json!({"queue": "q", "payload": 1});
     let keyed = json!({"idempotencyKey": "k", "operations": [{"type": "push", "items": [item]}]});
     let cron = json!([{"op": "schedule", "queue": "q", "timerKey": "k", "payload": "MQ==",

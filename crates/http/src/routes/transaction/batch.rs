@@ -180,11 +180,9 @@ async fn commit<A: Api>(
     (body, member): (&Bytes, RequestMember),
     pop_group: Option<&str>,
 ) -> Handled {
-    let is_temporary =
-        || call.groups().is_ok_and(|all| all.iter().any(|api| api.is_version_refusal_temporary()));
     let response = super::run_as(call, body, pop_group, Some(member))
         .await
-        .map_err(|error| error.or_version_pending(is_temporary).with_reason_as_code())?;
+        .map_err(ApiError::with_reason_as_code)?;
     if response.body().size_hint().lower() > FREE_BYTES {
         return Ok(response);
     }
