@@ -158,6 +158,5 @@ mod tests {
         assert_eq!(CallError::memory_pressure().kind(), MemoryPressure);
         assert_eq!(CallError::NotServing(format!("queue {STANDBY}")).kind(), Other);
         assert_eq!(IdempotencyKey::reused().kind(), Refused(RefusalKind::IdempotencyKeyReused));
-        assert_eq!(IdempotencyKey::unsupported().kind(), Refused(RefusalKind::ClusterVersion));
     }
 }

@@ -188,18 +188,4 @@ pub struct QueueDefinition {
     pub options: QueueOptions,
     /// Its further options.
     pub retry: queen_model::RetryOptions,
-    /// The cluster version at the time of the read.
-    pub cluster_version: u32,
-}
-
-impl QueueDefinition {
-    /// The arguments are the fields of the same names.
-    pub fn new(
-        (id, created): (Uuid, Micros),
-        options: QueueOptions,
-        retry: queen_model::RetryOptions,
-        cluster_version: u32,
-    ) -> Self {
-        Self { id, created, options, retry, cluster_version }
-    }
 }

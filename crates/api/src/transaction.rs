@@ -61,11 +61,6 @@ impl IdempotencyKey {
     pub fn reused() -> CallError {
         Refusal::idempotency_key_reused().into()
     }
-
-    /// The refusal of a key below [`Self::CLUSTER_VERSION`].
-    pub fn unsupported() -> CallError {
-        Refusal::cluster_version("idempotencyKey").into()
-    }
 }
 
 impl<'a> Transaction<'a> {

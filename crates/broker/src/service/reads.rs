@@ -344,11 +344,12 @@ impl Reads for Broker {
     fn queue_definition(&self, tenant: Tenant, queue: &str) -> Option<queen_api::QueueDefinition> {
         let state = self.shared.data.state.read();
         let queue = state.queue(tenant, queue)?;
-        let (identity, options) = ((queue.id, queue.created), queue.options.clone());
-        // A single node raises its version with its next write.
-        let is_alone = self.shared.node.lifecycle.cluster.get().is_none();
-        let version = if is_alone { state.reads() } else { state.catalogue() };
-        Some(queen_api::QueueDefinition::new(identity, options, queue.retry, version))
+        Some(queen_api::QueueDefinition {
+            id: queue.id,
+            created: queue.created,
+            options: queue.options.clone(),
+            retry: queue.retry,
+        })
     }
 
     fn queue_names(&self, tenant: Tenant, ids: &BTreeSet<Uuid>) -> BTreeMap<Uuid, String> {
