@@ -8,14 +8,10 @@ mod prepared;
 mod pushes;
 mod room;
 
-use queen_api::{
-    AckDone, CallError, IdempotencyKey, PositionSet, QueryCycle, RequestMember, Rollback,
-    RollbackReason, TransactionStep,
-};
+use queen_api::{AckDone, CallError, PositionSet, Rollback, RollbackReason, TransactionStep};
 use queen_lookup::{Known, Lookup, LookupError};
 use queen_model::OpenTransactionId;
 use queen_ops::kv::{KvAction, KvOp};
-use queen_ops::timer::TimerChange;
 use queen_planner::consume::{AckFacts, BundleStep, BundleVerdict, GroupAcks, ItemResult, Passes};
 use queen_planner_ingest::catalog::{Catalog, GroupTerms};
 use queen_planner_ingest::draft::Draft;
@@ -23,17 +19,17 @@ use queen_planner_ingest::kv;
 use queen_planner_ingest::limits::{check_names, check_note};
 use queen_planner_ingest::overlay::Original;
 use queen_planner_ingest::push::{PushFacts, PushPart};
-use queen_record::ids::{Micros, Offset, PartitionId, Tenant};
+use queen_record::ids::{Offset, PartitionId, Tenant};
 use queen_state::QUEUE_MODE;
 use queen_state::State;
 
 use super::acks::{self, AckFact, AckGroup};
 use super::pops::start_of;
-use super::requests::{Arrival, RequestId};
+use super::requests::Arrival;
 use super::transaction_outcome::{TransactionOutcome, of_refusal};
 use super::{
-    Context, Ready, ReplayedLetter, Reply, Table, flags, idempotency, open_transactions, outcome,
-    replay, streams, timers,
+    Context, Ready, Reply, Table, flags, idempotency, open_transactions, outcome, replay, streams,
+    timers,
 };
 pub use prepared::PreparedTransaction;
 pub use room::Writes;
@@ -51,27 +47,13 @@ pub(super) struct Transactions(Table<u64, PendingTransaction>);
 
 /// A transaction that is not answered yet.
 struct PendingTransaction {
-    is_own: bool,
-    tenant: Tenant,
+    /// Its `acks` have moved to `groups`, and its `parts` to `parts`.
+    prepared: PreparedTransaction,
     ack_count: usize,
     groups: Vec<(AckGroup, AckFacts)>,
     parts: Vec<(PushPart, PushFacts)>,
-    positions: Vec<PositionSet>,
     /// Where the messages of the request's other transactions are, for some positions.
     position_facts: Table<usize, AckFacts>,
-    kv: Vec<KvOp>,
-    timers: Vec<TimerChange>,
-    cycle: Option<QueryCycle>,
-    letters: Vec<ReplayedLetter>,
-    copies: Vec<(u32, u32)>,
-    request: Option<RequestId>,
-    idempotency: Option<(IdempotencyKey, u64)>,
-    step: Option<(OpenTransactionId, TransactionStep)>,
-    positions_may_pass_end: bool,
-    links: Vec<(u32, u32)>,
-    flush_group: Option<String>,
-    flush_read_at: Option<Micros>,
-    member: Option<RequestMember>,
     admission: Admission,
     /// Answers of the log that are still to come.
     open: usize,
@@ -83,14 +65,20 @@ struct PendingTransaction {
 impl PendingTransaction {
     fn has_writes(&self) -> bool {
         let changes_key = |op: &KvOp| op.is_write() && !matches!(op.action, KvAction::Check { .. });
-        !(self.parts.is_empty() && self.timers.is_empty() && self.positions.is_empty())
-            || self.cycle.is_some()
-            || self.kv.iter().any(changes_key)
+        !(self.parts.is_empty()
+            && self.prepared.timers.is_empty()
+            && self.prepared.positions.is_empty())
+            || self.prepared.cycle.is_some()
+            || self.prepared.kv.iter().any(changes_key)
     }
 
     /// The open transaction that its pushes and positions are added to.
     fn adds_to(&self) -> Option<OpenTransactionId> {
-        self.step.as_ref().filter(|(_, step)| *step == TransactionStep::Add).map(|(id, _)| *id)
+        self.prepared
+            .step
+            .as_ref()
+            .filter(|(_, step)| *step == TransactionStep::Add)
+            .map(|(id, _)| *id)
     }
 }
 
@@ -124,34 +112,12 @@ impl Transactions {
         cx: &mut Context,
         state: &State,
         draft: &mut Draft<'_>,
-        transaction: PreparedTransaction,
+        mut prepared: PreparedTransaction,
         reply: Reply<TransactionOutcome>,
     ) {
-        let PreparedTransaction {
-            is_own,
-            tenant,
-            acks,
-            parts,
-            positions,
-            kv,
-            timers,
-            cycle,
-            letters,
-            copies,
-            request,
-            idempotency,
-            step,
-            positions_may_pass_end,
-            links,
-            flush_group,
-            flush_read_at,
-            rollback,
-            member,
-            writes,
-        } = transaction;
         // A key is remembered for longer than a request, and by every leader.
-        let request = request.filter(|_| idempotency.is_none());
-        match cx.requests.arrives(request) {
+        prepared.request = prepared.request.filter(|_| prepared.idempotency.is_none());
+        match cx.requests.arrives(prepared.request) {
             Arrival::New => {}
             Arrival::Unsure(error) => return answer_transaction(cx, draft, reply, Err(error)),
             Arrival::Done(done) => {
@@ -160,45 +126,34 @@ impl Transactions {
                 return answer_transaction(cx, draft, reply, answer);
             }
         }
+        let acks = std::mem::take(&mut prepared.acks);
         let ack_count = acks.len();
         let acks = acks.into_iter().map(|ack| (Some(ack.group), ack.item));
-        let (groups, strays) = acks::group_items(tenant, acks);
+        let (groups, strays) = acks::group_items(prepared.tenant, acks);
         let stray = || rolled_back(RollbackReason::BadRequest, acks::NO_PARTITION_ID);
-        if let Some(outcome) = rollback
+        if let Some(outcome) = prepared
+            .rollback
+            .take()
             .map(TransactionOutcome::RolledBack)
             .or_else(|| (!strays.is_empty()).then(stray))
         {
             // What a committed transaction names may have been deleted since.
             if let Some(answer) =
-                idempotency.and_then(|key| idempotency::check_key(cx, state, draft, key))
+                prepared.idempotency.and_then(|key| idempotency::check_key(cx, state, draft, key))
             {
                 return answer_transaction(cx, draft, reply, answer);
             }
-            cx.requests.ended(request);
+            cx.requests.ended(prepared.request);
             return answer_transaction(cx, draft, reply, Ok(outcome));
         }
+        let parts = std::mem::take(&mut prepared.parts);
         let pending = PendingTransaction {
-            is_own,
-            tenant,
             ack_count,
             groups: groups.into_iter().map(|group| (group, AckFacts::default())).collect(),
             parts: parts.into_iter().map(|part| (part, PushFacts::default())).collect(),
-            positions,
             position_facts: Table::default(),
-            kv,
-            timers,
-            cycle,
-            letters,
-            copies,
-            request,
-            idempotency,
-            step,
-            positions_may_pass_end,
-            links,
-            flush_group,
-            flush_read_at,
-            member,
-            admission: Admission::new(writes),
+            admission: Admission::new(prepared.writes),
+            prepared,
             open: 0,
             asked_at: None,
             failed: None,
@@ -217,22 +172,30 @@ impl Transactions {
         mut pending: PendingTransaction,
     ) {
         // Checked again after each lookup, because a duplicate may have committed meanwhile.
-        if let Some(answer) =
-            pending.idempotency.and_then(|key| idempotency::check_key(cx, state, draft, key))
+        if let Some(answer) = pending
+            .prepared
+            .idempotency
+            .and_then(|key| idempotency::check_key(cx, state, draft, key))
         {
             cx.decided(pending.asked_at);
             return answer_transaction(cx, draft, pending.reply, answer);
         }
         // Here, as something may be switched off while the log is asked.
-        let allowed = flags::check_keys(cx, pending.tenant, &pending.kv)
-            .and(flags::check_timers(cx, &pending.timers))
+        let allowed = flags::check_keys(cx, pending.prepared.tenant, &pending.prepared.kv)
+            .and(flags::check_timers(cx, &pending.prepared.timers))
             .and_then(|()| {
-                timers::resolve_timers(cx, state, draft.now(), pending.tenant, &mut pending.timers)
+                timers::resolve_timers(
+                    cx,
+                    state,
+                    draft.now(),
+                    pending.prepared.tenant,
+                    &mut pending.prepared.timers,
+                )
             });
         if let Err(disabled) = allowed
-            && !pending.is_own
+            && !pending.prepared.is_own
         {
-            cx.requests.ended(pending.request);
+            cx.requests.ended(pending.prepared.request);
             cx.decided(pending.asked_at);
             return answer_transaction(cx, draft, pending.reply, Err(disabled));
         }
@@ -250,15 +213,18 @@ impl Transactions {
                 return;
             }
             Judged::NoRoom => {
-                cx.requests.ended(pending.request);
+                cx.requests.ended(pending.prepared.request);
                 cx.decided(pending.asked_at);
                 return answer_transaction(cx, draft, pending.reply, Err(CallError::StorageFull));
             }
             Judged::Ends(outcome) => outcome,
             Judged::Holds(acks, steps, duplicates) => {
-                if pending.idempotency.is_some() {
-                    timer_scopes =
-                        idempotency::timer_scopes(state, pending.tenant, &pending.timers);
+                if pending.prepared.idempotency.is_some() {
+                    timer_scopes = idempotency::timer_scopes(
+                        state,
+                        pending.prepared.tenant,
+                        &pending.prepared.timers,
+                    );
                 }
                 carry_out_transaction(cx, state, draft, &mut pending, (&acks, steps), &duplicates)
             }
@@ -266,15 +232,15 @@ impl Transactions {
         if let TransactionOutcome::Committed { acks, parts, kv, timers, cycle } = &outcome {
             let encode =
                 |timers| outcome::of_transaction((acks, parts), kv, timers, cycle.as_deref());
-            if let Some((key, _)) = pending.idempotency {
+            if let Some((key, _)) = pending.prepared.idempotency {
                 let timers =
                     idempotency::store_timer_ids(cx, state, draft, key, (timers, timer_scopes));
                 idempotency::store_outcome(cx, state, draft, key, &encode(&timers));
-            } else if let Some(request) = pending.request {
+            } else if let Some(request) = pending.prepared.request {
                 draft.remember(request.id, encode(timers));
             }
         } else {
-            cx.requests.ended(pending.request);
+            cx.requests.ended(pending.prepared.request);
         }
         cx.decided(pending.asked_at);
         answer_transaction(cx, draft, pending.reply, Ok(outcome));
@@ -309,7 +275,7 @@ impl Transactions {
         if pending.open > 0 {
             self.0.insert(ticket, pending);
         } else if let Some(error) = pending.failed.take() {
-            cx.requests.ended(pending.request);
+            cx.requests.ended(pending.prepared.request);
             cx.decided(pending.asked_at);
             answer_transaction(cx, draft, pending.reply, Err(error));
         } else {
@@ -343,31 +309,32 @@ fn judge_transaction(
     ticket: u64,
     pending: &mut PendingTransaction,
 ) -> Judged {
+    let prepared = &pending.prepared;
     if let Err(outcome) = replay::judge_letters(
         cx,
         state,
-        (pending.tenant, &pending.letters),
-        &pending.copies,
+        (prepared.tenant, &prepared.letters),
+        &prepared.copies,
         &pending.parts,
     ) {
         return Judged::Ends(outcome);
     }
-    let counted = pending.cycle.as_ref().map(|cycle| {
-        let own = (cycle, pending.flush_group.as_deref(), pending.flush_read_at);
-        let judged = streams::judge_cycle(cx, state, draft.now(), pending.tenant, own);
+    let counted = prepared.cycle.as_ref().map(|cycle| {
+        let own = (cycle, prepared.flush_group.as_deref(), prepared.flush_read_at);
+        let judged = streams::judge_cycle(cx, state, draft.now(), prepared.tenant, own);
         judged.map(|judged| judged.moved().map(|(group, next)| ((cycle.partition, group), next)))
     });
     let counted = match counted.transpose() {
         Ok(counted) => counted.flatten(),
         Err(outcome) => return Judged::Ends(outcome),
     };
-    if let Some(step) = &pending.step
+    if let Some(step) = &prepared.step
         && let Err(refusal) = open_transactions::judge_step(
             cx,
             state,
-            (pending.tenant, draft.now()),
+            (prepared.tenant, draft.now()),
             step,
-            &pending.positions,
+            &prepared.positions,
         )
     {
         return Judged::Ends(TransactionOutcome::RolledBack(of_refusal(&refusal)));
@@ -381,7 +348,7 @@ fn judge_transaction(
     match cx.engine.judge_transaction(state, draft.now(), &acks) {
         BundleVerdict::Holds(found) => {
             steps = found;
-            if let Some(member) = &pending.member {
+            if let Some(member) = &pending.prepared.member {
                 let own = (ticket, &*pending, member);
                 match order::judge(cx, (state, draft.now()), own, (&acks, &steps)) {
                     Ok(needed) => lookups = needed,
@@ -432,13 +399,15 @@ fn judge_transaction(
     if !lookups.is_empty() {
         return Judged::NeedLog(lookups);
     }
-    if let Err(refused) = kv::judge(state, &cx.kv, draft, pending.tenant, &pending.kv) {
+    if let Err(refused) =
+        kv::judge(state, &cx.kv, draft, pending.prepared.tenant, &pending.prepared.kv)
+    {
         return Judged::Ends(TransactionOutcome::KeyRefused(refused));
     }
     if pending.admission.repeats_writes(&steps) {
         return Judged::NoRoom;
     }
-    match pending.admission.take_room(cx, state, pending.tenant, ticket, passes) {
+    match pending.admission.take_room(cx, state, pending.prepared.tenant, ticket, passes) {
         Room::Taken => Judged::Holds(acks, steps, duplicates),
         Room::Lacking => Judged::NoRoom,
         Room::NeedLog(reads) => Judged::NeedLog(reads),
@@ -454,7 +423,7 @@ fn bundle_acks(
     let mut acks = Vec::with_capacity(pending.groups.len());
     for (group, facts) in &pending.groups {
         let partition = group.call.partition;
-        let found = cx.queue_of_partition(state, pending.tenant, partition);
+        let found = cx.queue_of_partition(state, pending.prepared.tenant, partition);
         let Some((queue, view)) = found else {
             let error =
                 format!("transaction rolled back: no partition {partition}, so no lease on it");
@@ -462,7 +431,7 @@ fn bundle_acks(
         };
         let name = group.name.as_deref().unwrap_or(QUEUE_MODE);
         check_names(queue, name).map_err(|refusal| of_refusal(&refusal))?;
-        let id = cx.engine.group(pending.tenant, queue, name);
+        let id = cx.engine.group(pending.prepared.tenant, queue, name);
         if let Some(error) = acks::wrong_group(cx, state, (id, name), &group.call) {
             let error = format!("transaction rolled back: {error}");
             return Err(Rollback { reason: RollbackReason::RejectedAck, error });
@@ -478,10 +447,10 @@ fn judge_positions(
     state: &State,
     pending: &PendingTransaction,
 ) -> Result<(), Rollback> {
-    if pending.positions.is_empty() {
+    if pending.prepared.positions.is_empty() {
         return Ok(());
     }
-    let tenant = pending.tenant;
+    let tenant = pending.prepared.tenant;
     // What the transaction adds: messages per partition, and queues that may come to be with it.
     let mut more: Table<(&str, &str), usize> = Table::default();
     let mut pushed: Table<&str, ()> = Table::default();
@@ -489,7 +458,7 @@ fn judge_positions(
         *more.entry((&*part.queue, &*part.partition)).or_default() += part.items.len();
         pushed.insert(&*part.queue, ());
     }
-    for position in &pending.positions {
+    for position in &pending.prepared.positions {
         check_names(&position.queue, &position.group).map_err(|refusal| of_refusal(&refusal))?;
         check_names(&position.queue, &position.partition)
             .map_err(|refusal| of_refusal(&refusal))?;
@@ -512,7 +481,7 @@ fn judge_positions(
         let more = more.get(&(&*position.queue, &*position.partition)).copied().unwrap_or(0);
         let end = u64::try_from(tip + 1).unwrap_or(0) + more as u64;
         if let Some(offset) = position.offset.filter(|offset| offset.0 > end)
-            && !pending.positions_may_pass_end
+            && !pending.prepared.positions_may_pass_end
         {
             let error = format!(
                 "transaction rolled back: position {offset} is beyond the end of partition {:?}, {end}",
@@ -535,15 +504,15 @@ fn carry_out_transaction(
     if pending.has_writes() {
         steps.iter_mut().for_each(BundleStep::note_writes);
     }
-    let (tenant, ops) = (pending.tenant, std::mem::take(&mut pending.kv));
+    let (tenant, ops) = (pending.prepared.tenant, std::mem::take(&mut pending.prepared.kv));
     // First, while nothing is changed: what was judged a moment ago is judged the same.
-    let judged = pending.cycle.take().map(|cycle| {
+    let judged = pending.prepared.cycle.take().map(|cycle| {
         let judged = streams::judge_cycle(
             cx,
             state,
             draft.now(),
             tenant,
-            (&cycle, pending.flush_group.as_deref(), pending.flush_read_at),
+            (&cycle, pending.prepared.flush_group.as_deref(), pending.prepared.flush_read_at),
         );
         judged.map(|judged| (cycle, judged))
     });
@@ -561,9 +530,14 @@ fn carry_out_transaction(
     for ((group, _), results) in pending.groups.iter().zip(&settled) {
         acks::put_done(&mut done, &group.items, results);
     }
-    let mut letters = std::mem::take(&mut pending.letters);
-    let copies =
-        replay::plan_copies(cx, state, (tenant, &mut letters), &pending.copies, &mut pending.parts);
+    let mut letters = std::mem::take(&mut pending.prepared.letters);
+    let copies = replay::plan_copies(
+        cx,
+        state,
+        (tenant, &mut letters),
+        &pending.prepared.copies,
+        &mut pending.parts,
+    );
     let mut parts = Vec::with_capacity(pending.parts.len());
     for (at, (part, _)) in (0_u32..).zip(&pending.parts) {
         let stored = duplicates.get(at as usize).map_or_else(|| copies.stored(at), Vec::as_slice);
@@ -574,15 +548,15 @@ fn carry_out_transaction(
         }
         parts.push(verdicts);
     }
-    let mut positions = std::mem::take(&mut pending.positions);
-    if let Some(step) = pending.step.take() {
+    let mut positions = std::mem::take(&mut pending.prepared.positions);
+    if let Some(step) = pending.prepared.step.take() {
         positions = open_transactions::carry_out_step(cx, state, draft, (tenant, step), positions);
     }
     for position in positions {
-        set_position(cx, state, draft, pending.tenant, position);
+        set_position(cx, state, draft, pending.prepared.tenant, position);
     }
     replay::move_letters(cx, state, draft, (tenant, letters), (copies, &parts), &pending.parts);
-    let timers = std::mem::take(&mut pending.timers);
+    let timers = std::mem::take(&mut pending.prepared.timers);
     let timers = timers::carry_out_timers(cx, state, draft, tenant, timers);
     TransactionOutcome::Committed { acks: done, parts, kv, timers, cycle }
 }

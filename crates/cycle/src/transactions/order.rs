@@ -45,7 +45,8 @@ pub(super) fn judge(
             _ if messages.is_none() && positions.is_none() => continue,
             None => Unsettled::before_first(step, None),
             Some(id) => {
-                let own = ((id, cx.engine.group(pending.tenant, queue, group)), step, facts);
+                let own =
+                    ((id, cx.engine.group(pending.prepared.tenant, queue, group)), step, facts);
                 match cx.engine.unsettled_before((state, now), own, messages.unwrap_or(&none)) {
                     Ok(found) => found,
                     Err(question) => {
@@ -90,8 +91,8 @@ fn cursors<'a>(
             decided: Some(step),
         })
     });
-    let by_positions = (acks.len()..).zip(&pending.positions).filter_map(|(at, set)| {
-        let (tenant, queue) = (pending.tenant, &*set.queue);
+    let by_positions = (acks.len()..).zip(&pending.prepared.positions).filter_map(|(at, set)| {
+        let (tenant, queue) = (pending.prepared.tenant, &*set.queue);
         let view = cx.overlay.queue(state, tenant, queue);
         Some(Moved {
             id: view.and_then(|it| cx.overlay.partition(state, tenant, queue, &it, &set.partition)),

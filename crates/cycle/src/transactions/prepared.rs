@@ -60,21 +60,19 @@ pub struct PreparedTransaction {
 impl PreparedTransaction {
     /// A transaction that only pushes.
     pub fn new(tenant: Tenant, parts: Vec<PushPart>) -> Self {
-        let (is_own, acks, positions, kv, timers, cycle, letters, copies, request, idempotency) =
-            Default::default();
         Self {
-            is_own,
+            is_own: false,
             tenant,
-            acks,
+            acks: Vec::new(),
             parts,
-            positions,
-            kv,
-            timers,
-            cycle,
-            letters,
-            copies,
-            request,
-            idempotency,
+            positions: Vec::new(),
+            kv: Vec::new(),
+            timers: Vec::new(),
+            cycle: None,
+            letters: Vec::new(),
+            copies: Vec::new(),
+            request: None,
+            idempotency: None,
             step: None,
             positions_may_pass_end: false,
             links: Vec::new(),

@@ -99,14 +99,14 @@ fn judge_after(
     let refused =
         |refusal: Refusal| Rejection::from(TransactionOutcome::RolledBack(of_refusal(&refusal)));
     let pushed: usize = pending.parts.iter().map(|(part, _)| part.bytes()).sum();
-    let kept = streams::bytes_of(pending.cycle.as_ref());
-    let bytes = pushed + kept + timers::bytes_of(&pending.timers);
+    let kept = streams::bytes_of(pending.prepared.cycle.as_ref());
+    let bytes = pushed + kept + timers::bytes_of(&pending.prepared.timers);
     let max = cx.limits.planning.command_bytes_max;
     if bytes > max {
         return Err(refused(Refusal::TooLarge { bytes, max }));
     }
     let (mut context, mut capped) = (cx.push_context(state), Ok(()));
-    if !pending.copies.is_empty() {
+    if !pending.prepared.copies.is_empty() {
         // A replay restores a backlog, so only the quota applies.
         let (mut earlier, mut parts) = (Earlier::ignoring_backlogs(), pending.parts.iter());
         let fits = parts.try_for_each(|(part, _)| context.check_caps(part, &[], &mut earlier));
@@ -114,9 +114,10 @@ fn judge_after(
     }
     for (at, (part, facts)) in pending.parts.iter().enumerate() {
         let is_link = |item| {
-            u32::try_from(at).is_ok_and(|at| pending.links.binary_search(&(at, item)).is_ok())
+            u32::try_from(at)
+                .is_ok_and(|at| pending.prepared.links.binary_search(&(at, item)).is_ok())
         };
-        let judged = if pending.links.is_empty() {
+        let judged = if pending.prepared.links.is_empty() {
             context.judge(draft.now(), part, facts)
         } else {
             links::judge(&context, draft.now(), (part, facts), is_link)
@@ -143,7 +144,7 @@ fn judge_after(
         if let Some((_, Some(original))) = repeated.next() {
             return Err(duplicate(part, *original).into());
         }
-        duplicates.extend((!pending.links.is_empty()).then_some(stored));
+        duplicates.extend((!pending.prepared.links.is_empty()).then_some(stored));
     }
     // A duplicate is reported first, because it shows that the transaction has committed before.
     if !lookups.is_empty() {
@@ -158,18 +159,18 @@ fn check_new_partitions(
     pending: &PendingTransaction,
     earlier: &mut Earlier,
 ) -> Result<(), Refusal> {
-    if pending.positions.is_empty() || context.overlay.caps().is_empty() {
+    if pending.prepared.positions.is_empty() || context.overlay.caps().is_empty() {
         return Ok(());
     }
-    let is_kafka = pending.positions_may_pass_end || pending.step.is_some();
+    let is_kafka = pending.prepared.positions_may_pass_end || pending.prepared.step.is_some();
     let earlier = if is_kafka { &mut Earlier::for_kafka_offsets() } else { earlier };
-    let positions = pending.positions.iter().filter(|set| set.offset.is_some());
+    let positions = pending.prepared.positions.iter().filter(|set| set.offset.is_some());
     let mut places: BTreeSet<_> = positions.map(|set| (&*set.queue, &*set.partition)).collect();
     for (part, _) in &pending.parts {
         places.remove(&(&*part.queue, &*part.partition));
     }
     places.into_iter().try_for_each(|(queue, partition)| {
-        context.check_partition((pending.tenant, queue, partition), earlier)
+        context.check_partition((pending.prepared.tenant, queue, partition), earlier)
     })
 }
 
