@@ -95,7 +95,7 @@ impl Hashes {
             return;
         }
         self.expires = Micros(now.0 + EVERY_US);
-        self.filter.expire_by_queue(state, self.window_min_s, now);
+        self.filter.expire(state, self.window_min_s, now);
     }
 
     /// Like [`Hashes::expire`], for a node that neither plans nor follows entries. The wall clock

@@ -26,9 +26,6 @@ pub(crate) struct Budget {
     has_changed: Condvar,
 }
 
-// The released `Reader` has this trait, which the locks do not implement.
-impl std::panic::RefUnwindSafe for Budget {}
-
 struct Books {
     bytes_max: u64,
     taken: u64,

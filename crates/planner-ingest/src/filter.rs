@@ -294,14 +294,9 @@ impl DuplicateFilter {
         self.generations().for_each(|generation| generation.probe(key, found));
     }
 
-    /// Drops generations whose newest hash is older than `keep_since`, and closes one that has been open since before
-    /// `close_before`, so that a quiet node's filter shrinks too.
-    pub fn expire(&mut self, keep_since: Micros, close_before: Micros) {
-        self.expire_with(&|_| Some((keep_since, close_before)));
-    }
-
-    /// Like [`DuplicateFilter::expire`], by the current window of each queue.
-    pub fn expire_by_queue(&mut self, state: &State, least: i64, now: Micros) {
+    /// Drops generations whose hashes are all older than the current window of their queues, and
+    /// closes one that has been open for a quarter of it, so that a quiet node's filter shrinks too.
+    pub fn expire(&mut self, state: &State, least: i64, now: Micros) {
         self.expire_with(&|owner| {
             let window_s = match owner {
                 Some(number) => window_s(&state.queue_by_number(number)?.options, least),
@@ -428,11 +423,11 @@ mod tests {
             filter.insert(PartitionId(1), tx_hash(&format!("t{n}")), at(n), time);
         }
         let before = filter.bytes();
-        filter.expire(Micros(59_999), Micros(0));
+        filter.expire_with(&|_| Some((Micros(59_999), Micros(0))));
         assert!(filter.bytes() < before);
         assert!(!probe(&filter, 1, tx_hash("t59999")).is_empty());
-        filter.expire(Micros(59_999), Micros(60_000));
-        filter.expire(Micros(70_000), Micros(0));
+        filter.expire_with(&|_| Some((Micros(59_999), Micros(60_000))));
+        filter.expire_with(&|_| Some((Micros(70_000), Micros(0))));
         assert!(probe(&filter, 1, tx_hash("t59999")).is_empty());
     }
 

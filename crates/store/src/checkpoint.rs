@@ -98,18 +98,6 @@ pub trait Checkpoint: Send {
     ///
     /// # Errors
     /// Something may be left under the name `to`. Poisons nothing.
-    fn copy_image_within(
-        &mut self,
-        to: &Path,
-        account: &Account,
-    ) -> Result<(&'static str, Claim), CopyError> {
-        self.copy_image_for(to, account, Purpose::Backup)
-    }
-
-    /// [`Checkpoint::copy_image_within`], which is for a backup, with a claim for any `purpose`.
-    ///
-    /// # Errors
-    /// Something may be left under the name `to`. Poisons nothing.
     fn copy_image_for(
         &mut self,
         to: &Path,
