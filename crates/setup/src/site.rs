@@ -13,7 +13,6 @@ use crate::token;
 
 /// An installation. While it is open, no other command can change or deploy its directory.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Site {
     /// The directory, as the user gave it.
     pub root: PathBuf,
@@ -38,7 +37,6 @@ pub struct Site {
 
 /// A host of a [`Site`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct SiteHost {
     /// Its node ID.
     pub id: u32,
@@ -117,7 +115,6 @@ impl Site {
 impl SiteHost {
     /// The files of its folder whose certificates or token have expired. One that cannot be read is
     /// not among them, because `install.sh` reports it.
-    #[doc(hidden)]
     pub fn expired_files(&self) -> Vec<&'static str> {
         let now_s = UNIX_EPOCH.elapsed().map_or(0, |time| time.as_secs());
         let ends =
