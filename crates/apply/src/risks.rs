@@ -1,7 +1,6 @@
 //! The changes to a queue's options that can lose or repeat messages.
 
-use std::time::Duration;
-
+use queen_time::span;
 use serde_json::{Map, Value};
 
 /// Options by their names in the API.
@@ -42,10 +41,6 @@ impl Options<'_> {
             && !self.is_on("dlqAfterMaxRetries")
             && self.0.get("onRetriesExhausted").is_none_or(|action| action != "hold")
     }
-}
-
-fn span(seconds: u64) -> humantime::FormattedDuration {
-    humantime::format_duration(Duration::from_secs(seconds))
 }
 
 /// Describes the messages that `changes` let expire by age, and that `current` would keep.

@@ -1,7 +1,6 @@
 //! The secrets and revocations, which a running node can replace.
 
 use std::collections::HashSet;
-use std::fmt::Write;
 
 use jsonwebtoken::DecodingKey;
 use sha2::{Digest, Sha256};
@@ -59,11 +58,7 @@ fn line_of(token: &Token<'_>) -> String {
 }
 
 fn line(kind: &str, text: &str) -> String {
-    Sha256::digest(text).iter().fold(format!("{kind} "), |mut line, byte| {
-        // Writing to a string cannot fail.
-        write!(line, "{byte:02x}").unwrap_or_default();
-        line
-    })
+    format!("{kind} {}", hex::encode(Sha256::digest(text)))
 }
 
 /// The credentials in use.

@@ -17,7 +17,6 @@ use serde::de::DeserializeOwned;
 use members::Members;
 pub use report::Report;
 use report::Severity;
-pub use shell::quoted;
 
 /// The body of a successful response, or why there is none.
 pub type Response = Result<Vec<u8>, String>;

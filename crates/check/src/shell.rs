@@ -1,5 +1,7 @@
 //! Commands that a user can paste into a shell.
 
+use queen_shell::quoted;
+
 use crate::Observed;
 
 impl Observed {
@@ -30,17 +32,4 @@ fn with_flags<'a>(words: &str, flags: impl Iterator<Item = &'a (&'static str, St
     flags.fold(format!("queen {words}"), |all, (flag, value)| {
         format!("{all} {flag}={}", quoted(value))
     })
-}
-
-/// A text as one word of a shell.
-pub fn quoted(text: &str) -> String {
-    if text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.,:/@".contains(&byte)) {
-        return text.to_owned();
-    }
-    if text.chars().all(|it| "'\"\\".contains(it) || it.escape_debug().len() == 1) {
-        return format!("'{}'", text.replace('\'', r"'\''"));
-    }
-    // A terminal would act on some of its characters, or not show them.
-    let bytes: Vec<_> = text.bytes().map(|byte| format!(r"\{byte:03o}")).collect();
-    format!("$'{}'", bytes.concat())
 }

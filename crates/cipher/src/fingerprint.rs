@@ -10,7 +10,6 @@
 //! It is written beside and renamed, so a crash leaves all of it or nothing, and it is durable before the node serves
 //! (X3). A directory without it has no envelope in it, unless somebody removed the file.
 
-use std::fmt::Write;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -151,12 +150,7 @@ fn read(disk: &dyn Disk, path: &Path) -> Result<Vec<u8>, FingerprintError> {
 }
 
 fn render(fingerprint: [u8; FINGERPRINT_LEN]) -> String {
-    let mut mark = String::new();
-    for byte in fingerprint {
-        // Writing into a string cannot fail.
-        write!(mark, "{byte:02x}").unwrap_or_default();
-    }
-    with_checksum(&mark)
+    with_checksum(&hex::encode(fingerprint))
 }
 
 fn with_checksum(mark: &str) -> String {

@@ -68,21 +68,14 @@ impl EncryptionKey {
         if text.len() != KEY_LEN * 2 {
             return Err(KeyTextError::Length(text.chars().count()));
         }
-        let digit = |byte: &u8| char::from(*byte).to_digit(16).and_then(|d| u8::try_from(d).ok());
         let mut key = [0; KEY_LEN];
-        for (byte, pair) in key.iter_mut().zip(text.as_bytes().chunks_exact(2)) {
-            let mut digits = pair.iter().map(digit);
-            let (Some(Some(high)), Some(Some(low))) = (digits.next(), digits.next()) else {
-                return Err(KeyTextError::Digits);
-            };
-            *byte = high << 4 | low;
-        }
+        hex::decode_to_slice(text, &mut key).map_err(|_| KeyTextError::Digits)?;
         Ok(Self(key))
     }
 
     /// The key's fingerprint in hex, to compare keys without revealing them.
     pub fn fingerprint_text(&self) -> String {
-        self.fingerprint().map(|byte| format!("{byte:02x}")).concat()
+        hex::encode(self.fingerprint())
     }
 
     /// A mark by which the key is known again, and from which it cannot be found: a part of its HMAC-SHA256.

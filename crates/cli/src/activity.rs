@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use queen_time::span;
 use serde::{Deserialize, Serialize};
 
 use crate::failure::Failure;
 use crate::names;
 use crate::node::{Call, Node, Reply};
-use crate::time::span;
 
 /// The latest poll of one group on one queue.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]

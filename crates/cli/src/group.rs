@@ -2,6 +2,7 @@
 
 use clap::Subcommand;
 use clap::builder::NonEmptyStringValueParser;
+use queen_time::span;
 use serde::Deserialize;
 use serde_json::json;
 
@@ -13,7 +14,7 @@ use crate::node::{Call, CallError, Connection, Node};
 use crate::output::{Output, print_line};
 use crate::table::Column::{Number, Text};
 use crate::table::{Table, or_dash};
-use crate::time::{Position, span};
+use crate::time::Position;
 use crate::{counted, lag, note};
 
 /// Lagging partitions that `group info` shows.

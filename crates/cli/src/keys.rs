@@ -1,7 +1,7 @@
 //! `queen keys`: the backlog of each key, and what holds it.
 
 use clap::builder::NonEmptyStringValueParser;
-use queen_check::quoted;
+use queen_shell::quoted;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
@@ -11,7 +11,7 @@ use crate::output::Output;
 use crate::scope::ScopeArgs;
 use crate::table::Column::{Number, Text};
 use crate::table::{Table, or_dash};
-use crate::{names, note, time};
+use crate::{names, note};
 
 /// The arguments of `queen keys`.
 #[derive(Debug, clap::Args)]
@@ -176,7 +176,7 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
         note("a queue has too many keys to list: all that are held or failing are included");
     }
     if page.stats_age > 0 {
-        note(&format!("the figures were counted {} ago", time::span(page.stats_age)));
+        note(&format!("the figures were counted {} ago", queen_time::span(page.stats_age)));
     }
     if page.total == 0 && args.search.is_none() && !names::is_limited(&node) {
         note("only a queue whose limits have a separator has keys: see `queen keys --help`");
@@ -205,8 +205,9 @@ fn table(rows: &[Row]) -> Table {
             Text("KEY").with(if row.key.is_empty() { "(empty)" } else { &row.key }),
             Text("GROUP").with(or_dash(row.consumer_group.as_ref())),
             Number("BACKLOG").with(row.backlog),
-            Number("WAIT")
-                .with(or_dash((row.backlog > 0).then(|| time::span(row.oldest_wait_seconds)))),
+            Number("WAIT").with(or_dash(
+                (row.backlog > 0).then(|| queen_time::span(row.oldest_wait_seconds)),
+            )),
             Number("WORKERS").with(or_dash(row.worker_share.map(percent))),
             Number("JOB").with(or_dash(row.job_seconds.map(job_time))),
             Text("LIMIT").with(row.limit()),

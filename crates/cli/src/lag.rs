@@ -123,7 +123,7 @@ pub(crate) fn fetch(node: &Node, call: &Call) -> Result<(Report, Table), Failure
             Text("GROUP").with(&row.consumer_group),
             Text("PARTITION").with(&row.partition),
             Number("LAG").with(row.lag),
-            Number("AGE").with(crate::table::or_dash(row.lag_seconds.map(time::span))),
+            Number("AGE").with(crate::table::or_dash(row.lag_seconds.map(queen_time::span))),
             Text("REASON").with(&row.reason),
             Text("EXPLANATION").with(row.explained()),
         ]

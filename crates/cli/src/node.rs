@@ -85,7 +85,7 @@ impl Connection {
     /// Adds those flags to a `queen` command, after its subcommands.
     pub(super) fn in_command(&self, command: &str) -> String {
         let flags = self.flags().into_iter();
-        let flags = flags.map(|(flag, value)| format!("{flag}={}", queen_check::quoted(&value)));
+        let flags = flags.map(|(flag, value)| format!("{flag}={}", queen_shell::quoted(&value)));
         let is_nested = matches!(command.split(' ').nth(1), Some("limits" | "cluster" | "standby"));
         let verbs = 2 + usize::from(is_nested);
         let mut words = command.splitn(verbs + 1, ' ').map(str::to_owned);

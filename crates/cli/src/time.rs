@@ -52,12 +52,6 @@ pub(crate) fn as_millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Formats seconds with their two largest units: `45s`, `3m 20s`, `2days 5h`.
-pub(crate) fn span(seconds: u64) -> String {
-    let text = humantime::format_duration(Duration::from_secs(seconds)).to_string();
-    text.split(' ').take(2).collect::<Vec<_>>().join(" ")
-}
-
 /// A time of a response, without its fraction.
 pub(crate) fn whole_seconds(time: &str) -> String {
     time.split_once('.').map_or_else(|| time.to_owned(), |(seconds, _)| format!("{seconds}Z"))
@@ -228,6 +222,5 @@ mod tests {
         assert!(seconds("1500ms").is_err() && millis("1500us").is_err());
         assert!(seconds("30").is_err() && positive_seconds("0s").is_err());
         assert!(millis_until("2001-01-01").unwrap_err().contains("in the past"));
-        assert_eq!(span(3725), "1h 2m");
     }
 }

@@ -3,6 +3,7 @@
 use std::process::ExitCode;
 
 use clap::builder::NonEmptyStringValueParser;
+use queen_time::span;
 use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
@@ -12,7 +13,6 @@ use crate::node::{Call, Connection, Node};
 use crate::output::{Output, print_line};
 use crate::table::Column::{Number, Text};
 use crate::table::{Table, or_dash};
-use crate::time::span;
 use crate::{counted, ended, escape, note};
 
 /// Commands about disk space and memory.
@@ -124,13 +124,8 @@ impl Part {
     }
 }
 
-#[expect(clippy::cast_precision_loss, reason = "it is rounded anyway")]
 pub(crate) fn size(bytes: u64) -> String {
-    let units = [(40, "TiB"), (30, "GiB"), (20, "MiB"), (10, "KiB")];
-    match units.into_iter().find(|(shift, _)| bytes >> shift > 0) {
-        Some((shift, unit)) => format!("{:.1} {unit}", bytes as f64 / (1_u64 << shift) as f64),
-        None => format!("{bytes} B"),
-    }
+    bytesize::ByteSize(bytes).display().iec().to_string()
 }
 
 fn usage(args: &UsageArgs) -> Result<(), Failure> {

@@ -6,6 +6,7 @@ use std::io::Read;
 use std::path::Path;
 
 use anyhow::{Context, anyhow, bail, ensure};
+use encoding_rs::{Encoding, UTF_8};
 use figment::providers::{Format, Toml};
 use figment::value::{Dict, Value};
 
@@ -132,14 +133,8 @@ pub fn read(path: &Path) -> anyhow::Result<String> {
     let mut bytes = Vec::new();
     let len = File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
     ensure!(len as u64 <= FILE_BYTES_MAX, "the file is larger than 1 MiB");
-    let text = match bytes.as_chunks() {
-        ([mark @ ([0xff, 0xfe] | [0xfe, 0xff]), pairs @ ..], []) => {
-            let units = pairs.iter().copied().map(u16::from_le_bytes);
-            let units = units.map(|unit| if mark[0] == 0xfe { unit.swap_bytes() } else { unit });
-            char::decode_utf16(units).collect::<Result<String, _>>().ok()
-        }
-        _ => String::from_utf8(bytes).ok(),
-    };
+    let encoding = Encoding::for_bom(&bytes).map_or(UTF_8, |(encoding, _)| encoding);
+    let text = encoding.decode_without_bom_handling_and_without_replacement(&bytes);
     let text = text.filter(|text| !text.contains('\0')).context("the file is not UTF-8 text")?;
     Ok(text.trim_start_matches('\u{feff}').to_owned())
 }

@@ -10,7 +10,7 @@ use queen_setup::{Site, SiteHost};
 use sha2::{Digest, Sha256};
 
 use crate::Deploy;
-use crate::ssh::{Script, quoted};
+use crate::ssh::Script;
 use crate::status::{Baseline, Changes, Status};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -43,7 +43,7 @@ fn read_script(site: &Site, host: &SiteHost) -> Result<String> {
         "{} is older than this command: run `queen init --out {} --upgrade`, which also upgrades \
          the program. If you have edited the script, move it out of the folder first",
         path.display(),
-        quoted(&site.root.to_string_lossy()),
+        queen_shell::quoted(&site.root.to_string_lossy()),
     );
     Ok(script)
 }
@@ -56,7 +56,7 @@ impl<'a> Installer<'a> {
             let path = host.folder.join("queen");
             let program =
                 fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
-            program_sum.extend(Sha256::digest(program).iter().map(|byte| format!("{byte:02x}")));
+            program_sum = hex::encode(Sha256::digest(program));
         }
         Ok(Self {
             host,
@@ -107,7 +107,7 @@ impl<'a> Installer<'a> {
 
     /// The host keeps `before` and its previous files until [`Self::confirm`] or [`Self::put_back`].
     pub(crate) fn install(&self, step: Step, before: &Baseline) -> Result<()> {
-        let note = format!("NOTE={}", quoted(&serde_json::to_string(before)?));
+        let note = format!("NOTE={}", queen_shell::for_script(&serde_json::to_string(before)?));
         let mode = if step == Step::Reload { "--reload" } else { "--restart" };
         let script = Script::in_folder(&self.host.folder, &self.command(&note, mode))?;
         script.shown().timeout(self.timeout).run(&self.host.name).map(drop)

@@ -78,7 +78,7 @@ fn require_unexpired(
          the newest copy of the directory, or run `queen init --out {} --renew`",
         host.name,
         expired.join(", "),
-        ssh::quoted(&site.root.to_string_lossy()),
+        queen_shell::quoted(&site.root.to_string_lossy()),
     );
     Ok(())
 }

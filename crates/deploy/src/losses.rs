@@ -5,7 +5,6 @@ use anyhow::{Result, bail};
 use queen_setup::Site;
 
 use crate::restore;
-use crate::ssh::quoted;
 use crate::status::{Condition, Member, Status};
 
 const MAJORITY_LOST: &str = "\
@@ -32,7 +31,8 @@ pub(crate) fn check_empty_hosts(site: &Site, all: &[Status]) -> Result<()> {
         bail!("{} would start empty, but {MAJORITY_LOST}", empty.join(" and "));
     }
     if has_backups && 2 * empty.len() > all.len() {
-        let root = quoted(&site.root.to_string_lossy());
+        let root = site.root.to_string_lossy();
+        let root = queen_shell::quoted(&root);
         let survivors = if empty.len() < all.len() {
             " The other hosts may have newer data: see docs/cluster-recovery.md first."
         } else {

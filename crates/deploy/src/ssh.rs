@@ -206,11 +206,6 @@ fn for_any_shell(text: &str) -> String {
     text.bytes().map(escape).collect()
 }
 
-/// Quotes a word for `sh`.
-pub(crate) fn quoted(word: &str) -> String {
-    format!("'{}'", word.replace('\'', r"'\''"))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -224,7 +219,8 @@ mod tests {
     #[test]
     fn the_output_starts_after_the_text_of_the_login() {
         let word = "it's $HOME `x`";
-        let ssh = shell(&format!("printf Welcome; echo {STARTED}cat; echo {}", quoted(word)));
+        let quoted = queen_shell::for_script(word);
+        let ssh = shell(&format!("printf Welcome; echo {STARTED}cat; echo {quoted}"));
         let output = Script::new("").input(b"input\n".to_vec()).run_with(ssh, "a").unwrap();
         assert_eq!(output, format!("input\n{word}\n"));
     }

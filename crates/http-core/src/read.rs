@@ -14,6 +14,7 @@ use std::fmt;
 use std::marker::PhantomData;
 
 use bytes::Bytes;
+use encoding_rs::{Encoding, UTF_8};
 use serde::Deserialize;
 use serde::de::{Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
@@ -45,22 +46,18 @@ pub fn body<'de, T: Deserialize<'de>>(bytes: &'de [u8]) -> Result<T, ApiError> {
 
 /// A body without its byte-order mark. UTF-16, which Windows PowerShell writes, is converted to UTF-8.
 pub fn without_bom(body: Bytes) -> Result<Bytes, ApiError> {
-    let (units, is_big_endian) = match &*body {
-        [0xef, 0xbb, 0xbf, ..] => return Ok(body.slice(3..)),
-        [0xff, 0xfe, rest @ ..] => (rest, false),
-        [0xfe, 0xff, rest @ ..] => (rest, true),
-        _ => return Ok(body),
-    };
-    let invalid =
-        || ApiError::bad_body("the request body must be UTF-8, or UTF-16 of at most 1 MiB");
-    // The converted copy is outside the budget for bodies.
-    let (pairs, []) = units.as_chunks::<2>() else { return Err(invalid()) };
-    if units.len() > 1 << 20 {
-        return Err(invalid());
+    let Some((encoding, mark_len)) = Encoding::for_bom(&body) else { return Ok(body) };
+    let rest = body.slice(mark_len..);
+    if encoding == UTF_8 {
+        return Ok(rest);
     }
-    let units = pairs.iter().map(|pair| u16::from_le_bytes(*pair));
-    let units = units.map(|unit| if is_big_endian { unit.swap_bytes() } else { unit });
-    char::decode_utf16(units).collect::<Result<String, _>>().map(Bytes::from).map_err(|_| invalid())
+    // The converted copy is outside the budget for bodies.
+    let text = Some(&rest)
+        .filter(|rest| rest.len() <= 1 << 20)
+        .and_then(|rest| encoding.decode_without_bom_handling_and_without_replacement(rest));
+    text.map(|text| text.into_owned().into()).ok_or_else(|| {
+        ApiError::bad_body("the request body must be UTF-8, or UTF-16 of at most 1 MiB")
+    })
 }
 
 /// Whether a body holds nothing but blanks.

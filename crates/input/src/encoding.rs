@@ -3,9 +3,11 @@
 use std::collections::VecDeque;
 use std::io::{self, BufRead, BufReader, Chain, Cursor, Read};
 
-const UTF8: &[u8] = b"\xef\xbb\xbf";
-const UTF16_LE: &[u8] = b"\xff\xfe";
-const UTF16_BE: &[u8] = b"\xfe\xff";
+use encoding_rs::{DecoderResult, Encoding, UTF_8};
+
+const MARKS: [&[u8]; 3] = [b"\xef\xbb\xbf", b"\xff\xfe", b"\xfe\xff"];
+/// Of one step of the decoder.
+const DECODED_BYTES_MAX: usize = 8192;
 
 /// An input as UTF-8.
 pub struct Decoded<R>(Decoder<R>);
@@ -29,10 +31,7 @@ pub fn to_utf8<R: Read>(input: R) -> io::Result<Decoded<R>> {
     let mut input = BufReader::new(input);
     let mut start = Vec::new();
     // Reads only while a mark is possible, so that a short first line of a slow input is not held back.
-    while [UTF8, UTF16_LE, UTF16_BE]
-        .iter()
-        .any(|mark| mark.len() > start.len() && mark.starts_with(&start))
-    {
+    while MARKS.iter().any(|mark| mark.len() > start.len() && mark.starts_with(&start)) {
         let Some(byte) = input.fill_buf()?.first() else { break };
         if start.is_empty() && byte.is_ascii() {
             break;
@@ -40,72 +39,100 @@ pub fn to_utf8<R: Read>(input: R) -> io::Result<Decoded<R>> {
         start.push(*byte);
         input.consume(1);
     }
-    Ok(Decoded(match &*start {
-        UTF8 => Decoder::Utf8(Cursor::default().chain(input)),
-        UTF16_LE | UTF16_BE => Decoder::Utf16(Utf16 {
+    Ok(Decoded(match Encoding::for_bom(&start) {
+        None => Decoder::Utf8(Cursor::new(start).chain(input)),
+        Some((encoding, _)) if encoding == UTF_8 => Decoder::Utf8(Cursor::default().chain(input)),
+        Some((encoding, _)) => Decoder::Utf16(Utf16 {
             input,
-            is_big_endian: start == UTF16_BE,
+            decoder: encoding.new_decoder_without_bom_handling(),
             decoded: VecDeque::new(),
+            state: State::Reading,
         }),
-        _ => Decoder::Utf8(Cursor::new(start).chain(input)),
     }))
 }
 
 struct Utf16<R> {
     input: BufReader<R>,
-    is_big_endian: bool,
+    decoder: encoding_rs::Decoder,
     decoded: VecDeque<u8>,
+    state: State,
 }
 
-impl<R: Read> Utf16<R> {
-    fn convert(&self, bytes: [u8; 2]) -> u16 {
-        let unit = u16::from_le_bytes(bytes);
-        if self.is_big_endian { unit.swap_bytes() } else { unit }
-    }
-
-    fn read_unit(&mut self) -> io::Result<u16> {
-        let mut bytes = [0; 2];
-        match self.input.read_exact(&mut bytes) {
-            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Err(invalid()),
-            result => result.map(|()| self.convert(bytes)),
-        }
-    }
-
-    /// Decodes one character. It may wait for input, and it may fail.
-    fn decode_one(&mut self) -> io::Result<()> {
-        let first = self.read_unit()?;
-        let second = if (0xd800..0xdc00).contains(&first) { Some(self.read_unit()?) } else { None };
-        for character in char::decode_utf16([first].into_iter().chain(second)) {
-            self.push(character.map_err(|_| invalid())?);
-        }
-        Ok(())
-    }
-
-    /// Decodes buffered characters up to the first invalid or incomplete one.
-    fn decode_buffered(&mut self) {
-        let units = self.input.buffer().as_chunks().0.iter().map(|bytes| self.convert(*bytes));
-        let characters: Vec<char> = char::decode_utf16(units).map_while(Result::ok).collect();
-        for character in characters {
-            self.input.consume(2 * character.len_utf16());
-            self.push(character);
-        }
-    }
-
-    fn push(&mut self, character: char) {
-        self.decoded.extend(character.encode_utf8(&mut [0; 4]).bytes());
-    }
+/// What follows the text that has been decoded.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum State {
+    Reading,
+    Ended,
+    Invalid,
 }
 
 impl<R: Read> Read for Utf16<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        if self.decoded.is_empty() && !self.input.fill_buf()?.is_empty() {
-            self.decode_one()?;
-            self.decode_buffered();
+        while self.decoded.is_empty() && self.state == State::Reading {
+            let bytes = self.input.fill_buf()?;
+            let is_last = bytes.is_empty();
+            let mut text = String::with_capacity(DECODED_BYTES_MAX);
+            let (result, count) =
+                self.decoder.decode_to_string_without_replacement(bytes, &mut text, is_last);
+            self.input.consume(count);
+            self.decoded = text.into_bytes().into();
+            self.state = match result {
+                DecoderResult::Malformed(..) => State::Invalid,
+                DecoderResult::InputEmpty if is_last => State::Ended,
+                DecoderResult::InputEmpty | DecoderResult::OutputFull => State::Reading,
+            };
+        }
+        if self.decoded.is_empty() && self.state == State::Invalid {
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "invalid or truncated UTF-16"));
         }
         self.decoded.read(buffer)
     }
 }
 
-fn invalid() -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, "invalid or truncated UTF-16")
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Gives one byte at a time, like a slow pipe.
+    struct Trickle<'a>(&'a [u8]);
+
+    impl Read for Trickle<'_> {
+        fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+            (&mut self.0).take(1).read(buffer)
+        }
+    }
+
+    /// The text up to any error, and whether there was none.
+    fn decode(input: impl Read) -> (String, bool) {
+        let mut bytes = Vec::new();
+        let is_valid = to_utf8(input).unwrap().read_to_end(&mut bytes).is_ok();
+        (String::from_utf8(bytes).unwrap(), is_valid)
+    }
+
+    #[test]
+    fn invalid_utf16_fails_after_the_text_before_it() {
+        let cases: [(&[u8], &str, bool); 9] = [
+            (b"\xef\xbb\xbfa", "a", true),
+            (b"\xff\xfe", "", true),
+            (b"\xff\xfea\0\x3d\xd8\x00\xde", "a\u{1f600}", true),
+            (b"\xfe\xff\0a\xd8\x3d\xde\x00", "a\u{1f600}", true),
+            (b"\xff\xfe\xff\xfea\0", "\u{feff}a", true),
+            (b"\xff\xfea\0b", "a", false),
+            (b"\xff\xfea\0\x3d\xd8", "a", false),
+            (b"\xff\xfea\0\x3d\xd8b\0", "a", false),
+            (b"\xfe\xff\0a\xde\x00\0b", "a", false),
+        ];
+        for (input, text, is_valid) in cases {
+            assert_eq!(decode(input), (text.to_owned(), is_valid), "{input:?}");
+            assert_eq!(decode(Trickle(input)), (text.to_owned(), is_valid), "{input:?}");
+        }
+    }
+
+    #[test]
+    fn a_text_that_grows_beyond_the_buffer_is_whole() {
+        let text = "\u{20ac}\u{1f600}".repeat(DECODED_BYTES_MAX);
+        let marked = format!("\u{feff}{text}");
+        let input: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        assert_eq!(decode(&input[..]), (text, true));
+    }
 }

@@ -291,14 +291,11 @@ fn of_layout(layout: Layout) -> String {
     }
 }
 
-/// A path as a shell takes it.
+/// A path as a word that no command takes for an option.
 fn quoted(path: &Path) -> String {
-    let text = path.display().to_string();
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-+,@%".contains(c);
-    if text.chars().all(is_plain) && !text.starts_with('-') {
-        return text;
-    }
-    format!("'{}'", text.replace('\'', r"'\''"))
+    let text = path.to_string_lossy();
+    let prefix = if text.starts_with('-') { "./" } else { "" };
+    queen_shell::quoted(&format!("{prefix}{text}")).into_owned()
 }
 
 fn document(report: &Report, to: &Path, from: &Path) -> Value {
@@ -334,8 +331,8 @@ mod tests {
         for (path, text) in [
             ("/var/lib/queen", "/var/lib/queen"),
             ("/a b", "'/a b'"),
-            ("it's", "'it'\\''s'"),
-            ("-x", "'-x'"),
+            ("it's", "\"it's\""),
+            ("-x", "./-x"),
         ] {
             assert_eq!(quoted(Path::new(path)), text);
         }

@@ -10,7 +10,7 @@ use crate::directory::Directory;
 use crate::edits::{self, Edits};
 use crate::name::HostName;
 use crate::plan::{Host, PLAN, Plan};
-use crate::report::{date, quoted, root};
+use crate::report::{date, root};
 use crate::secrets::{AUTHORITY, REVOKED};
 use crate::settings::{self, Entry};
 use crate::written::{Written, checksum, checksum_of_template};
@@ -174,7 +174,7 @@ impl Installation {
         let urls = self.plan.urls();
         let ca = self.directory.root.canonicalize()?.join(CA_CERTIFICATE);
         let ca = ca.to_str().filter(|path| !path.contains(char::is_control));
-        let ca = quoted(ca.context("the directory's path is not printable text")?);
+        let ca = queen_shell::for_script(ca.context("the directory's path is not printable text")?);
         self.put_environment("operator.env", &OPERATOR, &urls, &ca)?;
         self.put_environment("app.env", &APPLICATION, &urls, &ca)?;
         self.put_prometheus_token()?;
@@ -190,7 +190,7 @@ impl Installation {
         secrets.forget_retired(&mut self.directory, AUTHORITY)?;
         self.put_targets(&urls)?;
         self.plan.written_urls = urls;
-        self.plan.written_ca_file = ca;
+        self.plan.written_ca_file = ca.into_owned();
         let plan = toml::to_string(&self.plan)?;
         self.directory.put(PLAN, format!("# Later runs of `queen init` read this file.\n{plan}"));
         self.directory.commit()

@@ -2,8 +2,10 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
+use queen_shell::quoted;
+
 use crate::installation::Installation;
-use crate::plan::{Host, Plan, Supervisor, consists_of};
+use crate::plan::{Host, Plan, Supervisor};
 
 pub(crate) fn created(installation: &Installation, memory: &str) -> String {
     let plan = &installation.plan;
@@ -210,15 +212,7 @@ pub(crate) fn with_notes(installation: &Installation, steps: String) -> String {
 pub(crate) fn root(installation: &Installation) -> String {
     let root = installation.directory.root.to_string_lossy();
     let prefix = if root.starts_with(['/', '.']) { "" } else { "./" };
-    quoted(&format!("{prefix}{}", root.trim_end_matches('/')))
-}
-
-/// Quotes a word for a shell, if it needs that.
-pub(crate) fn quoted(word: &str) -> String {
-    if consists_of(word, "._/-:") {
-        return word.to_owned();
-    }
-    format!("'{}'", word.replace('\'', r"'\''"))
+    quoted(&format!("{prefix}{}", root.trim_end_matches('/'))).into_owned()
 }
 
 /// The day of a Unix time, in UTC.

@@ -1,6 +1,5 @@
 //! What can go wrong with a checkpoint, by what the caller must do about it.
 
-use std::fmt::Write;
 use std::io;
 use std::path::PathBuf;
 
@@ -125,20 +124,7 @@ fn damage_text(
     key: &[u8],
     reason: &str,
 ) -> String {
-    let mut text = format!("{} is damaged: it {reason}", path.display());
-    if let Some(keyspace) = keyspace {
-        push(&mut text, format_args!(", keyspace {}", keyspace.name()));
-    }
-    if !key.is_empty() {
-        push(&mut text, format_args!(", key "));
-        for byte in key {
-            push(&mut text, format_args!("{byte:02x}"));
-        }
-    }
-    text
-}
-
-fn push(text: &mut String, part: std::fmt::Arguments<'_>) {
-    // Writing to a string cannot fail.
-    text.write_fmt(part).unwrap_or(());
+    let keyspace = keyspace.map(|it| format!(", keyspace {}", it.name())).unwrap_or_default();
+    let key = if key.is_empty() { String::new() } else { format!(", key {}", hex::encode(key)) };
+    format!("{} is damaged: it {reason}{keyspace}{key}", path.display())
 }

@@ -2,6 +2,7 @@
 //!
 //! Read: see [`parse()`].
 //! Written: `YYYY-MM-DDTHH:MM:SSZ` (iso0), `….mmmZ` (iso3) and `….uuuuuuZ` (iso6).
+//! Durations for people: see [`span`].
 //! Cron expressions and time zones: see [`Schedule`].
 #![forbid(unsafe_code)]
 
@@ -64,6 +65,12 @@ pub fn iso_offset(out: &mut Vec<u8>, time: Micros) {
     out.extend_from_slice(b"+00:00");
 }
 
+/// Formats seconds with their two largest units: `45s`, `3m 20s`, `2days 5h`.
+pub fn span(seconds: u64) -> String {
+    let text = humantime::format_duration(std::time::Duration::from_secs(seconds)).to_string();
+    text.split(' ').take(2).collect::<Vec<_>>().join(" ")
+}
+
 /// Appends everything before the fraction; returns the microseconds within the second.
 fn seconds(out: &mut Vec<u8>, time: Micros) -> i64 {
     let micros = time.0.clamp(MICROS_MIN, MICROS_MAX);
@@ -117,6 +124,11 @@ mod tests {
         let mut out = Vec::new();
         render(&mut out, Micros(micros));
         String::from_utf8(out).unwrap()
+    }
+
+    #[test]
+    fn a_span_has_at_most_two_units() {
+        assert_eq!([0, 200, 3600, 190_861].map(span), ["0s", "3m 20s", "1h", "2days 5h"]);
     }
 
     #[test]

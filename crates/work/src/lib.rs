@@ -71,7 +71,3 @@ fn wait_until(timeout: Duration, is_met: impl Fn() -> bool) -> bool {
 fn pause(time: Duration) {
     wait_until(time, || false);
 }
-
-fn span(seconds: u64) -> humantime::FormattedDuration {
-    humantime::format_duration(Duration::from_secs(seconds))
-}

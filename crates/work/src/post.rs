@@ -17,12 +17,13 @@ use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use queen_client::{BoxFuture, Handler, Job, JobError, Message, parse_retry_after};
+use queen_time::span;
 use queen_tls::PemFile;
 use queen_tls::rustls::crypto::ring;
 use queen_tls::rustls::{ClientConfig, RootCertStore};
 use tokio::time::timeout;
 
-use crate::{Settings, span};
+use crate::Settings;
 use signature::Signer;
 
 const TIMEOUT_SECONDS_DEFAULT: u64 = 30;

@@ -7,12 +7,13 @@ use std::time::Duration;
 use std::{env, io};
 
 use queen_client::{BoxFuture, Control, Handler, Job, JobError};
+use queen_time::span;
 use rustix::fs::{Access, access};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
 use super::protocol::{End, Limits, Order, Report};
 use super::supervision::{Supervisor, Supervisors};
-use super::{Note, Settings, span, streams, wait_until};
+use super::{Note, Settings, streams, wait_until};
 
 /// The exit codes of a shell for a command that is not executable or not found.
 const NOT_STARTED: [i32; 2] = [126, 127];

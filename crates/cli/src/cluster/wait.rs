@@ -23,7 +23,7 @@ pub(super) struct Wait {
 }
 
 pub(super) fn run(&Wait { healthy_for, timeout }: &Wait, node: &Node) -> Result<(), Failure> {
-    let span = time::span(healthy_for);
+    let span = queen_time::span(healthy_for);
     if healthy_for >= timeout {
         let text = format!("--timeout must be longer than --healthy-for, which is {span}");
         return Err(Failure::said(text));

@@ -110,11 +110,9 @@ impl Catalog {
 }
 
 fn age(taken: SystemTime, now: SystemTime) -> String {
-    match now.duration_since(taken).map(|age| age.as_secs() / 60) {
+    match now.duration_since(taken) {
         Err(_) => "ahead of this machine's clock".to_owned(),
-        Ok(minutes @ ..120) => format!("{minutes} min old"),
-        Ok(minutes @ ..2880) => format!("{} hours old", minutes / 60),
-        Ok(minutes) => format!("{} days old", minutes / 1440),
+        Ok(age) => format!("{} old", queen_time::span(age.as_secs())),
     }
 }
 
@@ -168,9 +166,9 @@ mod tests {
         let now = time_of(NEW).unwrap() + Duration::from_hours(3);
         let expected = [
             "history first backed up at 1970-01-01T00:00:02Z:",
-            &format!("  {NEW}  3 hours old"),
+            &format!("  {NEW}  3h old"),
             "history first backed up at 1970-01-01T00:00:01Z:",
-            &format!("  {OLD}  7 days old"),
+            &format!("  {OLD}  7days 3h old"),
         ];
         assert_eq!(catalog(FIRST, SECOND).lines(now), expected);
     }

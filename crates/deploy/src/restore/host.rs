@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use queen_setup::{Site, SiteHost};
+use queen_shell::for_script;
 
 use super::rules::{Contents, Journal, Survey, Volume};
 use crate::require_unexpired;
-use crate::ssh::{Change, QUERY_TIMEOUT, Script, Unreachable, quoted};
+use crate::ssh::{Change, QUERY_TIMEOUT, Script, Unreachable};
 use crate::status::Status;
 
 /// The limit for a step whose time depends on the amount of data.
@@ -176,13 +177,13 @@ fn addresses(member: &SiteHost) -> [&str; 4] {
 fn script(site: &Site, words: &[&str]) -> String {
     format!(
         "data_dir={} backup_root={} is_compose={} image={}\n{}{}",
-        quoted(&site.data_dir),
-        quoted(&site.backup_dir),
+        for_script(&site.data_dir),
+        for_script(&site.backup_dir),
         site.is_compose,
-        quoted(site.image.as_deref().unwrap_or_default()),
+        for_script(site.image.as_deref().unwrap_or_default()),
         // Git may have checked the file out with CRLF.
         include_str!("host.sh").replace('\r', ""),
-        words.iter().map(|word| quoted(word)).collect::<Vec<_>>().join(" ")
+        words.iter().map(|word| for_script(word)).collect::<Vec<_>>().join(" ")
     )
 }
 

@@ -43,7 +43,7 @@ pub(super) fn is_retired(secret: &str, revocations: &BTreeSet<String>) -> bool {
 }
 
 pub(super) fn checksum(text: &str) -> String {
-    Sha256::digest(text).iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().concat()
+    hex::encode(Sha256::digest(text))
 }
 
 /// What a backup requires of a host.

@@ -17,14 +17,6 @@ pub(super) fn waiting(jobs: u64) -> String {
     format!("{} {}", counted(jobs, "job"), if jobs == 1 { "waits" } else { "wait" })
 }
 
-/// A duration in the largest unit of which it has two.
-pub(super) fn span(seconds: u64) -> String {
-    let units = [(86_400, "day"), (3600, "hour"), (60, "minute")];
-    let unit = units.into_iter().find(|(length, _)| seconds >= 2 * length);
-    let (length, name) = unit.unwrap_or((1, "second"));
-    counted(seconds / length, name)
-}
-
 /// Consumers without a group know only their queue.
 pub(super) fn group_of(queue: &str, group: &str) -> String {
     if group == QUEUE_MODE {

@@ -13,10 +13,11 @@ use queen_http_core::call::Call;
 use queen_http_core::error::ApiError;
 use queen_http_core::warning::quoted;
 use queen_record::ids::Micros;
+use queen_time::span;
 
 use super::finding::Finding;
 use super::finding::Severity::{Info, Warning};
-use super::words::{capitalized, counted, group_of, span, waiting};
+use super::words::{capitalized, counted, group_of, waiting};
 use crate::shell::command_line;
 
 /// The findings of one kind that a group or a queue gets. The last of them counts the rest.

@@ -122,7 +122,7 @@ mod tests {
         let ask = |is_full, holder| {
             Advice { is_full, window_min_s: 900, largest_bytes: 1 << 20 }.command(&holder, &usage)
         };
-        let configure = |options| Some(format!(r"queen queue configure {options} $'a\012b'"));
+        let configure = |options| Some(format!(r"queen queue configure {options} $'a\nb'"));
         assert_eq!(
             ask(false, HeldBy::NoRetention),
             configure("--completed-retention=1d --retention=0")

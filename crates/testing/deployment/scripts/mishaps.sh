@@ -55,8 +55,8 @@ equal "$(find storage/d/queen-*Z ! -uid "$(on d id -u queen)")" ''
 equal "$(stat -c %u:%g storage/d/theirs/file)" 1234:1234
 
 step "the first day's copy of the directory, a year later"
-refused "--out 'first-day' --renew" queen deploy first-day --restore
-refused "--out 'first-day' --renew" queen deploy first-day --start-empty
+refused '--out first-day --renew' queen deploy first-day --restore
+refused '--out first-day --renew' queen deploy first-day --start-empty
 is_stopped d
 
 step "only another installation's backups"

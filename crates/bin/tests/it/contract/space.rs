@@ -127,7 +127,7 @@ fn usage_names_what_holds_each_part_and_its_command_frees_it() {
     rig.push_large("behind", 2);
     for (held_by, command) in [
         ("noRetention", "queen queue configure --completed-retention=1d q"),
-        ("pause", r"queen resume --partition='it'\''s paused' q"),
+        ("pause", r#"queen resume --partition="it's paused" q"#),
     ] {
         let part = rig.usage_of(held_by);
         assert!(part["command"] == command && part["diskBytes"].as_u64() > Some(5000), "{part}");

@@ -4,13 +4,12 @@ use std::collections::BTreeSet;
 
 use queen_api::{GroupResults, GroupWork, QueueWork, TroubledKey};
 use queen_http_core::warning::quoted;
+use queen_time::span;
 
 use super::{Evidence, at, key_noun, key_of, named, seconds_between};
 use crate::findings::finding::Severity::{Info, Warning};
 use crate::findings::finding::{FIRING_S, Finding, WARNING_S};
-use crate::findings::words::{
-    capitalized, counted, error_sentence, group_of, last_error, span, waiting,
-};
+use crate::findings::words::{capitalized, counted, error_sentence, group_of, last_error, waiting};
 use crate::shell::command_line;
 use crate::workers::busy_keys;
 
