@@ -310,18 +310,16 @@ fn judge_transaction(
     pending: &mut PendingTransaction,
 ) -> Judged {
     let prepared = &pending.prepared;
-    if let Err(outcome) = replay::judge_letters(
-        cx,
-        state,
-        (prepared.tenant, &prepared.letters),
-        &prepared.copies,
-        &pending.parts,
-    ) {
+    let (tenant, now) = (prepared.tenant, draft.now());
+    let letters = (tenant, &prepared.letters[..]);
+    if let Err(outcome) =
+        replay::judge_letters(cx, state, letters, &prepared.copies, &pending.parts)
+    {
         return Judged::Ends(outcome);
     }
     let counted = prepared.cycle.as_ref().map(|cycle| {
         let own = (cycle, prepared.flush_group.as_deref(), prepared.flush_read_at);
-        let judged = streams::judge_cycle(cx, state, draft.now(), prepared.tenant, own);
+        let judged = streams::judge_cycle(cx, state, now, tenant, own);
         judged.map(|judged| judged.moved().map(|(group, next)| ((cycle.partition, group), next)))
     });
     let counted = match counted.transpose() {
@@ -329,13 +327,8 @@ fn judge_transaction(
         Err(outcome) => return Judged::Ends(outcome),
     };
     if let Some(step) = &prepared.step
-        && let Err(refusal) = open_transactions::judge_step(
-            cx,
-            state,
-            (prepared.tenant, draft.now()),
-            step,
-            &prepared.positions,
-        )
+        && let Err(refusal) =
+            open_transactions::judge_step(cx, state, (tenant, now), step, &prepared.positions)
     {
         return Judged::Ends(TransactionOutcome::RolledBack(of_refusal(&refusal)));
     }
