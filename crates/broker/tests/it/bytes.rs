@@ -27,7 +27,8 @@ async fn a_node_with_its_clock_and_id_writes_the_published_record() {
     // Each of the ten entries before takes one microsecond of a clock that stands.
     let clock = Arc::new(ManualClock::new(CREATED_US - 1000));
     let rig = Rig::with(clock, Some(Arc::new(PublishedId)));
-    for n in 1..ENTRY {
+    // The first entry raises the cluster version.
+    for n in 2..ENTRY {
         rig.configure(&format!("other-{n}"), queen_model::OptionChanges::default()).await;
     }
     rig.clock.set_us(CREATED_US);

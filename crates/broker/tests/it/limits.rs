@@ -6,8 +6,8 @@ use queen_broker::api::usage::HeldBy;
 use queen_broker::api::{Api, CallError, LimitScope, MemoryPressure, Pushes, QueueChange};
 use queen_broker::cycle::{Command, DeleteQueueCommand};
 use queen_model::{
-    DeliveryLimits, Effect, INTERNAL_TENANT, KINDS_VERSION, KeyLimits, Limit, LimitField,
-    LimitsPatch, OptionChanges, Patch, QueueOption,
+    DeliveryLimits, Effect, INTERNAL_TENANT, KeyLimits, Limit, LimitField, LimitsPatch,
+    OptionChanges, Patch, QueueOption,
 };
 use queen_state::LIMIT_CHUNKS_NAMESPACE;
 use tokio::sync::oneshot::channel;
@@ -41,13 +41,6 @@ fn urgent(key: &str, priority: i32) -> LimitsPatch {
 }
 
 impl Member {
-    fn leading() -> Self {
-        let mut member = Self::new();
-        member.cycle.others_read(KINDS_VERSION);
-        member.run(Command::Progress);
-        member
-    }
-
     fn next_second(&self) -> i64 {
         self.cycle.last_time(&self.state).0 / 1_000_000 + 1
     }
@@ -90,7 +83,7 @@ impl Member {
 
 #[test]
 fn a_change_of_one_of_10000_keys_writes_one_chunk_also_if_they_were_stored_in_one_row() {
-    let mut member = Member::leading();
+    let mut member = Member::new();
     // Cluster version 11 stores any number of keys in one row.
     let set = Command::SetLimits(scope(None), Some(Box::new(named(1))), channel().0);
     let mut entry = member.plan(member.next_second(), set).0.unwrap();
@@ -118,7 +111,7 @@ fn a_change_of_one_of_10000_keys_writes_one_chunk_also_if_they_were_stored_in_on
 
 #[test]
 fn patches_in_flight_add_up_while_the_layout_changes() {
-    let mut member = Member::leading();
+    let mut member = Member::new();
     let mut expected = named(250);
     member.set_limits(Some(&expected));
     let added: Vec<_> = (250..270).map(|key| urgent(&key.to_string(), 1)).collect();
@@ -143,7 +136,7 @@ fn patches_in_flight_add_up_while_the_layout_changes() {
 
 #[test]
 fn a_fill_takes_bounded_steps_and_holds_up_only_the_pops_of_its_group() {
-    let mut member = Member::leading();
+    let mut member = Member::new();
     member.set_limits(Some(&named(1)));
     let names: Vec<_> = (0..8000).map(|key| key.to_string()).collect();
     let mut items: Vec<_> = names.iter().map(|name| item("q", name, None)).collect();
@@ -291,7 +284,7 @@ fn jobs_preset() -> QueueChange {
 
 #[test]
 fn the_preset_jobs_stores_its_options_and_limits_in_one_entry() {
-    let mut member = Member::leading();
+    let mut member = Member::new();
     member.run(Command::ConfigureQueue(jobs_preset(), channel().0));
     assert!(member.state.queue(T, "q").unwrap().retry.unordered_spread);
     assert_eq!(member.limits().unwrap(), jobs_preset().changes.preset_limits().unwrap());
@@ -299,7 +292,7 @@ fn the_preset_jobs_stores_its_options_and_limits_in_one_entry() {
 
 #[test]
 fn the_preset_jobs_keeps_limits_that_are_in_flight() {
-    let mut member = Member::leading();
+    let mut member = Member::new();
     let set = Command::SetLimits(scope(None), Some(Box::new(named(1))), channel().0);
     let entries = [set, Command::ConfigureQueue(jobs_preset(), channel().0)]
         .map(|command| member.plan(member.next_second(), command).0.unwrap());
@@ -312,7 +305,7 @@ fn the_preset_jobs_keeps_limits_that_are_in_flight() {
 
 #[test]
 fn the_preset_jobs_changes_nothing_if_the_queue_has_no_room_for_its_limits() {
-    let mut member = Member::leading();
+    let mut member = Member::new();
     for group in 0..256 {
         let scope = scope(Some(&group.to_string()));
         member.run(Command::SetLimits(scope, Some(Box::new(named(1))), channel().0));

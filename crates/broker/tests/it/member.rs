@@ -55,7 +55,12 @@ impl Member {
         let opened = open_empty(&queen_qlog::Options::new(dir().join("qlog")));
         let cycle = Cycle::new(&opened.state, DuplicateFilter::default(), CycleLimits::default());
         let reader = Reader::new(opened.qlog, Arc::new(vault));
-        Self { state: opened.state, reader, cycle }
+        let mut member = Self { state: opened.state, reader, cycle };
+        // The first entry raises the cluster version.
+        member.cycle.others_read(queen_model::KINDS_VERSION);
+        let entry = member.plan(1, Command::Progress).0.unwrap();
+        member.apply(&entry, true);
+        member
     }
 
     /// The entry that comes of a command, and what the log is asked first.

@@ -4,9 +4,7 @@ use metrics::Counter;
 use queen_broker::api::{Expiry, KvAction, KvOp, QueueChange};
 use queen_broker::cipher::{EncryptionKey, Vault, VaultCounters};
 use queen_broker::cycle::{Command, ImportStep, KvCommand, TimerChanges};
-use queen_model::{
-    DlqInsert, INTERNAL_TENANT, KINDS_VERSION, MessageMetadata, OptionChanges, Quota,
-};
+use queen_model::{DlqInsert, INTERNAL_TENANT, MessageMetadata, OptionChanges, Quota};
 use queen_record::ids::{Micros, PartitionId, Uuid};
 use queen_state::QUOTAS_NAMESPACE;
 use tokio::sync::oneshot::channel;
@@ -23,8 +21,7 @@ fn max_bytes(max: u64) -> Command {
 
 /// Plans and applies one command in each second.
 fn lead(mut member: Member, commands: impl IntoIterator<Item = Command>) -> Member {
-    member.cycle.others_read(KINDS_VERSION);
-    for (seconds, command) in (1..).zip([Command::Progress].into_iter().chain(commands)) {
+    for (seconds, command) in (2..).zip(commands) {
         let entry = member.plan(seconds, command).0.unwrap();
         member.apply(&entry, true);
     }

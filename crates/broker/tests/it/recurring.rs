@@ -2,7 +2,7 @@
 
 use queen_broker::api::{LimitScope, QueueChange, TimerChange};
 use queen_broker::cycle::{Command, TimerChanges};
-use queen_model::{DeliveryLimits, Effect, Entry, KINDS_VERSION, OptionChanges, TimerSchedule};
+use queen_model::{DeliveryLimits, Effect, Entry, OptionChanges, TimerSchedule};
 use queen_record::ids::Micros;
 use tokio::sync::oneshot::channel;
 
@@ -19,21 +19,13 @@ fn register(payload: &str) -> Command {
     Command::Timers(TimerChanges::new(T, vec![every_minute(payload)], None), channel().0)
 }
 
-fn leader() -> Member {
-    let mut member = Member::new();
-    member.cycle.others_read(KINDS_VERSION);
-    let entry = member.plan(1, Command::Progress).0.unwrap();
-    member.apply(&entry, true);
-    member
-}
-
 fn appends(entry: &Entry) -> usize {
     entry.effects.iter().filter(|effect| matches!(effect, Effect::Append(_))).count()
 }
 
 #[test]
 fn registrations_in_flight_neither_delay_nor_repeat_an_occurrence() {
-    let mut member = leader();
+    let mut member = Member::new();
     let entry = member.plan(2, register("1")).0.unwrap();
     member.apply(&entry, true);
     // None of these is applied when the next is planned.
@@ -50,7 +42,7 @@ fn registrations_in_flight_neither_delay_nor_repeat_an_occurrence() {
 
 #[test]
 fn after_a_day_without_a_leader_a_timer_fires_once() {
-    let mut member = leader();
+    let mut member = Member::new();
     let entry = member.plan(2, register("1")).0.unwrap();
     member.apply(&entry, true);
     let entry = member.plan(86_430, Command::Progress).0.unwrap();
@@ -76,7 +68,7 @@ fn a_timer_that_waited_for_a_cap_still_fires_after_a_slow_commit() {
     let mut other = timer("other", 128 * SECOND, "1");
     other.op.queue = "full".to_owned();
     let other = Command::Timers(TimerChanges::new(T, vec![other], None), channel().0);
-    let mut member = leader();
+    let mut member = Member::new();
     let commands = [other, create("q"), create("full"), cap("q", 0), cap("full", 0), register("1")];
     for (seconds, command) in (2..).zip(commands) {
         let entry = member.plan(seconds, command).0.unwrap();
