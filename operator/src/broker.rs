@@ -165,6 +165,19 @@ impl Nodes {
         success(self.send(through, method, &path, body, CHANGE_TIMEOUT).await?).map(drop)
     }
 
+    /// The nodes that rule out a rolling upgrade to this release. One that does not respond is not
+    /// among them.
+    pub(crate) async fn below_floor(&self) -> Vec<Node> {
+        let mut found = Vec::new();
+        for &node in self.addresses.keys() {
+            let health = self.send(node, Method::GET, "/health", None, VIEW_TIMEOUT).await;
+            if health.is_ok_and(|(_, health)| queen_rollout::is_below_floor(&health)) {
+                found.push(node);
+            }
+        }
+        found
+    }
+
     /// Checks that a write commits. Where writes are refused by design, a read that needs a quorum takes its place.
     pub(crate) async fn probe(&self, through: Node) -> anyhow::Result<()> {
         let (path, value) =
@@ -301,6 +314,20 @@ mod tests {
     async fn a_member_is_current_once_it_has_the_first_commit_index_of_every_group() {
         assert!(is_current(3).await);
         assert!(!is_current(600).await);
+    }
+
+    #[tokio::test]
+    async fn an_unhealthy_old_node_is_below_the_floor() {
+        let mut addresses = BTreeMap::new();
+        for (node, kinds) in [(1, 13), (2, 12)] {
+            let health = json!({"status": "unhealthy", "raft": {"kinds": kinds}}).to_string();
+            let respond = async move || (StatusCode::SERVICE_UNAVAILABLE, health.clone());
+            let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+            addresses.insert(node, listener.local_addr().unwrap());
+            let routes = Router::new().route("/health", get(respond));
+            tokio::spawn(axum::serve(listener, routes).into_future());
+        }
+        assert_eq!(Nodes { addresses, ..Nodes::default() }.below_floor().await, [2]);
     }
 
     /// Probes a node that refuses the write in this way, and serves the read to the bearer of `secret`.

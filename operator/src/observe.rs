@@ -98,6 +98,7 @@ pub(crate) async fn observe(
             reader.snapshot.nodes.tls_names.insert(*node, manifests.host(*node));
         }
     }
+    reader.upgrade_path().await;
     reader.membership(progress).await;
     Ok((reader.snapshot, tls))
 }
@@ -245,6 +246,25 @@ impl Reader<'_> {
         let tag = image.and_then(|image| image.split('@').next()?.rsplit(':').next());
         self.snapshot.versions.insert(node, tag.unwrap_or_default().to_owned());
         self.snapshot.observed.pods.insert(node, seen);
+    }
+
+    /// Blocks a change of the version that the first upgraded node would refuse. The pod template
+    /// then stays, so a pod that is evicted meanwhile returns on the old release.
+    async fn upgrade_path(&mut self) {
+        let Snapshot { observed, versions, nodes, .. } = &self.snapshot;
+        let version = &self.cluster.spec.version;
+        let is_changed = versions.values().any(|running| running != version);
+        if versions.len() < 2 || !is_changed || rollout::runs_beside_old_nodes(version) {
+            return;
+        }
+        let Some(node) = nodes.below_floor().await.into_iter().next() else { return };
+        let (pod, name) = (observed.spec.pod_name(node), &observed.spec.name);
+        let floor = rollout::FLOOR_RELEASE;
+        self.block(format!(
+            "a rolling upgrade to {version} needs the cluster version of release {floor}, which \
+             {pod} lacks. Either set version to {floor} first, or stop all nodes with `kubectl \
+             delete statefulset {name}`: the claims stay, and the nodes return on {version}"
+        ));
     }
 
     async fn membership(&mut self, progress: &mut Progress) {

@@ -8,9 +8,6 @@ use queen_deployment::{HOST_PROGRAMS, PROGRAMS, Rig, SCENARIOS};
 use crate::test::Tally;
 use crate::{baseline, node, shell};
 
-/// The scenario `year` also tests what the files of 0.5.0 cannot do before their upgrade.
-const OLDEST_RELEASE: &str = "cf84d292";
-
 /// Run the deployment guide on systemd and Compose hosts, and test the units and the proxies
 #[derive(clap::Args)]
 pub(crate) struct Args {
@@ -41,7 +38,7 @@ pub(crate) fn run(binary: &Path, only: &str, units: Option<&Path>) -> Result<Tal
             shell::need(&PROGRAMS)?;
         }
         let releases: &[Option<&str>] = match scenario {
-            "year" => &[Some(OLDEST_RELEASE), Some(baseline::LAST.commit)],
+            "year" => &[Some(baseline::BEFORE_LAST.commit), Some(baseline::LAST.commit)],
             "restore" => &[Some(baseline::LAST.commit)],
             _ => &[None],
         };

@@ -3,6 +3,7 @@
 //! A folder's `install.sh` makes the changes on its host. This crate runs it through ssh, and
 //! decides the order of the hosts, which node may stop, and what is put back.
 
+mod floor;
 mod installer;
 mod losses;
 mod restore;

@@ -11,7 +11,7 @@ use crate::installer::{Installer, Step};
 use crate::rules::{self, GRACE, STEADY, Verdict};
 use crate::ssh::Unreachable;
 use crate::status::{Baseline, Changes, Condition, Status};
-use crate::{Deploy, losses, pause, require_unexpired, say};
+use crate::{Deploy, floor, losses, pause, require_unexpired, say};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -75,9 +75,14 @@ struct Rollout<'a> {
 pub(crate) fn run(site: &Site, args: &Deploy) -> Result<()> {
     let mut rollout = Rollout::survey(site, args)?;
     rollout.targets.iter().for_each(Target::show);
+    let found = rollout.found();
     if !args.start_empty
-        && let Err(error) = losses::check_empty_hosts(site, &rollout.found())
+        && let Err(error) = losses::check_empty_hosts(site, &found)
     {
+        rollout.refuse(&error);
+    }
+    let mut upgraded = rollout.targets.iter().filter(|target| target.changes.has_program());
+    if let Err(error) = upgraded.try_for_each(|it| floor::check(site, it.installer.host, &found)) {
         rollout.refuse(&error);
     }
     if args.dry_run {

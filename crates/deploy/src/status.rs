@@ -110,6 +110,8 @@ pub(crate) struct Status {
     pub(crate) condition: Condition,
     /// The highest cluster version that the running program supports.
     pub(crate) supported_version: Option<u64>,
+    /// Whether the running node rules out a rolling upgrade to this release.
+    pub(crate) is_below_floor: bool,
     /// Whether the running node has been part of a working cluster.
     pub(crate) has_committed: bool,
     /// The members as this node sees them. Empty if it cannot be asked.
@@ -148,6 +150,7 @@ impl Status {
             is_installed: last("installed").is_some(),
             condition: Condition::Stopped,
             supported_version: health.pointer("/raft/kinds").and_then(Value::as_u64),
+            is_below_floor: queen_rollout::is_below_floor(&health),
             has_committed: health.pointer("/raft/commit").and_then(Value::as_u64) > Some(0),
             members,
             accepts_token: last("accepts-token").is_some(),
@@ -220,6 +223,11 @@ impl Changes {
 
     pub(crate) fn has_any(&self, names: &[&str]) -> bool {
         self.files.iter().any(|file| names.contains(&&**file))
+    }
+
+    /// Whether the program changes, or the file that names the image.
+    pub(crate) fn has_program(&self) -> bool {
+        self.has_any(&["queen", ".env"])
     }
 
     pub(crate) fn has_credentials(&self) -> bool {

@@ -9,6 +9,7 @@
 mod decide;
 mod decision;
 mod deleted_claim;
+mod floor;
 mod observed;
 mod progress;
 mod quantity;
@@ -21,6 +22,7 @@ mod spec;
 
 pub use decide::{decide, layout};
 pub use decision::{Decision, Layout, Phase, Step};
+pub use floor::{FLOOR_RELEASE, is_below_floor, runs_beside_old_nodes};
 pub use observed::{Claim, Group, Member, Memory, Node, Observed, Pod, Replacement, Resize, Set};
 pub use progress::Progress;
 pub use quantity::bytes_of;

@@ -25,6 +25,7 @@ only_new_tokens_work() {
 load() {
   local number=0
   while [ -e loading ]; do
+    if [ -e paused ]; then touch is-paused; sleep 0.3; continue; fi
     with client.env queen push orders $((++number)) >/dev/null 2>>load.log || echo "push $number" >>failures
     if [ -e steady ]; then answers 200 "$(token_in client.env)" >>failures || true; fi
     echo $number >>pushed
@@ -72,7 +73,17 @@ await_requests
 step 'an upgrade'
 guide 'Change settings or upgrade 1' | tee upgrade.log
 equal "$(grep Kept upgrade.log || true)" ''
+if prints ' 0.6.' ./released --version; then
+  pids=$(node_pids)
+  refused 'stop the node on every host' queen deploy prod
+  equal "$(node_pids)" "$pids"
+  # The application pauses for the full stop.
+  touch paused
+  eventually test -e is-paused
+  for host in $members; do on $host systemctl stop queen; done
+fi
 queen deploy prod
+rm -f paused
 for host in $members; do
   on $host 'cat /proc/$(systemctl show -P MainPID queen)/exe' | cmp - bin/queen
   on $host cat /etc/systemd/system/queen.service | cmp - prod/hosts/$host/queen.service
@@ -109,12 +120,7 @@ answers 403 "$(cat prod/prometheus/token)" 'api/v1/messages?queue=orders'
 step 'older copies of the directory'
 refused 'is retired' queen deploy upgraded
 refused 'is retired' install_alone upgraded b --force
-if prints ' 0.5.' ./released --version; then
-  refused --upgrade queen deploy first
-  refused 'is installed' install_alone first b
-else
-  refused 'is retired' queen deploy first
-fi
+refused 'is retired' queen deploy first
 only_new_tokens_work
 equal "$(node_pids)" "$pids"
 rm steady

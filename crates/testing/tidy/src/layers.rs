@@ -71,7 +71,8 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("cli", &["apply", "archive", "check", "input", "kafka-wire", "work"]),
     ("offline", &["cli", "config", "relayout"]),
     ("setup", &["config", "shell"]),
-    ("deploy", &["setup", "time"]),
+    ("rollout", &[]),
+    ("deploy", &["rollout", "setup", "time"]),
     ("bin", &["deploy", "front", "offline", "telemetry"]),
     ("sim-env", &["raft", "store"]),
     ("sim-judge", &["sim-env"]),
@@ -85,7 +86,6 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("tidy", &["testkit"]),
     ("conformance", &["testkit"]),
     ("bench", &["client", "kafka-wire", "testkit", "tls"]),
-    ("rollout", &[]),
     // No layer lists it, so only tests can depend on it.
     ("unify", &["tls"]),
 ];
