@@ -62,10 +62,12 @@ pub(crate) fn open(boot: &Boot<'_>) -> anyhow::Result<OpenNode> {
     // After a failure, threads may write until the process ends.
     let pinned = &*Box::leak(Box::new(pinned));
     let (tokens, token_reload) = tokens::start(settings, &boot.reloads)?;
-    let mut security = SecurityOptions::default();
-    security.tokens = Some(tokens);
-    security.tls.clone_from(&boot.peer_tls);
-    security.is_listen_default = settings.raft_listen.is_empty();
+    let security = SecurityOptions {
+        tokens: Some(tokens),
+        tls: boot.peer_tls.clone(),
+        is_listen_default: settings.raft_listen.is_empty(),
+        ..SecurityOptions::default()
+    };
     let nodes = groups::open(boot, &root, pinned, &placement, &security)?;
     let directory_watch = directory::watch(pinned, &nodes)?;
     let idle: Hook = if let [node] = &*nodes {

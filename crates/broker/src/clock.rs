@@ -15,8 +15,6 @@ use crate::machine::Machine;
 const LOOK_EVERY_US: i64 = 100_000;
 /// How long a member waits for another voter when the first clocks disagree.
 const AGREEMENT_WAIT_US: i64 = 2_000_000;
-/// How long it waits for reports below their cluster version, which a new cluster has not set yet.
-const SUPPORT_WAIT_US: i64 = 1_000_000;
 
 /// What the view says about the time.
 #[derive(Clone, Copy, Default)]
@@ -24,8 +22,6 @@ enum Evidence {
     /// The reports of a majority are missing.
     #[default]
     Missing,
-    /// The same, and the other members may be too old to report.
-    Unsupported,
     SoleVoter,
     /// The bounds at monotonic time 0.
     Majority(MajorityTime),
@@ -36,11 +32,8 @@ impl Evidence {
         if matches!(&*members.voters, [voters] if voters.len() == 1) {
             return Self::SoleVoter;
         }
-        match MajorityTime::of(members) {
-            Some(time) => Self::Majority(time.after(-monotonic_us)),
-            None if members.has_reports => Self::Missing,
-            None => Self::Unsupported,
-        }
+        MajorityTime::of(members)
+            .map_or(Self::Missing, |time| Self::Majority(time.after(-monotonic_us)))
     }
 }
 
@@ -82,7 +75,7 @@ impl ClockCheck {
                     !is_over(self.asking_since_us, AGREEMENT_WAIT_US, monotonic_us)
                 }
                 Evidence::Majority(_) => true,
-                Evidence::Unsupported | Evidence::SoleVoter => false,
+                Evidence::SoleVoter => false,
             }
     }
 
@@ -131,7 +124,7 @@ impl ClockCheck {
             self.trust = Trust::Assumed;
         }
         match self.evidence {
-            Evidence::Unsupported | Evidence::SoleVoter => {
+            Evidence::SoleVoter => {
                 self.compared = None;
                 None
             }
@@ -150,7 +143,6 @@ impl ClockCheck {
         match self.evidence {
             // A leader that no majority responds to cannot commit either.
             Evidence::Missing => false,
-            Evidence::Unsupported => is_over(self.asking_since_us, SUPPORT_WAIT_US, monotonic_us),
             Evidence::SoleVoter => true,
             Evidence::Majority(time) => {
                 time.is_agreed() || is_over(self.reported_since_us, AGREEMENT_WAIT_US, monotonic_us)

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use parking_lot::RwLock;
 use queen_api::{CallError, Place};
+use queen_model::{FLOOR_RELEASE, FLOOR_VERSION};
 use queen_raft::{Cluster, CutOff, Owners, View};
 use queen_record::hash::queue_id;
 use queen_record::ids::{EntryIndex, Micros, PartitionId, QueueId};
@@ -40,10 +41,6 @@ impl Owners for StateOwners {
     fn applied(&self) -> EntryIndex {
         self.0.read().applied()
     }
-
-    fn cluster_version(&self) -> u32 {
-        self.0.read().catalogue()
-    }
 }
 
 /// Where calls are served now.
@@ -55,6 +52,9 @@ pub(crate) fn place(lifecycle: &Lifecycle) -> Place {
     }
     if lifecycle.is_leading() && quorum_answers(cluster) {
         return Place::Here;
+    }
+    if lifecycle.awaits_floor() {
+        return Place::Nowhere;
     }
     cluster.leader().map_or(Place::Nowhere, |leader| Place::At(leader.http))
 }
@@ -112,6 +112,13 @@ fn is_refusing(cluster: &Cluster) -> bool {
 fn disk_problem(stall: Duration) -> String {
     let seconds = stall.as_secs();
     format!("a write to this node's disk has not completed for {seconds} s: check the disk")
+}
+
+fn floor_problem() -> String {
+    format!(
+        "this node waits for cluster version {FLOOR_VERSION}. If the leader runs {FLOOR_RELEASE}, \
+         start or remove the absent members, or transfer the leadership to this node"
+    )
 }
 
 /// A leader that no majority has answered within the lease serves nobody: another one may have been elected.
@@ -192,6 +199,7 @@ pub(crate) fn standing(shared: &Shared, applied: u64) -> Standing {
         .or_else(|| cut_off.map(|cause| cause.to_string()))
         .or(reason)
         .or_else(|| Readiness::stuck(behind, moved))
+        .or_else(|| shared.node.lifecycle.awaits_floor().then(floor_problem))
         .or_else(|| {
             let is_waiting = shared.node.lifecycle.reads_await_time.load(Ordering::Acquire);
             is_waiting.then(|| "this node has not compared its clock with a majority's yet".into())

@@ -5,8 +5,10 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use queen_api::CallError;
+use queen_model::{FLOOR_VERSION, Link};
 use queen_raft::Cluster;
 use queen_standby::Standby;
+use queen_state::State;
 use queen_views::arrivals::Arrivals;
 use tokio::sync::watch;
 
@@ -37,6 +39,7 @@ pub(crate) struct Lifecycle {
     pub(crate) is_restoring: AtomicBool,
     /// Whether reads wait until this member has compared its clock with the others'.
     pub(crate) reads_await_time: AtomicBool,
+    awaits_floor: AtomicBool,
     /// Why the node stopped, once it has.
     pub(crate) failed: Mutex<Option<String>>,
     /// Why the process must end, once it must.
@@ -63,6 +66,7 @@ impl Lifecycle {
             leads: leads.into(),
             is_restoring: false.into(),
             reads_await_time: (!leads).into(),
+            awaits_floor: false.into(),
             failed: Mutex::new(None),
             end: watch::Sender::new(None),
             storage_failure: watch::Sender::new(None),
@@ -88,6 +92,22 @@ impl Lifecycle {
     /// Whether this node leads a cluster that accepts no writes.
     pub(crate) fn is_standby(&self) -> bool {
         self.standby.get().is_some_and(|standby| standby.refuses_writes())
+    }
+
+    /// Call it at the start, and after each applied entry.
+    pub(crate) fn observe_version(&self, state: &State) {
+        let is_standby = state.link().is_some_and(Link::refuses_writes);
+        let awaits_floor = state.catalogue() < FLOOR_VERSION && !is_standby;
+        // Every request reads it, so an unchanged value is not written.
+        if awaits_floor != self.awaits_floor() {
+            self.awaits_floor.store(awaits_floor, Ordering::Release);
+        }
+    }
+
+    /// Whether this node has yet to apply the rise to the floor. A follower then forwards nothing,
+    /// because its leader may plan by an old version's rules. A standby keeps its source's version.
+    pub(crate) fn awaits_floor(&self) -> bool {
+        self.awaits_floor.load(Ordering::Acquire)
     }
 
     /// Whether this node plans writes.

@@ -10,7 +10,7 @@ use parking_lot::{RwLock, RwLockWriteGuard};
 use queen_clock::{Calendar, ClockReading};
 use queen_cycle::{Command, Cycle, RetentionDone, wants_digest};
 use queen_lookup::{Lookup, Reader};
-use queen_model::Entry;
+use queen_model::{Entry, FLOOR_VERSION};
 use queen_planner::consume::DiskRoom;
 use queen_planner_ingest::draft::{Route, Stamp};
 use queen_qlog::{Damage, Fault};
@@ -194,9 +194,6 @@ impl Machine {
     /// Call before each round, with the reading whose time that round gets. Without it, a jump of the time ends leases.
     pub fn observe_clock(&mut self, reading: ClockReading) {
         self.cycle.observe_clock(reading);
-        if let Some(mirror) = &mut self.mirror {
-            mirror.observe_time(reading.now);
-        }
     }
 
     /// `None` keeps this node from planning, because its time is in doubt.
@@ -351,7 +348,7 @@ impl Machine {
         if let Some(mirror) = &mut self.mirror {
             mirror.confirm();
         }
-        let may_plan = self.replicator.try_begin_round(&mut steps)?;
+        let may_plan = self.replicator.begin_round(&mut steps)?;
         self.take_steps(&mut steps, &mut begun.round)?;
         self.steps = steps;
         if self.has_answer() {
@@ -420,7 +417,7 @@ impl Machine {
         let conditions = Conditions {
             now,
             has_in_flight: !self.proposed_at.is_empty(),
-            version: state.catalogue().max(supported),
+            version: state.catalogue().max(supported).max(FLOOR_VERSION),
             is_full: self.is_full,
             random: entropy(),
         };

@@ -45,7 +45,7 @@ impl Node {
         let mut assembly = Assembly::open(options, parts, recorder, driver)?;
         let replicator: Box<dyn Replicator> = if let Some(cluster) = &options.cluster {
             let parts = assembly.cluster_parts();
-            let (cluster, replicator) = queen_raft::start_with(cluster, &options.security, parts)?;
+            let (cluster, replicator) = queen_raft::start(cluster, &options.security, parts)?;
             assembly.join(cluster);
             Box::new(replicator)
         } else {

@@ -8,7 +8,7 @@ use queen_io::Disk;
 use queen_model::KINDS_VERSION;
 use queen_planner_ingest::filter::{Band, DuplicateFilter, Owner, window_s};
 use queen_qlog::{Cut, DurablePoint, Qlog, ReadError};
-use queen_raft::{Examined, Refused, Skips, TooNew, examine_as, replay};
+use queen_raft::{Examined, Refused, Skips, TooNew, examine, replay};
 use queen_record::ids::{EntryIndex, LogId, Micros, PartitionId, QueueId};
 use queen_state::State;
 use queen_store::Checkpoint;
@@ -34,6 +34,8 @@ pub struct Opened {
     pub last_term: u64,
     /// Partitions that entries above the checkpoint make, on a member; they are not applied yet.
     pub made: Vec<(PartitionId, QueueId, EntryIndex)>,
+    /// The highest cluster version in the store and the logs.
+    pub version: u32,
 }
 
 /// Who wrote a directory.
@@ -125,11 +127,11 @@ pub fn open(
     }
     if skips.is_due(&**disk, dir)? {
         let (qlog, recovery) = Qlog::open(disk.clone(), qlog.clone(), &point)?;
-        examine_as(recovery, supported)?;
+        examine(recovery, supported)?;
         skips.carry_out(disk, dir, &qlog, point.index)?;
     }
     let (qlog, recovery) = Qlog::open(disk.clone(), qlog.clone(), &point)?;
-    let (cut, last_term, made) = match kind {
+    let (cut, last_term, made, logged_version) = match kind {
         Kind::Local => {
             let cut = replay(recovery, &mut |index, term, entry| match entry {
                 Some(entry) => state.apply(index, term, entry).map_err(|error| {
@@ -141,11 +143,11 @@ pub fn open(
                 }),
                 None => state.pass(index, term).map_err(|error| error.to_string()),
             })?;
-            (cut, state.term(), Vec::new())
+            (cut, state.term(), Vec::new(), None)
         }
         Kind::Member => {
-            let Examined { cut, last_term, made } = examine_as(recovery, supported)?;
-            (cut, last_term.unwrap_or_else(|| state.term()), made)
+            let Examined { cut, last_term, made, version } = examine(recovery, supported)?;
+            (cut, last_term.unwrap_or_else(|| state.term()), made, version)
         }
     };
     if cut.bytes > 0 {
@@ -167,7 +169,8 @@ pub fn open(
         StartError::Directory(format!("cannot remove the backup staging directory: {error}"))
     })?;
     let (rows, fresh) = (loaded.rows, loaded.fresh);
-    Ok(Opened { state, qlog, durable: point.index, rows, fresh, cut, last_term, made })
+    let version = state.catalogue().max(logged_version.unwrap_or(0));
+    Ok(Opened { state, qlog, durable: point.index, rows, fresh, cut, last_term, made, version })
 }
 
 /// Without a checkpoint the logs must still begin with their first file: what is missing in front cannot be applied again.

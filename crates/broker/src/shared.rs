@@ -106,6 +106,7 @@ impl Observer for Shared {
         self.data.views.applied(state, entry);
         self.arrivals.applied(state, entry);
         self.encryption.applied(entry);
+        self.node.lifecycle.observe_version(state);
     }
 
     fn state_unlocked(&self, entry: &Entry) {

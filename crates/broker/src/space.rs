@@ -138,19 +138,19 @@ impl DiskGate {
     }
 
     fn set_report(&self, usage: Usage, applied: u64) {
-        let mut allowance = Allowance::default();
-        allowance.below_limit_bytes = usage.below_limit_bytes;
-        allowance.letter_bytes = usage.letter_bytes;
-        allowance.commit_bytes = usage.commit_bytes;
-        let mut space = DiskSpace::default();
-        space.index = applied;
-        space.used_percent = usage.percent;
-        space.free_bytes = usage.space.available;
-        space.push_bytes = usage.push_bytes;
-        space.is_full = self.is_closed();
-        space.is_nearly_full = usage.percent >= self.limits.low_percent;
-        space.allowance = Some(allowance);
-        *self.report.lock() = Some(space);
+        *self.report.lock() = Some(DiskSpace {
+            index: applied,
+            used_percent: usage.percent,
+            free_bytes: usage.space.available,
+            push_bytes: usage.push_bytes,
+            is_full: self.is_closed(),
+            is_nearly_full: usage.percent >= self.limits.low_percent,
+            allowance: Allowance {
+                below_limit_bytes: usage.below_limit_bytes,
+                letter_bytes: usage.letter_bytes,
+                commit_bytes: usage.commit_bytes,
+            },
+        });
     }
 
     fn record(&self, space: Space) {

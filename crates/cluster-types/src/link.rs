@@ -10,7 +10,6 @@ use serde::{Deserialize, Serialize};
 
 /// The role of a cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum ClusterRole {
     /// It accepts writes, and was never a standby.
     #[default]
@@ -40,7 +39,6 @@ impl ClusterRole {
 
 /// What a node of a standby or demoted cluster is doing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum FollowerState {
     /// It receives the source's entries.
     Following,
@@ -70,7 +68,6 @@ impl FollowerState {
 
 /// One node's view of the link.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct LinkStatus {
     /// The cluster's role.
     pub role: ClusterRole,
@@ -89,13 +86,10 @@ pub struct LinkStatus {
     /// Set on a standby and on a demoted cluster.
     pub follower: Option<FollowerStatus>,
     /// Set on a demoted cluster that another one has replaced.
-    #[serde(default)]
     pub fence: Option<FenceStatus>,
     /// On a cluster that accepts writes: what another cluster has just reported, if that needs an operator.
-    #[serde(default)]
     pub other: Option<OtherCluster>,
     /// Whether this leader holds writes until it knows that the other cluster was not promoted.
-    #[serde(default)]
     pub is_asking: bool,
 }
 
@@ -108,7 +102,6 @@ impl LinkStatus {
 
 /// Why a cluster is fenced.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct FenceStatus {
     /// Whether an operator fenced it. Otherwise it heard of the other cluster's promotion.
     pub is_manual: bool,
@@ -118,7 +111,6 @@ pub struct FenceStatus {
 
 /// The other cluster, as one that accepts writes sees it after a failover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum OtherCluster {
     /// It accepts writes too.
     Writable,
@@ -141,7 +133,6 @@ impl OtherCluster {
 
 /// What to do with a write that a cluster refused because of its role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum WriteHold {
     /// Return the refusal.
     Refuse,
@@ -153,7 +144,6 @@ pub enum WriteHold {
 
 /// An operator's change of the link, other than a promotion or demotion.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum LinkChange {
     /// The cluster refuses writes, whether or not it has a standby.
     Fence,
@@ -165,7 +155,6 @@ pub enum LinkChange {
 
 /// The replicated part of a link.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct LinkDetail {
     /// Eight hex digits.
     pub id: String,
@@ -187,7 +176,6 @@ pub struct LinkDetail {
 
 /// The progress of copying. The lag is as of the source's last response.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct FollowerStatus {
     /// What this node is doing.
     pub state: FollowerState,
@@ -210,13 +198,11 @@ pub struct FollowerStatus {
     /// The source entry at which both clusters' states were last compared, and whether they were equal.
     pub digest: Option<(u64, bool)>,
     /// Entries that this cluster needs and the source has purged.
-    #[serde(default)]
     pub missing: Option<u64>,
 }
 
 /// A standby as its source sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ReaderStatus {
     /// Its name. It is text from the other cluster.
     pub name: String,
@@ -227,7 +213,6 @@ pub struct ReaderStatus {
     /// Time since it last reported.
     pub idle_ms: u64,
     /// Set if it cannot continue from this node's log: the entries that it needs and that are purged. 0 means another history.
-    #[serde(default)]
     pub missing: Option<u64>,
 }
 

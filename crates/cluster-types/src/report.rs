@@ -4,7 +4,6 @@ use std::time::Duration;
 
 /// What a live member has last reported about itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct MemberReport {
     /// The member's ID.
     pub node: u64,
@@ -28,7 +27,6 @@ pub struct MemberReport {
 
 /// The state of a snapshot transfer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct SnapshotReport {
     /// `waiting`, `transferring`, `loading` or `catchingUp`.
     pub phase: &'static str,

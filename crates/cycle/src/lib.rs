@@ -348,7 +348,10 @@ impl Cycle {
             "entry {index} is applied after {}",
             self.cx.plans.applied()
         );
-        self.timeline.applied(entry.now);
+        // The time of that entry is no reading of a clock.
+        if !pipeline::is_rise_to_floor(entry) {
+            self.timeline.applied(entry.now);
+        }
         self.upkeep.applied(state);
         self.cx.applied(state, index.0, entry);
     }

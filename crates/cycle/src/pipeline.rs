@@ -31,6 +31,11 @@ struct Frontier {
     sweep_plan: u64,
 }
 
+/// Whether this is the entry of C8.
+pub(super) fn is_rise_to_floor(entry: &Entry) -> bool {
+    matches!(*entry.effects, [Effect::CatalogueSet { version: FLOOR_VERSION }])
+}
+
 /// The plans in flight, and the responses that wait for them. Plans and entries are numbered alike.
 #[derive(Default)]
 pub(super) struct Plans {

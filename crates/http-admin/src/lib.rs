@@ -1,6 +1,6 @@
 //! The HTTP routes that administer queues, consumer groups, dead letters, backups and the cluster.
 //!
-//! The items serve the other HTTP crates and may change in any release. Programs use `queen-http`.
+//! The items serve the other HTTP crates.
 #![forbid(unsafe_code)]
 #![expect(clippy::struct_field_names, reason = "the API fixes the fields of its types")]
 #![expect(

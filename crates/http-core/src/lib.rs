@@ -1,6 +1,6 @@
 //! What all HTTP routes share: how they are declared (`route`), the context of a handler (`call`), parsing, rendering, errors and limits.
 //!
-//! The modules serve the other HTTP crates and may change in any release. Programs use `queen-http`, which re-exports the stable items.
+//! The modules serve the other HTTP crates.
 #![forbid(unsafe_code)]
 #![expect(
     missing_docs,

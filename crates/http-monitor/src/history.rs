@@ -392,7 +392,7 @@ mod tests {
     fn rows_of_another_build_are_left_out() {
         let values: Vec<String> = Row::of(&[], &[]).values().iter().map(u64::to_string).collect();
         let text = format!(
-            r#"{{"server":"a","port":1,"more":0,"rows":[[5,[{}]],[6,[1,2]]]}}"#,
+            r#"{{"server":"a","port":1,"more":0,"disk":[],"rows":[[5,[{}]],[6,[1,2]]]}}"#,
             values.join(",")
         );
         let told = read(text.as_bytes()).unwrap();

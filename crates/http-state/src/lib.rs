@@ -1,6 +1,6 @@
 //! The HTTP routes of keys, locks, timers, streams, traces and ephemeral queues.
 //!
-//! The items serve the other HTTP crates and may change in any release. Programs use `queen-http`.
+//! The items serve the other HTTP crates.
 #![forbid(unsafe_code)]
 #![expect(clippy::struct_field_names, reason = "the API fixes the fields of its types")]
 #![expect(clippy::option_option, reason = "a field can be absent, null or a value")]

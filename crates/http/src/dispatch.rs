@@ -61,7 +61,7 @@ async fn hold(
                     result => return result,
                 }
             }
-            _ => return Err(refusal),
+            WriteHold::Refuse => return Err(refusal),
         }
     }
 }

@@ -7,7 +7,7 @@
 //!
 //! Memory is bounded by one batch and one message. Input that could mean two things is an error.
 //!
-//! The items serve `queen-cli` and may change in any release.
+//! The items serve `queen-cli`.
 #![forbid(unsafe_code)]
 #![expect(missing_docs, clippy::missing_errors_doc, reason = "the items serve one crate")]
 #![expect(clippy::should_implement_trait, reason = "a reader's `next` can fail")]

@@ -60,7 +60,7 @@ const fn api(
     Api { key, name, versions, flexible, decode }
 }
 
-/// Every request type that is served. The 28 of [`APIS`] come first.
+/// Every request type that is served.
 pub const SERVED: &[Api] = &[
     api(PRODUCE, "Produce", 3..=12, 9, data::produce),
     api(1, "Fetch", 4..=18, 12, data::fetch),

@@ -56,7 +56,6 @@ impl Members {
 
 /// The allowance that all of some volumes have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct MeasuredAllowance {
     /// The least of each kind.
     pub room: Allowance,
@@ -70,9 +69,7 @@ impl MeasuredAllowance {
     /// That of one volume. Without a measurement there is no limit.
     pub fn of(space: Option<DiskSpace>) -> Self {
         let Some(space) = space else { return Self::UNLIMITED };
-        // An earlier release reports only the room for pushes.
-        let for_pushes = Allowance::uniform(if space.is_full { 0 } else { space.push_bytes });
-        Self { room: space.allowance.unwrap_or(for_pushes), index: space.index }
+        Self { room: space.allowance, index: space.index }
     }
 
     /// What both have.
@@ -83,7 +80,7 @@ impl MeasuredAllowance {
 }
 
 impl Allowance {
-    const fn uniform(bytes: u64) -> Self {
+    pub(crate) const fn uniform(bytes: u64) -> Self {
         Self { below_limit_bytes: bytes, letter_bytes: bytes, commit_bytes: bytes }
     }
 
@@ -153,12 +150,11 @@ mod tests {
     }
 
     #[test]
-    fn full_members_have_an_allowance_unless_they_are_of_an_earlier_release() {
+    fn full_members_have_the_allowance_that_they_report() {
         let mut view = Members::with_room(&[90, 0, 0]);
         assert_eq!(view.clone().allowance().room.commit_bytes, 0);
         let space = view.members[2].report.as_mut().unwrap().space.as_mut().unwrap();
-        space.allowance =
-            Some(Allowance { below_limit_bytes: 0, letter_bytes: 20, commit_bytes: 30 });
+        space.allowance = Allowance { below_limit_bytes: 0, letter_bytes: 20, commit_bytes: 30 };
         space.index = 7;
         view.members[2].unmeasured_bytes = Some(5);
         let MeasuredAllowance { room, index } = view.clone().allowance();

@@ -27,7 +27,6 @@ impl<'a> Replica<'a> {
 
 /// The inputs of one decision that are the same for all members.
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
 pub struct HoldConditions {
     /// The monotonic time.
     pub now: Duration,
@@ -56,7 +55,6 @@ impl HoldConditions {
 
 /// Why the log is not held for a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Release {
     /// It has been absent for too long.
     Expired,

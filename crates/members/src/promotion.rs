@@ -6,7 +6,6 @@ use crate::Replica;
 
 /// The state of the leader's log, and the limits for a promotion that is not forced.
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
 pub struct PromotionRules {
     /// The last entry in the log.
     pub last: u64,

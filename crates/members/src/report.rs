@@ -10,7 +10,6 @@ use crate::SnapshotProgress;
 /// One member's state at one instant.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Report {
     /// `None` if the volume has no size, or has not been measured.
     pub space: Option<DiskSpace>,
@@ -23,7 +22,7 @@ pub struct Report {
     pub snapshot: Option<SnapshotProgress>,
     /// An estimate of the space that the member lacks to send a snapshot.
     pub copy_missing_bytes: u64,
-    /// A truncated HMAC of its encryption key. `None` without a key, and before release 0.6.0.
+    /// A truncated HMAC of its encryption key. `None` without a key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key_fingerprint: Option<String>,
 }
@@ -31,7 +30,6 @@ pub struct Report {
 /// The last measurement of a member's volume.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct DiskSpace {
     /// The measurement includes the entries up to this one.
     pub index: u64,
@@ -45,14 +43,13 @@ pub struct DiskSpace {
     pub is_full: bool,
     /// Whether the usage is at or above the low mark.
     pub is_nearly_full: bool,
-    /// `None` from a member of a release before 0.6.0.
-    pub allowance: Option<Allowance>,
+    /// The room around the disk limit.
+    pub allowance: Allowance,
 }
 
 /// The room around the disk limit. Pushes stop at the limit, and consumers may go beyond it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Allowance {
     /// The bytes that are left below the limit.
     pub below_limit_bytes: u64,

@@ -17,7 +17,6 @@ const QUIET_STEP_MAX: Duration = Duration::from_mins(10);
 
 /// How far a member that needed a snapshot has come.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum SnapshotPhase {
     /// No data is being sent: an attempt is being prepared, or the last one has failed.
     #[default]
@@ -45,7 +44,6 @@ impl SnapshotPhase {
 /// The snapshot for one member. A report has only the sizes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct SnapshotProgress {
     /// The bytes that the member has so far.
     pub received_bytes: u64,

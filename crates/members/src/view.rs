@@ -6,12 +6,9 @@ use crate::{DiskSpace, Report, SnapshotProgress};
 
 /// The view at one instant.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Members {
     /// The node whose view this is.
     pub own: u64,
-    /// Whether the cluster version has reports. If not, only the node's own is known.
-    pub has_reports: bool,
     /// The voters: two sets during a membership change, and none before the node has joined.
     pub voters: Vec<Vec<u64>>,
     /// Voters and learners, including this node.
@@ -20,7 +17,6 @@ pub struct Members {
 
 /// One member in the view.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Member {
     /// Its ID.
     pub node: u64,
@@ -83,12 +79,14 @@ impl Members {
     /// Node 1's view of live, current voters with this much room for pushes. 0 is a full one.
     pub(crate) fn with_room(rooms: &[u64]) -> Self {
         let member = |(node, &push_bytes): (u64, &u64)| {
-            let space = DiskSpace { push_bytes, is_full: push_bytes == 0, ..DiskSpace::default() };
+            let allowance = crate::Allowance::uniform(push_bytes);
+            let is_full = push_bytes == 0;
+            let space = DiskSpace { push_bytes, is_full, allowance, ..DiskSpace::default() };
             let report = Some(Report { space: Some(space), ..Report::default() });
             Member { node, is_live: true, report, unmeasured_bytes: Some(0), ..Member::default() }
         };
         let members: Vec<Member> = (1..).zip(rooms).map(member).collect();
         let voters = vec![members.iter().map(|member| member.node).collect()];
-        Self { own: 1, has_reports: true, voters, members }
+        Self { own: 1, voters, members }
     }
 }

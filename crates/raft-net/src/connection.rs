@@ -1,8 +1,7 @@
 //! The client side of one connection: pipelined requests, responses in order, and a timeout on progress.
 //!
-//! A successful write shows only that a socket buffer had room, so progress means bytes from the peer. A peer of version 7
-//! sends `PROGRESS` frames while it receives or processes a request. An older peer does not, and gets time in proportion to
-//! the size of the request.
+//! A successful write shows only that a socket buffer had room, so progress means bytes from the peer. A peer
+//! sends `PROGRESS` frames while it receives or processes a request.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -18,14 +17,11 @@ use tokio::io::AsyncWrite;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::codec::FramedRead;
 
+use crate::DiskId;
 use crate::frame::{FrameDecoder, frame, kind};
 use crate::link::Link;
 use crate::stats::{Channel, Meter};
 use crate::tokens::Token;
-use crate::{DiskId, PIPELINE_VERSION};
-
-/// The bandwidth assumed for a peer that reports no progress: 1 Mbit/s.
-const ASSUMED_BYTES_PER_MS: u64 = 125;
 
 /// What the greeting established about the other end.
 #[derive(Clone, Copy, Debug)]
@@ -34,8 +30,6 @@ pub struct Remote {
     pub disk: DiskId,
     /// The directory that the membership named for it at the time.
     pub expected: Option<DiskId>,
-    /// The highest cluster version that both ends support.
-    pub version: u32,
 }
 
 /// A connection to a member.
@@ -85,10 +79,7 @@ impl Connection {
     pub fn send(&mut self, channel: Channel, request: Bytes) {
         if self.channel.replace(channel) != Some(channel) {
             self.meter.set_channel(channel);
-            if self.is_pipelined() {
-                self.unwritten
-                    .push_back(frame(kind::CHANNEL, |out| out.push(channel as u8)).into());
-            }
+            self.unwritten.push_back(frame(kind::CHANNEL, |out| out.push(channel as u8)).into());
         }
         if self.in_flight.is_empty() {
             self.progress_at = Instant::now();
@@ -104,7 +95,7 @@ impl Connection {
     /// The connection failed, or the peer showed no progress for `idle_max`.
     pub async fn receive(&mut self, idle_max: Duration) -> io::Result<(u8, Bytes)> {
         loop {
-            let deadline = self.progress_at + idle_max + self.transfer_allowance();
+            let deadline = self.progress_at + idle_max;
             let read = timeout_at(deadline, poll_fn(|cx| self.poll_frame(cx))).await;
             let partial_bytes = self.link.read_buffer().len();
             if read.is_err() && partial_bytes == self.partial_bytes {
@@ -158,11 +149,6 @@ impl Connection {
         !self.is_closed && self.has_current_token() && (self.in_flight.is_empty() || is_idle_soon)
     }
 
-    /// Whether the peer processes requests concurrently and reports progress.
-    pub fn is_pipelined(&self) -> bool {
-        self.remote.version >= PIPELINE_VERSION
-    }
-
     /// Count and bytes of the requests that have no response yet.
     pub fn in_flight(&self) -> (usize, usize) {
         (self.in_flight.len(), self.in_flight_bytes)
@@ -177,11 +163,6 @@ impl Connection {
     pub fn into_link(self, channel: Channel) -> Box<dyn Link> {
         self.meter.set_channel(channel);
         self.link.into_inner()
-    }
-
-    fn transfer_allowance(&self) -> Duration {
-        let bytes = self.in_flight.front().filter(|_| !self.is_pipelined());
-        Duration::from_millis(bytes.map_or(0, |bytes| *bytes as u64 / ASSUMED_BYTES_PER_MS))
     }
 
     fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<(u8, Bytes)>> {
@@ -215,9 +196,9 @@ mod tests {
 
     const IDLE_MAX: Duration = Duration::from_secs(2);
 
-    fn with_request(version: u32) -> (Connection, DuplexStream) {
+    fn with_request() -> (Connection, DuplexStream) {
         let (near, far) = duplex(4 << 20);
-        let remote = Remote { disk: DiskId(1), expected: None, version };
+        let remote = Remote { disk: DiskId(1), expected: None };
         // It buffers like a TLS stream.
         let link = Box::new(BufWriter::with_capacity(2 << 20, near));
         let token = crate::tokens::Tokens::new("", "").current();
@@ -228,7 +209,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn progress_frames_and_a_slow_response_extend_the_timeout() {
-        let (mut connection, mut far) = with_request(PIPELINE_VERSION);
+        let (mut connection, mut far) = with_request();
         tokio::spawn(async move {
             far.read_exact(&mut vec![0; 1_000_000]).await.unwrap();
             let progress = std::iter::repeat_n(frame(kind::PROGRESS, |out| out.push(1)), 30);
@@ -244,14 +225,9 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_silent_peer_times_out_and_an_old_one_gets_time_for_the_bytes() {
-        for (version, seconds) in [(PIPELINE_VERSION, 2), (PIPELINE_VERSION - 1, 10)] {
-            let ((mut connection, _far), began) = (with_request(version), Instant::now());
-            let error = connection.receive(IDLE_MAX).await.unwrap_err();
-            assert_eq!(
-                (error.kind(), began.elapsed().as_secs()),
-                (io::ErrorKind::TimedOut, seconds)
-            );
-        }
+    async fn a_silent_peer_times_out() {
+        let ((mut connection, _far), began) = (with_request(), Instant::now());
+        let error = connection.receive(IDLE_MAX).await.unwrap_err();
+        assert_eq!((error.kind(), began.elapsed()), (io::ErrorKind::TimedOut, IDLE_MAX));
     }
 }

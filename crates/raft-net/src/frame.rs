@@ -54,19 +54,19 @@ pub mod kind {
     pub const PACKED: u8 = 13;
     /// Calls that a member hands to its leader.
     pub const ERRANDS: u8 = 14;
-    /// Names the connection's channel (u8) and asks for [`PROGRESS`] frames. It has no response. Version 7.
+    /// Names the connection's channel (u8). It has no response.
     pub const CHANNEL: u8 = 15;
-    /// An append without entries whose response does not wait for the disk. Version 7.
+    /// An append without entries whose response does not wait for the disk.
     pub const HEARTBEAT: u8 = 16;
-    /// Starts a connection on which the token is proved. Version 7.
+    /// Starts a connection on which the token is proved.
     pub const OPEN: u8 = 17;
-    /// The dialer's proof and greeting. Version 7.
+    /// The dialer's proof and greeting.
     pub const PROOF: u8 = 18;
-    /// Starts the connection of a standby cluster. Version 7.
+    /// Starts the connection of a standby cluster.
     pub const LINK_OPEN: u8 = 19;
-    /// Whether a standby's member can connect to the source. Version 7.
+    /// Whether a standby's member can connect to the source.
     pub const REACHES_SOURCE: u8 = 20;
-    /// Asks for the member's report. Version 11.
+    /// Asks for the member's report.
     pub const REPORT: u8 = 21;
     /// The response to a request.
     pub const ANSWER: u8 = 64;
@@ -76,9 +76,9 @@ pub mod kind {
     pub const REFUSED: u8 = 66;
     /// The caller is no member of its cluster any more: a text.
     pub const REMOVED: u8 = 67;
-    /// The server is still receiving a request (u8 1) or processing one (0). Version 7.
+    /// The server is still receiving a request (u8 1) or processing one (0).
     pub const PROGRESS: u8 = 68;
-    /// The listener's nonce. Version 7.
+    /// The listener's nonce.
     pub const CHALLENGE: u8 = 69;
 }
 

@@ -33,7 +33,7 @@ impl Group {
     }
 
     /// Whether the node has no other group.
-    pub fn is_only(self) -> bool {
+    fn is_only(self) -> bool {
         self.count <= 1
     }
 

@@ -24,6 +24,3 @@ pub mod transport;
 
 pub use disk_id::DiskId;
 pub use group::Group;
-
-/// The cluster version that introduced pipelining, heartbeat frames and progress frames.
-pub const PIPELINE_VERSION: u32 = 7;

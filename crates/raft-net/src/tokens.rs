@@ -9,7 +9,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use hmac::digest::Key;
-use hmac::{Hmac, KeyInit, Mac};
+use hmac::{Hmac, KeyInit};
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -38,11 +38,6 @@ impl Token {
         })
     }
 
-    /// The token itself, for a peer of cluster version 6.
-    pub fn secret(&self) -> &str {
-        &self.secret
-    }
-
     /// Whether authentication is off.
     pub fn is_empty(&self) -> bool {
         self.secret.is_empty()
@@ -51,11 +46,6 @@ impl Token {
     /// Whether new connections of this node use it.
     pub fn is_current(&self) -> bool {
         self.is_current.load(Ordering::Relaxed)
-    }
-
-    /// Compares in constant time.
-    pub fn equals(&self, given: &[u8]) -> bool {
-        self.mac().verify(&keyed(given).finalize().into_bytes()).is_ok()
     }
 
     pub(crate) fn mac(&self) -> Hmac<Sha256> {
@@ -95,7 +85,6 @@ impl Pair {
 /// Authentication cannot be turned off at run time.
 #[derive(Debug, thiserror::Error)]
 #[error("the Raft token must not be empty")]
-#[non_exhaustive]
 pub struct EmptyToken;
 
 impl Tokens {
@@ -194,7 +183,7 @@ mod tests {
     use super::*;
 
     fn accepts(tokens: &Tokens, secret: &str) -> bool {
-        tokens.find(|token| token.equals(secret.as_bytes())).is_some()
+        tokens.find(|token| token.secret == secret).is_some()
     }
 
     #[test]

@@ -8,7 +8,6 @@ use queen_raft_net::codec::WireError;
 
 /// Why a transfer failed, on either side.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum TransferError {
     /// The connection failed.
     #[error("the transfer ended early: {0}")]
@@ -57,7 +56,6 @@ impl From<DiskError> for TransferError {
 /// A failed operation on a file or directory.
 #[derive(Debug, thiserror::Error)]
 #[error("{}: {operation}: {error}", path.display())]
-#[non_exhaustive]
 pub struct DiskError {
     /// The file or directory.
     pub path: PathBuf,

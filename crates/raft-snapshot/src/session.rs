@@ -1,7 +1,6 @@
 //! The connection of a snapshot transfer. It times out on silence, never on the size of a frame or a snapshot.
 //!
-//! Both sides send keepalives, also while they wait for their disks. A peer of version 6 neither sends nor accepts
-//! them, so it gets a longer timeout.
+//! Both sides send keepalives, also while they wait for their disks.
 
 use std::future::{pending, poll_fn};
 use std::io;
@@ -23,8 +22,6 @@ use super::{KEEPALIVE, TransferError};
 const KEEPALIVE_EVERY: Duration = Duration::from_secs(5);
 /// Silence after which the peer is considered dead.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
-/// The same for a peer without keepalives.
-const LEGACY_SILENCE_MAX: Duration = Duration::from_mins(5);
 /// One step of local work, such as a sync. Keepalives must not hide a hung disk forever.
 const STEP_MAX: Duration = Duration::from_hours(1);
 /// The largest frame lists the records of one batch.
@@ -44,7 +41,6 @@ pub struct Session<'a> {
     output_is_keepalive: bool,
     keepalive: Option<Pin<Box<Sleep>>>,
     expects_keepalives: bool,
-    silence_max: Duration,
     deadline: Pin<Box<Sleep>>,
     /// Bytes sent and received.
     pub transferred: u64,
@@ -53,9 +49,8 @@ pub struct Session<'a> {
 }
 
 impl<'a> Session<'a> {
-    /// Wraps `link`. Both sides must agree on `has_keepalives`.
-    pub fn new(link: &'a mut Box<dyn Link>, has_keepalives: bool) -> Self {
-        let silence_max = if has_keepalives { SILENCE_MAX } else { LEGACY_SILENCE_MAX };
+    /// Wraps `link`.
+    pub fn new(link: &'a mut Box<dyn Link>) -> Self {
         Self {
             link,
             input: BytesMut::new(),
@@ -63,10 +58,9 @@ impl<'a> Session<'a> {
             output: Bytes::new(),
             needs_flush: false,
             output_is_keepalive: false,
-            keepalive: has_keepalives.then(|| Box::pin(sleep(KEEPALIVE_EVERY))),
-            expects_keepalives: has_keepalives,
-            silence_max,
-            deadline: Box::pin(sleep(silence_max)),
+            keepalive: Some(Box::pin(sleep(KEEPALIVE_EVERY))),
+            expects_keepalives: true,
+            deadline: Box::pin(sleep(SILENCE_MAX)),
             transferred: 0,
             attempt: Arc::default(),
         }
@@ -238,12 +232,12 @@ impl<'a> Session<'a> {
     }
 
     fn progress(&mut self) {
-        self.deadline.as_mut().reset(Instant::now() + self.silence_max);
+        self.deadline.as_mut().reset(Instant::now() + SILENCE_MAX);
     }
 
     fn check_deadline(&mut self, cx: &mut Context<'_>) -> Result<(), TransferError> {
         match self.deadline.as_mut().poll(cx) {
-            Poll::Ready(()) => Err(TransferError::Silent(self.silence_max)),
+            Poll::Ready(()) => Err(TransferError::Silent(SILENCE_MAX)),
             Poll::Pending => Ok(()),
         }
     }
@@ -268,27 +262,24 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_frame_may_take_any_time_while_its_bytes_move() {
-        for has_keepalives in [true, false] {
-            let ((mut near, mut from), (mut to, mut far)) = (links(), links());
-            tokio::spawn(async move {
-                let mut bytes = [0; 500];
-                while let Ok(count @ 1..) = from.read(&mut bytes).await {
-                    sleep(Duration::from_secs(10)).await;
-                    to.write_all(&bytes[..count]).await.unwrap();
-                }
-            });
-            let mut leader = Session::new(&mut near, has_keepalives);
-            let (mut member, started) = (Session::new(&mut far, has_keepalives), Instant::now());
-            tokio::try_join!(leader.send(piece()), member.receive()).unwrap();
-            assert!(started.elapsed() > BUSY);
-        }
+        let ((mut near, mut from), (mut to, mut far)) = (links(), links());
+        tokio::spawn(async move {
+            let mut bytes = [0; 500];
+            while let Ok(count @ 1..) = from.read(&mut bytes).await {
+                sleep(Duration::from_secs(10)).await;
+                to.write_all(&bytes[..count]).await.unwrap();
+            }
+        });
+        let mut leader = Session::new(&mut near);
+        let (mut member, started) = (Session::new(&mut far), Instant::now());
+        tokio::try_join!(leader.send(piece()), member.receive()).unwrap();
+        assert!(started.elapsed() > BUSY);
     }
 
     #[tokio::test(start_paused = true)]
     async fn either_side_may_wait_for_its_disk() {
         let (mut near, mut far) = links();
-        let (mut leader, mut member) =
-            (Session::new(&mut near, true), Session::new(&mut far, true));
+        let (mut leader, mut member) = (Session::new(&mut near), Session::new(&mut far));
         let send = async {
             leader.during(sleep(BUSY)).await?;
             for _ in 0..3 {
@@ -313,7 +304,7 @@ mod tests {
     async fn a_silent_peer_is_noticed_while_sending_receiving_or_working() {
         for activity in 0..3 {
             let (mut near, _silent) = links();
-            let (mut session, started) = (Session::new(&mut near, true), Instant::now());
+            let (mut session, started) = (Session::new(&mut near), Instant::now());
             let result = match activity {
                 0 => session.send(piece()).await,
                 1 => session.receive().await.map(drop),
@@ -327,19 +318,10 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn keepalives_do_not_hide_a_hung_disk() {
         let (mut near, mut far) = links();
-        tokio::spawn(async move { Session::new(&mut far, true).complete(pending::<()>()).await });
+        tokio::spawn(async move { Session::new(&mut far).complete(pending::<()>()).await });
         let started = Instant::now();
-        let result = Session::new(&mut near, true).receive().await;
+        let result = Session::new(&mut near).receive().await;
         assert!(matches!(result, Err(TransferError::Silent(_))), "{result:?}");
         assert!(started.elapsed() > STEP_MAX);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_peer_of_version_6_gets_no_keepalives_and_a_longer_timeout() {
-        let (mut near, _silent) = links();
-        let (mut session, started) = (Session::new(&mut near, false), Instant::now());
-        session.during(sleep(BUSY)).await.unwrap();
-        assert!(matches!(session.receive().await, Err(TransferError::Silent(_))));
-        assert_eq!((session.transferred, started.elapsed()), (0, BUSY + LEGACY_SILENCE_MAX));
     }
 }

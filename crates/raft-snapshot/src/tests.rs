@@ -89,11 +89,10 @@ async fn transfer(leader: &SimDisk, member: &Arc<SimDisk>) -> Result<u64, Transf
     let tasks = Tasks::new(0);
     let (mut near, mut far): (Box<dyn Link>, Box<dyn Link>) = (Box::new(near), Box::new(far));
     let sent = tasks.spawn(async move {
-        let mut session = Session::new(&mut near, true);
+        let mut session = Session::new(&mut near);
         upload.run(&mut session, true).await.map(|()| session.transferred)
     });
-    let received =
-        tasks.spawn(async move { download.run(&mut Session::new(&mut far, true)).await });
+    let received = tasks.spawn(async move { download.run(&mut Session::new(&mut far)).await });
     let received = received.await.unwrap();
     let transferred = sent.await.unwrap()?;
     received?;

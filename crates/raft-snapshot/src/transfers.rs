@@ -70,7 +70,6 @@ impl Attempt {
 }
 
 /// Ends an attempt when it is dropped, so also when its task is cancelled.
-#[non_exhaustive]
 pub struct Running(pub Arc<Attempt>);
 
 impl Drop for Running {

@@ -8,8 +8,6 @@
 
 mod basis;
 mod cluster;
-#[deprecated(note = "each item names its replacement")]
-pub mod compat;
 mod local;
 mod payloads;
 mod replay;
@@ -26,18 +24,15 @@ use queen_qlog::Fault;
 use queen_record::ids::{EntryIndex, LogId};
 
 pub use cluster::{
-    Change, Cluster, ClusterError, ClusterOptions, ClusterParts, ClusterReplicator, Compared, DIR,
-    Digested, DiskId, EmptyToken, Errands, FilesError, Link, Listen, LogRetention, Member,
-    MemberView, Network, NotChanged, NotRun, Owners, PeerStats, SNAPSHOTS, STAGED, STATE,
-    SecurityOptions, Snapshot, SnapshotSource, Tasks, Tokens, Traffic, View, WINDOW_ENTRIES_MAX,
-    check_files, load_staged, promote, remote, start_here, start_with,
+    Change, Cluster, ClusterError, ClusterOptions, ClusterParts, ClusterReplicator, Compared,
+    CutOff, DIR, Digested, DiskId, EmptyToken, Errands, FilesError, Group, Host, Link, Listen,
+    LogRetention, Member, MemberView, Network, NotChanged, NotRun, Owners, PeerStats, SNAPSHOTS,
+    STAGED, STATE, SecurityOptions, Snapshot, SnapshotNeed, SnapshotSource, Tasks, Tokens, Traffic,
+    View, WINDOW_ENTRIES_MAX, check_files, load_staged, promote, remote, start, start_here,
 };
-pub use cluster::{CutOff, Group, Host, SnapshotNeed};
-#[expect(deprecated, reason = "released paths")]
-pub use compat::start;
 pub use local::LocalReplicator;
 pub use queen_cluster_types::{Refused, Skip, Skipped};
-pub use replay::{Examined, OnEntry, ReplayError, StoredEntry, examine, examine_as, replay};
+pub use replay::{Examined, OnEntry, ReplayError, StoredEntry, examine, replay};
 pub use skip::{SkipError, Skips, skipped};
 pub use too_new::TooNew;
 
@@ -97,21 +92,6 @@ pub trait Replicator: Send {
     /// After a fault the node must stop: what was written may or may not be there after a restart.
     fn propose(&mut self, proposal: Proposal) -> Result<(), Fault>;
 
-    /// Waits until what was proposed is committed or given up, and appends all that happened.
-    ///
-    /// # Errors
-    /// After a fault the node must stop and answer none of it.
-    fn commit(&mut self, steps: &mut Vec<Step>) -> Result<(), Fault>;
-
-    /// Appends what happened so far of what was proposed; whether nothing of it is waited for any more. To be called again
-    /// when the replicator has woken the core.
-    ///
-    /// # Errors
-    /// As [`Replicator::commit`].
-    fn try_commit(&mut self, steps: &mut Vec<Step>) -> Result<bool, Fault> {
-        self.commit(steps).map(|()| true)
-    }
-
     /// Zero if another entry may be proposed now. Otherwise the limit to pass to [`Replicator::wait`] before asking again.
     fn proposal_delay(&self) -> Duration {
         Duration::ZERO
@@ -123,28 +103,17 @@ pub trait Replicator: Send {
 
     /// Waits until something happens or `limit` has passed, and appends what happened. Entries may remain in flight.
     ///
-    /// The default is for a replicator without a pipeline: it commits what was proposed, whatever the limit.
-    ///
     /// # Errors
-    /// As [`Replicator::commit`].
-    fn wait(&mut self, steps: &mut Vec<Step>, _limit: Duration) -> Result<(), Fault> {
-        self.commit(steps)
-    }
+    /// After a fault the node must stop and answer none of what was proposed.
+    fn wait(&mut self, steps: &mut Vec<Step>, limit: Duration) -> Result<(), Fault>;
 
-    /// Appends what happened since the last call. From here to [`Replicator::end_round`] no entry but a proposed one gets a
-    /// place while this node plans; for that a change of the membership is waited for.
+    /// Appends what happened since the last call, and returns whether a round has begun. It does not
+    /// while the window is full or the membership changes. From here to [`Replicator::end_round`],
+    /// no entry but a proposed one gets a place while this node plans.
     ///
     /// # Errors
     /// After a fault the node must stop.
-    fn begin_round(&mut self, steps: &mut Vec<Step>) -> Result<(), Fault>;
-
-    /// The same without waiting; whether the round has begun.
-    ///
-    /// # Errors
-    /// As [`Replicator::begin_round`].
-    fn try_begin_round(&mut self, steps: &mut Vec<Step>) -> Result<bool, Fault> {
-        self.begin_round(steps).map(|()| true)
-    }
+    fn begin_round(&mut self, steps: &mut Vec<Step>) -> Result<bool, Fault>;
 
     /// The round is over.
     fn end_round(&mut self);

@@ -72,18 +72,6 @@ impl Replicator for LocalReplicator {
         Ok(())
     }
 
-    fn commit(&mut self, steps: &mut Vec<Step>) -> Result<(), Fault> {
-        while !self.try_commit(steps)? {
-            self.wait(steps, Duration::MAX)?;
-        }
-        Ok(())
-    }
-
-    fn try_commit(&mut self, steps: &mut Vec<Step>) -> Result<bool, Fault> {
-        self.wait(steps, Duration::ZERO)?;
-        Ok(self.thread.as_ref().is_none_or(|thread| thread.in_flight() == 0))
-    }
-
     fn proposal_delay(&self) -> Duration {
         let entries = self.pipeline.unwrap_or(1);
         let is_full = self.thread.as_ref().is_some_and(|thread| thread.is_full(entries));
@@ -102,15 +90,7 @@ impl Replicator for LocalReplicator {
         Ok(())
     }
 
-    fn begin_round(&mut self, steps: &mut Vec<Step>) -> Result<(), Fault> {
-        self.try_begin_round(steps)?;
-        while !self.proposal_delay().is_zero() {
-            self.wait(steps, Duration::MAX)?;
-        }
-        Ok(())
-    }
-
-    fn try_begin_round(&mut self, steps: &mut Vec<Step>) -> Result<bool, Fault> {
+    fn begin_round(&mut self, steps: &mut Vec<Step>) -> Result<bool, Fault> {
         if let Some(thread) = &mut self.thread {
             hand_on(thread.committed(Duration::ZERO)?, steps);
         }

@@ -70,23 +70,18 @@ pub struct Examined {
     pub last_term: Option<u64>,
     /// Partitions that these entries made: the state does not know them until they are applied.
     pub made: Vec<(PartitionId, QueueId, EntryIndex)>,
+    /// The highest cluster version that one of these entries sets.
+    pub version: Option<u32>,
 }
 
 /// Checks each recovered entry without applying any, then cuts what is incomplete: which of them are committed, the other
 /// members decide.
 ///
 /// # Errors
-/// As [`replay`].
-pub fn examine(recovery: Recovery) -> Result<Examined, ReplayError> {
-    examine_as(recovery, u32::MAX)
-}
-
-/// The same for a build that supports cluster versions up to `supported`.
-///
-/// # Errors
-/// As [`replay`], and when an entry raises the cluster version further.
-pub fn examine_as(recovery: Recovery, supported: u32) -> Result<Examined, ReplayError> {
+/// As [`replay`], and when an entry raises the cluster version above `supported`.
+pub fn examine(recovery: Recovery, supported: u32) -> Result<Examined, ReplayError> {
     let (mut last_term, mut made) = (None, Vec::new());
+    let mut version = None;
     let cut = recovery.for_each(&mut |recovered| {
         let index = recovered.index;
         last_term = Some(recovered.term);
@@ -96,6 +91,7 @@ pub fn examine_as(recovery: Recovery, supported: u32) -> Result<Examined, Replay
         if let Some(too_new) = TooNew::of_entry(&entry, supported) {
             return Err(too_new.to_string());
         }
+        version = version.max(crate::cluster::raised_version(&entry));
         made.extend(entry.effects.iter().filter_map(|effect| match effect {
             Effect::PartitionCreate(create) => {
                 Some((create.id, queue_id(create.tenant, &create.queue), index))
@@ -105,7 +101,7 @@ pub fn examine_as(recovery: Recovery, supported: u32) -> Result<Examined, Replay
         check_messages(&entry, &recovered)
             .map_err(|append| format!("entry {index} has no message record for {append}"))
     })?;
-    Ok(Examined { cut, last_term, made })
+    Ok(Examined { cut, last_term, made, version })
 }
 
 /// Whether every append of the entry has its message record; the error names the one that has not.

@@ -9,7 +9,7 @@
 //! - K2: nothing that was applied is left out. Entries planned while a skipped entry was in flight depend on it, were never
 //!   acknowledged, and are skipped with it. An entry planned after it was applied prevents the skip.
 //! - K3: whatever interrupts it, the next start finishes it, also without the setting.
-//! - K4: logs with an entry of a newer release are refused before anything is skipped (`examine_as`).
+//! - K4: logs with an entry of a newer release are refused before anything is skipped (`examine`).
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -1,7 +1,7 @@
 //! Data of a newer release. It is intact and may hold confirmed writes, so the only safe advice
 //! is to run that release: a skip or a restore would discard them.
 
-use queen_model::{DecodeError, Effect, Entry};
+use queen_model::{DecodeError, Entry};
 
 /// An entry or a checkpoint needs a cluster version that this build does not support.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -26,10 +26,7 @@ impl TooNew {
 
     /// `None` unless the entry raises the cluster version above `supported`.
     pub fn of_entry(entry: &Entry, supported: u32) -> Option<Self> {
-        entry.effects.iter().find_map(|effect| match effect {
-            Effect::CatalogueSet { version } => Self::of_version(*version, supported),
-            _ => None,
-        })
+        Self::of_version(crate::cluster::raised_version(entry)?, supported)
     }
 }
 

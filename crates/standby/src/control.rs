@@ -29,15 +29,12 @@ pub(crate) enum Control {
     Status,
     Promote(Option<String>),
     Demote,
-    /// These need a leader of version 8. An older one responds with `upgrading`.
     Fence(Option<NodeStatus>),
     Unfence,
     Forget(String),
-    /// Standbys that the sender knows and the replicated list lacks. It is sent from cluster
-    /// version 10 on.
+    /// Standbys that the sender knows and the replicated list lacks.
     List(Names),
-    /// How far the sender's standbys have carried out the erasures, by link ID. Also from version
-    /// 10 on.
+    /// How far the sender's standbys have carried out the erasures, by link ID.
     Erased(Vec<(u32, u64)>),
 }
 
@@ -92,7 +89,6 @@ impl Standby {
                 let is_removed = !self.queue.is_leading() && self.started()?.holds().forget(&name);
                 (Control::Forget(name), is_removed)
             }
-            _ => return Err(LinkError::new("unsupported", "this node does not know the change")),
         };
         match self.change(&control, limit).await {
             // The leader need not have the same standbys in its list.

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use queen_model::{Feature, Features};
 use queen_raft::remote::{Holds, Remote};
 use tokio::time::{Instant, sleep};
 
@@ -95,11 +94,9 @@ pub(crate) async fn relay_to_leader(standby: Arc<Standby>) {
     loop {
         sleep(RELAY_EVERY).await;
         let versions = standby.erased.lock().relayed();
-        let is_needed = !versions.is_empty() && !standby.queue.is_leading() && {
-            let state = standby.state.read();
-            Features::of(state.catalogue()).has(Feature::LinkedClusters)
-                && state.erasures().next().is_some()
-        };
+        let is_needed = !versions.is_empty()
+            && !standby.queue.is_leading()
+            && standby.state.read().erasures().next().is_some();
         let until = Instant::now() + SILENCE_MAX;
         if is_needed && let Err(error) = standby.control(&Control::Erased(versions), until).await {
             tracing::debug!("cannot pass on the standbys' progress in erasures: {}", error.text);

@@ -74,9 +74,7 @@ async fn check(standby: &Standby, remote: &Remote, address: &str) -> Result<(), 
             protocol::ask_status(&mut channel, &Request::Report(None), SILENCE_MAX).await?;
         standby.failback.lock().0.insert(address.to_owned(), Ok(()));
         standby.hear(&status, Some(address));
-        if let Some(status) = standby.watch(&mut channel, &status, CHECK_EVERY).await? {
-            standby.hear(&status, Some(address));
-        }
+        standby.hear(&standby.watch(&mut channel).await?, Some(address));
     }
     Ok(())
 }

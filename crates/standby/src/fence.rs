@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use queen_model::{Link, LogPosition};
+use queen_model::Link;
 use queen_state::State;
 use tokio::time::{Instant, sleep};
 
@@ -53,8 +53,7 @@ impl Watch {
             asking.tried.insert(address.to_owned());
             asking.has_leader_answered |= theirs.is_leader;
         }
-        // A node of version 7 does not say whether it leads when it connects.
-        asking.standbys.extend(id.filter(|_| theirs.is_leader || theirs.is_old()));
+        asking.standbys.extend(id.filter(|_| theirs.is_leader));
         true
     }
 
@@ -73,12 +72,7 @@ impl Watch {
 pub(crate) fn supersedes(theirs: &NodeStatus, own: Option<&Link>) -> bool {
     let Some(id) = theirs.promoted_id else { return false };
     let Some(own) = own else { return true };
-    if let Some(promotion) = theirs.promotion {
-        return id != own.id && (promotion.at_us, id) > (own.since.0, own.id);
-    }
-    // Version 7 reports no time. Its promotion is the later one if it was demoted or a standby when this cluster was promoted.
-    let was_passive = own.former_source == Some(id) || own.demotion != LogPosition::default();
-    was_passive && theirs.is_leader && theirs.applied >= own.position.index
+    id != own.id && theirs.promotion.is_some_and(|it| (it.at_us, id) > (own.since.0, own.id))
 }
 
 impl Standby {
@@ -152,11 +146,13 @@ mod tests {
     use queen_model::LinkRole;
     use queen_record::ids::Micros;
 
+    use queen_model::LogPosition;
+
     use super::*;
     use crate::protocol::Promotion;
 
     /// Promoted at time 50 and entry 9 of the cluster 2.
-    fn promoted(former_source: Option<u32>) -> Link {
+    fn promoted() -> Link {
         let (none, position) =
             (LogPosition::default(), LogPosition { index: 9, ..LogPosition::default() });
         Link {
@@ -167,7 +163,7 @@ mod tests {
             position,
             copy: none,
             demotion: none,
-            former_source,
+            former_source: None,
         }
     }
 
@@ -180,20 +176,7 @@ mod tests {
         };
         assert!(!supersedes(&NodeStatus::default(), None));
         assert!(supersedes(&theirs(1), None));
-        assert!(!supersedes(&theirs(49), Some(&promoted(None))));
-        assert!(supersedes(&theirs(51), Some(&promoted(None))));
-    }
-
-    #[test]
-    fn a_node_of_version_7_fences_only_if_it_is_past_its_demotion() {
-        let theirs = |applied: u64| {
-            let json = format!(r#"{{"applied":{applied},"is_leader":true,"promoted_id":2}}"#);
-            serde_json::from_str::<NodeStatus>(&json).unwrap()
-        };
-        assert!(theirs(0).is_old() && supersedes(&theirs(0), None));
-        assert!(!supersedes(&theirs(8), Some(&promoted(Some(2)))));
-        assert!(supersedes(&theirs(12), Some(&promoted(Some(2)))));
-        // After a failover, this is the former source that returned.
-        assert!(!supersedes(&theirs(12), Some(&promoted(None))));
+        assert!(!supersedes(&theirs(49), Some(&promoted())));
+        assert!(supersedes(&theirs(51), Some(&promoted())));
     }
 }

@@ -111,6 +111,10 @@ impl Follower<'_> {
         let node = Some(self.standby.node_status());
         let mut channel =
             protocol::connect(&self.remote.dialer(), options, (id, address), node).await?;
+        // A report without a position only asks for the node's status.
+        protocol::ask_status(&mut channel, &Request::Report(None), SILENCE_MAX)
+            .await?
+            .check_floor()?;
         match queue.wanted() {
             (_, Wanted::Nothing) => Ok(()),
             (epoch, Wanted::After(after)) => {

@@ -11,7 +11,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
-use queen_model::{Effect, Entry, Feature, Features, INTERNAL_TENANT, KvPut, LinkEffect, LinkRole};
+use queen_model::{Effect, Entry, Feature, INTERNAL_TENANT, KvPut, LinkEffect, LinkRole};
 use queen_raft::remote::{Holds, Remote};
 use queen_record::ids::Micros;
 use queen_state::{KvView, State};
@@ -102,19 +102,17 @@ fn after_order(
     names
 }
 
-/// The rows that an order changes. `version` is the newest cluster version that every member
-/// supports.
+/// The rows that an order with these link effects changes.
 pub(crate) fn changes(
-    (order, effects): (&Order, &[LinkEffect]),
+    order: &Order,
+    effects: &[LinkEffect],
     state: &State,
     options: &LinkOptions,
-    version: u32,
 ) -> Update {
-    // Only a promotion raises the version for these rows. A demotion must stay readable for the
-    // standby.
+    // Only a promotion raises the version for these rows, because a demoted cluster never raises
+    // itself.
     let is_promotion = matches!(effects.last(), Some(LinkEffect::Promote { .. }));
-    let version = if is_promotion { version } else { state.catalogue() };
-    if !Features::of(version).has(Feature::LinkedClusters) {
+    if !is_promotion && !state.features().has(Feature::LinkedClusters) {
         return Update::default();
     }
     let before = listed(state);
@@ -221,7 +219,7 @@ impl Standby {
     fn has_list_update(&self, holds: &Holds) -> bool {
         let may_list = {
             let state = self.state.read();
-            Features::of(state.catalogue()).has(Feature::LinkedClusters)
+            state.features().has(Feature::LinkedClusters)
                 && accepts_writes(self.options.role(&state))
         };
         may_list

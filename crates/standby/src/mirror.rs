@@ -2,10 +2,9 @@
 
 use std::sync::Arc;
 
-use queen_cluster_types::LinkError;
 use queen_model::{
-    CommandSpan, Effect, Entry, ExtensionEffect, Feature, Features, LINK_VERSION, LinkEffect,
-    LinkRole, LogPosition,
+    CommandSpan, Effect, Entry, ExtensionEffect, Feature, LINK_VERSION, LinkEffect, LinkRole,
+    LogPosition,
 };
 use queen_record::ids::{Micros, PartitionId, Uuid};
 use queen_state::{LINK_NOTE_VERSION, LinkNote, State};
@@ -16,9 +15,6 @@ use crate::order::{self, Order, accepts_writes};
 use crate::protocol::{Fetched, Problem};
 use crate::queue::{Reply, Wanted};
 
-/// How soon a new standby checks again whether all its members have reported their version.
-const RETRY_US: i64 = 50_000;
-
 /// What a plan depends on, besides the state.
 #[derive(Clone, Copy, Debug)]
 pub struct Conditions {
@@ -26,7 +22,7 @@ pub struct Conditions {
     pub now: Micros,
     /// Whether entries are proposed and not yet applied.
     pub has_in_flight: bool,
-    /// The newest cluster version that every member supports.
+    /// The newest cluster version that every member supports. It is at least the floor.
     pub version: u32,
     /// Whether the disk is too full for more data.
     pub is_full: bool,
@@ -54,8 +50,8 @@ pub struct Mirror {
     keeps_role: bool,
     /// Sent in the next round, when the node has taken up its new role.
     done: Vec<Reply>,
-    /// When to try to make this cluster a standby.
-    follow_at: Option<Micros>,
+    /// Whether the next entry must make this cluster a standby.
+    must_follow: bool,
 }
 
 impl Mirror {
@@ -67,7 +63,7 @@ impl Mirror {
             changing: None,
             keeps_role: false,
             done: Vec::new(),
-            follow_at: None,
+            must_follow: false,
         }
     }
 
@@ -95,7 +91,7 @@ impl Mirror {
             LinkRole::Promoted => Wanted::Nothing,
         });
         queue.restart(wanted, None);
-        self.follow_at = (is_leading && options.is_pending(state)).then_some(Micros(0));
+        self.must_follow = is_leading && options.is_pending(state);
         (self.changing, self.keeps_role) = (None, false);
         while !is_leading && queue.take_order().is_some() {}
         is_leading && accepts && !is_asking
@@ -160,14 +156,9 @@ impl Mirror {
         self.frontier.is_some() && self.standby.queue.has_entries()
     }
 
-    /// Call before [`Mirror::next_due`]. A standby's time goes back when its clock is corrected.
-    pub fn observe_time(&mut self, now: Micros) {
-        self.follow_at = self.follow_at.map(|at| at.min(Micros(now.0 + RETRY_US)));
-    }
-
     /// When a round is due.
     pub fn next_due(&self) -> Option<Micros> {
-        self.follow_at
+        self.must_follow.then_some(Micros(0))
     }
 
     /// Whether the entries in flight must be applied before anything else is planned.
@@ -195,7 +186,9 @@ impl Mirror {
             queue.accepted();
             // The source left out the entry that raised its version if this cluster was not upgraded yet.
             if frontier.version < conditions.version {
-                let version = conditions.version.min(self.standby.probes.lock().cluster_version());
+                // Not earlier than the source, because the version decides how an entry is applied.
+                let reported = self.standby.probes.lock().cluster_version_after(fetched.index);
+                let version = conditions.version.min(reported);
                 if version > frontier.version {
                     append(&mut fetched.entry, Effect::CatalogueSet { version });
                 }
@@ -207,37 +200,26 @@ impl Mirror {
             return None;
         }
         let id = u32::try_from(conditions.random >> 32).unwrap_or_default();
-        let is_supported = Features::of(conditions.version).has(Feature::Standby);
-        if self.follow_at.is_some() {
-            self.follow_at = (!is_supported).then_some(Micros(conditions.now.0 + RETRY_US));
-            if is_supported {
-                self.changing = Some(Vec::new());
-                return Some(own(
-                    state,
-                    conditions.now,
-                    vec![self.follow(state, conditions.now, id)],
-                ));
-            }
+        if std::mem::take(&mut self.must_follow) {
+            self.changing = Some(Vec::new());
+            return Some(own(state, conditions.now, vec![self.follow(state, conditions.now, id)]));
         }
         let (order, reply) = self.standby.queue.take_order()?;
         let effects = order::effects(&order, (state, &self.standby.options), (conditions.now, id));
-        // While a member is of version 7, a fence is a plain demotion, and each node forgets a standby only when it is told.
-        let note =
-            order.note().filter(|_| Features::of(conditions.version).has(Feature::LinkNotes));
+        let note = order.note();
         let options = &self.standby.options;
         let listed = effects.as_ref().map_or_else(
             |_| Update::default(),
-            |effects| linked::changes((&order, effects), state, options, conditions.version),
+            |effects| linked::changes(&order, effects, state, options),
         );
         let keeps_role = matches!(order, Order::Forget(..) | Order::List(_))
             && (note.is_some() || !listed.is_empty())
             && accepts_writes(options.role(state));
         let result = match effects {
             Ok(effects) if effects.is_empty() && !keeps_role => Ok(()),
-            Ok(effects) if is_supported => {
+            Ok(effects) => {
                 (self.changing, self.keeps_role) = (Some(vec![reply]), keeps_role);
-                let truncates = order.truncates(state)
-                    && Features::of(conditions.version).has(Feature::Truncations);
+                let truncates = order.truncates(state);
                 return Some(own_with(
                     state,
                     conditions.now,
@@ -245,10 +227,6 @@ impl Mirror {
                     Extras { truncates, listed, note },
                 ));
             }
-            Ok(_) => Err(LinkError::new(
-                "upgrading",
-                "upgrade and start every member of this cluster first",
-            )),
             Err(error) => Err(error),
         };
         drop(reply.send(result));

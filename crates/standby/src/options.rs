@@ -10,7 +10,6 @@ use queen_state::State;
 
 /// Start from the default, which has no link, and set fields.
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct LinkOptions {
     /// The secret that standbys must prove; empty serves none.
     pub token: String,

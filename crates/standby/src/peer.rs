@@ -5,7 +5,7 @@ use std::time::Duration;
 use queen_cluster_types::OtherCluster;
 use queen_model::{KINDS_VERSION, LinkRole};
 use queen_raft::remote::{Channel, Remote};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use crate::order::accepts_writes;
 use crate::protocol::{
@@ -101,19 +101,10 @@ impl Standby {
         self.peer.lock().other = None;
     }
 
-    /// Waits until the next report is due. A node of version 8 ends the wait with its status as soon as that changes.
-    pub(crate) async fn watch(
-        &self,
-        channel: &mut Channel,
-        last: &NodeStatus,
-        interval: Duration,
-    ) -> Result<Option<NodeStatus>, Problem> {
-        if last.is_old() {
-            sleep(interval).await;
-            return Ok(None);
-        }
+    /// Waits until the next report is due, or the other node's role changes. Returns its status.
+    pub(crate) async fn watch(&self, channel: &mut Channel) -> Result<NodeStatus, Problem> {
         let erased_by_standbys = self.erased.lock().relayed();
         let request = Request::Watch(Watch { node: self.node_status(), erased_by_standbys });
-        protocol::ask_status(channel, &request, WATCH_MAX + SILENCE_MAX).await.map(Some)
+        protocol::ask_status(channel, &request, WATCH_MAX + SILENCE_MAX).await
     }
 }

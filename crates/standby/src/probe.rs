@@ -11,9 +11,7 @@ use queen_state::Keyspace;
 use tokio::time::{Instant, timeout};
 
 use crate::Standby;
-use crate::protocol::{
-    self, HEARTBEAT, NodeStatus, Position, Problem, Request, Response, SILENCE_MAX,
-};
+use crate::protocol::{self, NodeStatus, Position, Problem, Request, Response, SILENCE_MAX};
 
 const REPORT_EVERY: Duration = Duration::from_secs(1);
 /// How often the size of a gap is saved while it grows.
@@ -52,9 +50,10 @@ impl Probes {
         self.nodes.values().map(|status| status.now_us).max().filter(|now| *now > 0)
     }
 
-    /// The cluster version that the source uses.
-    pub(crate) fn cluster_version(&self) -> u32 {
-        self.nodes.values().map(|status| status.cluster_version).max().unwrap_or(0)
+    /// The cluster version that the source is known to have used after its entry `index`.
+    pub(crate) fn cluster_version_after(&self, index: u64) -> u32 {
+        let reached = self.nodes.values().filter(|status| status.applied <= index);
+        reached.map(|status| status.cluster_version).max().unwrap_or(0)
     }
 
     pub(crate) fn is_switching(&self) -> bool {
@@ -66,12 +65,11 @@ impl Probes {
         self.nodes.insert(address.to_owned(), status);
         self.answered = Some(Instant::now());
         let missing = self.nodes.values().map(|status| status.missing.unwrap_or(0)).min();
-        let gap = after.zip(missing.filter(|missing| *missing > 0)).map(|(after, missing)| {
-            let mut gap = Gap::default();
-            (gap.after, gap.missing) = (after, missing);
-            gap.source_applied = self.newest().unwrap_or(0);
-            gap.source_now_us = self.newest_time().unwrap_or(0);
-            gap
+        let gap = after.zip(missing.filter(|missing| *missing > 0)).map(|(after, missing)| Gap {
+            after,
+            missing,
+            source_applied: self.newest().unwrap_or(0),
+            source_now_us: self.newest_time().unwrap_or(0),
         });
         let before = std::mem::replace(&mut self.gap, gap);
         let is_due = before.map(|gap| gap.after) != gap.map(|gap| gap.after)
@@ -126,10 +124,7 @@ async fn report(
             release_former_standby(standby, remote, promoted);
         }
         compare_digests(standby, remote, &mut channel).await?;
-        let interval = if after.is_some() { REPORT_EVERY } else { HEARTBEAT };
-        if let Some(status) = standby.watch(&mut channel, &status, interval).await? {
-            record(standby, remote, (address, status), after).await;
-        }
+        record(standby, remote, (address, standby.watch(&mut channel).await?), after).await;
     }
     Ok(())
 }
@@ -190,4 +185,17 @@ async fn compare_digests(
     }
     standby.progress.lock().digest = Some((index, different.is_empty()));
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_version_counts_only_for_the_entries_after_its_report() {
+        let mut probes = Probes::default();
+        let status = NodeStatus { applied: 50, cluster_version: 13, ..NodeStatus::default() };
+        probes.record("source", status, None);
+        assert_eq!([49, 50].map(|index| probes.cluster_version_after(index)), [0, 13]);
+    }
 }

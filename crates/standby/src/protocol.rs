@@ -4,13 +4,14 @@
 //! batch = scanned u64 | source's applied u64 | its time i64 | entries, each: index u64 | term u64 | entry with its messages
 //! ```
 //!
-//! Version 8 adds fields, which version 7 ignores, and [`Request::Watch`], which goes only to a node that reports version 8.
+//! A standby copies nothing from a node below [`FLOOR_VERSION`]. Both still report to each other, so
+//! that a promotion fences an old source.
 
 use std::io;
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes};
-use queen_model::{Entry, LINK_VERSION, LogPosition};
+use queen_model::{Entry, FLOOR_RELEASE, FLOOR_VERSION, LogPosition};
 use queen_raft::remote::{Channel, Dialer, LogItem, decode_entry, encode_entry};
 use queen_record::ids::Micros;
 use serde::{Deserialize, Serialize};
@@ -35,7 +36,7 @@ pub(crate) struct Greeting {
     pub(crate) name: String,
     pub(crate) placement: String,
     pub(crate) key: Option<String>,
-    /// `None` from a node of version 7, and from one that is being seeded.
+    /// `None` from a node that is being seeded.
     #[serde(default)]
     pub(crate) node: Option<NodeStatus>,
 }
@@ -78,7 +79,7 @@ pub(crate) enum Request {
 pub(crate) struct Watch {
     #[serde(flatten)]
     pub(crate) node: NodeStatus,
-    /// From version 10: the link ID and [`NodeStatus::erased`] of each cluster that follows the
+    /// The link ID and [`NodeStatus::erased`] of each cluster that follows the
     /// sender's, directly or not.
     #[serde(default)]
     pub(crate) erased_by_standbys: Vec<(u32, u64)>,
@@ -98,7 +99,7 @@ pub(crate) enum Response {
     Refused(Problem),
 }
 
-/// A node as it describes itself. Version 7 sends the first three fields.
+/// A node as it describes itself.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts about the node")]
@@ -110,7 +111,7 @@ pub(crate) struct NodeStatus {
     /// The newest cluster version that it supports, and the one in use.
     pub(crate) version: u32,
     pub(crate) cluster_version: u32,
-    /// From a leader of version 10: the newest cluster version that all of its members support.
+    /// From a leader: the newest cluster version that all of its members support.
     pub(crate) members_version: Option<u32>,
     /// The time of its last entry.
     pub(crate) now_us: i64,
@@ -125,14 +126,19 @@ pub(crate) struct NodeStatus {
     pub(crate) refused_ms: Option<u64>,
     /// In a response: the entries that the other side needs and this node has purged.
     pub(crate) missing: Option<u64>,
-    /// From a leader of version 9: see [`crate::Standby::set_erased`].
+    /// From a leader: see [`crate::Standby::set_erased`].
     pub(crate) erased: u64,
 }
 
 impl NodeStatus {
-    /// Whether the node supports only version 7.
-    pub(crate) fn is_old(&self) -> bool {
-        self.version <= LINK_VERSION
+    /// Refuses to copy from a node of an old release.
+    pub(crate) fn check_floor(&self) -> Result<(), Problem> {
+        if self.version >= FLOOR_VERSION {
+            return Ok(());
+        }
+        Err(Problem::Waiting(format!(
+            "the source runs a release before {FLOOR_RELEASE}: upgrade it too. See docs/upgrading.md"
+        )))
     }
 }
 

@@ -56,6 +56,7 @@ async fn choose(
     let visit = async |address: &str| {
         let mut channel = protocol::connect(dialer, options, (id, address), None).await?;
         let status = protocol::ask_status(&mut channel, &Request::Hold, SILENCE_MAX).await?;
+        status.check_floor()?;
         Ok::<_, Problem>(((status.applied, status.is_leader), channel))
     };
     let visits =

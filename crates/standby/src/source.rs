@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use queen_cluster_types::ClusterRole;
-use queen_model::{LINK_VERSION, LinkRole, LogPosition};
+use queen_model::{LinkRole, LogPosition};
 use queen_raft::remote::{Channel, Hold, LogReader, Remote, Visitor};
 use queen_record::ids::EntryIndex;
 use queen_state::State;
@@ -135,9 +135,6 @@ impl Session {
         let request = serde_json::from_slice(&body).map_err(|_| {
             Problem::Waiting("the source does not know this request: upgrade it".into())
         })?;
-        if let (Request::Report(after), None) = (&request, &self.greeting.node) {
-            self.hear_version_7(after.is_some());
-        }
         self.check_greeting()?;
         Ok(Some(match request {
             Request::Report(after) => {
@@ -174,19 +171,6 @@ impl Session {
         }))
     }
 
-    /// A node of version 7 does not describe itself, but only a cluster that is no standby reports without a position.
-    fn hear_version_7(&self, has_position: bool) {
-        let id = self.greeting.id;
-        let mut node = NodeStatus { id: Some(id).filter(|id| *id != 0), ..NodeStatus::default() };
-        if id == 0 {
-            (node.is_leader, node.accepts_writes, node.applied) = (true, true, u64::MAX);
-        } else if !has_position && self.remote.holds().has(id) {
-            // It was a standby of this cluster. If this one was never demoted, that was a failover.
-            node.promoted_id = self.standby.state.read().link().is_none().then_some(id);
-        }
-        self.standby.hear(&node, None);
-    }
-
     fn check_greeting(&self) -> Result<(), Problem> {
         let (options, theirs) = (&self.standby.options, &self.greeting);
         let own_id = options.link(&self.standby.state.read()).map(|link| link.id);
@@ -211,11 +195,10 @@ impl Session {
     /// its `failbackError`, whatever its release, if every node of the standby refuses. Only its
     /// leader is refused: a node that starts needs a response before it may plan writes.
     fn check_failback(&self, theirs: Option<&NodeStatus>) -> Result<(), Problem> {
-        let supported = match theirs {
-            Some(node) if !(node.is_leader && node.accepts_writes) => return Ok(()),
-            Some(node) => node.members_version.unwrap_or(node.version),
-            None => LINK_VERSION,
+        let Some(node) = theirs.filter(|node| node.is_leader && node.accepts_writes) else {
+            return Ok(());
         };
+        let supported = node.members_version.unwrap_or(node.version);
         let role = self.standby.options.role(&self.standby.state.read());
         let version = self.standby.node_status().version;
         if role != ClusterRole::Standby || version <= supported {

@@ -16,12 +16,13 @@ pub(crate) fn millis(duration: std::time::Duration) -> u64 {
 }
 
 fn fence_status(link: &Link, fence: Fence) -> FenceStatus {
-    let mut status = FenceStatus::default();
-    status.is_manual = fence == Fence::Manual;
-    if let Fence::Superseded { copied: copied @ 1.. } = fence {
-        status.uncopied = link.demotion.index.saturating_sub(1).checked_sub(copied);
-    }
-    status
+    let uncopied = match fence {
+        Fence::Superseded { copied: copied @ 1.. } => {
+            link.demotion.index.saturating_sub(1).checked_sub(copied)
+        }
+        _ => None,
+    };
+    FenceStatus { is_manual: fence == Fence::Manual, uncopied }
 }
 
 impl Standby {
@@ -50,12 +51,13 @@ impl Standby {
             let purged = if holds.is_empty() { 0 } else { remote.log().purged() };
             status.is_holding = holds.iter().any(|(hold, _)| hold.is_held());
             for (hold, idle) in holds {
-                let mut reader = ReaderStatus::default();
-                reader.missing = hold.missing(purged);
-                (reader.name, reader.after) = (hold.name, hold.after);
-                (reader.behind, reader.idle_ms) =
-                    (applied.saturating_sub(hold.after), millis(idle));
-                status.readers.push(reader);
+                status.readers.push(ReaderStatus {
+                    missing: hold.missing(purged),
+                    name: hold.name,
+                    after: hold.after,
+                    behind: applied.saturating_sub(hold.after),
+                    idle_ms: millis(idle),
+                });
             }
         }
         status.follower = (!accepts_writes(role)).then(|| self.follower_status(link.as_ref()));
@@ -64,15 +66,17 @@ impl Standby {
     }
 
     fn detail(&self, link: Link) -> LinkDetail {
-        let mut detail = LinkDetail::default();
-        (detail.id, detail.name) = (format!("{:08x}", link.id), self.options.name_of(link.id));
-        let position = link.position;
-        (detail.index, detail.term, detail.now_us) =
-            (position.index, position.term, position.now.0);
         let token = DemotionToken { id: link.id, position: link.demotion };
-        detail.token = (link.role == LinkRole::Demoted).then(|| token.to_string());
-        (detail.source, detail.since_us) = (link.source, link.since.0);
-        detail
+        LinkDetail {
+            id: format!("{:08x}", link.id),
+            name: self.options.name_of(link.id),
+            index: link.position.index,
+            term: link.position.term,
+            now_us: link.position.now.0,
+            token: (link.role == LinkRole::Demoted).then(|| token.to_string()),
+            source: link.source,
+            since_us: link.since.0,
+        }
     }
 
     fn follower_status(&self, link: Option<&Link>) -> FollowerStatus {
@@ -92,9 +96,7 @@ impl Standby {
         let waiting = |text: &str| Some(Problem::Waiting(text.to_owned()));
         let problem = match rejected.or_else(|| progress.problem.clone()) {
             _ if self.options.sources.is_empty() => waiting("QUEEN_LINK_SOURCE is not set"),
-            _ if link.is_none() => {
-                waiting("not every member of this cluster is upgraded and running")
-            }
+            _ if link.is_none() => waiting("this standby is still starting"),
             None if progress.source.is_none() => waiting("connecting to the source"),
             problem => problem,
         };

@@ -6,7 +6,7 @@
 //!   queen work -- socket -- job-supervisor -- the program -- its descendants
 //! ```
 //!
-//! The items serve `queen-cli` and may change in any release.
+//! The items serve `queen-cli`.
 #![forbid(unsafe_code)]
 
 mod platform;

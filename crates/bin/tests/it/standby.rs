@@ -10,7 +10,6 @@ mod seed;
 mod site;
 mod switchover;
 mod tokens;
-mod versions;
 
 use site::Site;
 

@@ -66,27 +66,23 @@ pub(crate) fn reports(shared: &Shared) -> Vec<MemberReport> {
     let trusted_us = clock.calendar(clock.monotonic_us()).trusted.0;
     let shown = |member: &queen_members::Member| {
         let report = member.report.as_ref();
-        let snapshot = member.snapshot.as_ref().map(|snapshot| {
-            let mut shown = SnapshotReport::default();
-            shown.phase = snapshot.phase.name();
-            shown.description = snapshot.to_string();
-            shown.done_bytes = snapshot.received_bytes;
-            shown.total_bytes = snapshot.total_bytes;
-            shown.missing_bytes = snapshot.missing_bytes;
-            shown
+        let snapshot = member.snapshot.as_ref().map(|snapshot| SnapshotReport {
+            phase: snapshot.phase.name(),
+            description: snapshot.to_string(),
+            done_bytes: snapshot.received_bytes,
+            total_bytes: snapshot.total_bytes,
+            missing_bytes: snapshot.missing_bytes,
         });
-        (report.is_some() || snapshot.is_some()).then(|| {
-            let mut shown = MemberReport::default();
-            shown.node = member.node;
-            shown.age = member.age;
-            shown.used_percent = member.space().map(|space| space.used_percent);
-            shown.free_bytes = member.space().map(|space| space.free_bytes);
-            shown.is_full = member.is_full();
-            shown.clock_offset_ms = member.wall_us().map(|it| it.saturating_sub(trusted_us) / 1000);
-            shown.sync_us = report.map(|report| report.sync_us).filter(|time| *time > 0);
-            shown.copy_missing_bytes = report.map_or(0, |report| report.copy_missing_bytes);
-            shown.snapshot = snapshot;
-            shown
+        (report.is_some() || snapshot.is_some()).then(|| MemberReport {
+            node: member.node,
+            age: member.age,
+            used_percent: member.space().map(|space| space.used_percent),
+            free_bytes: member.space().map(|space| space.free_bytes),
+            is_full: member.is_full(),
+            clock_offset_ms: member.wall_us().map(|it| it.saturating_sub(trusted_us) / 1000),
+            sync_us: report.map(|report| report.sync_us).filter(|time| *time > 0),
+            copy_missing_bytes: report.map_or(0, |report| report.copy_missing_bytes),
+            snapshot,
         })
     };
     view.members.iter().filter_map(shown).collect()

@@ -82,6 +82,8 @@ struct Ends {
     durable: (EntryIndex, u64),
     /// The partitions that were created in between.
     made: Vec<(PartitionId, QueueId, EntryIndex)>,
+    /// The highest cluster version in either.
+    version: u32,
 }
 
 /// The parts of a node that have to be run.
@@ -132,6 +134,7 @@ impl Assembly {
             last: (opened.cut.last, opened.last_term),
             durable: (opened.durable, opened.state.term()),
             made: opened.made,
+            version: opened.version,
         };
         let last_time = opened.state.last_time();
         let state = Arc::new(RwLock::new(opened.state));
@@ -146,6 +149,7 @@ impl Assembly {
             Arc::clone(&arrivals),
             ephemeral.clone(),
         ));
+        lifecycle.observe_version(&state.read());
         let damage = Arc::new(DamageReporter {
             met: DamageMet::new(options.damage_accepted.clone()),
             failures: metrics.checksum_failures.clone(),
@@ -266,6 +270,7 @@ impl Assembly {
             last: self.ends.last,
             durable: self.ends.durable,
             made: std::mem::take(&mut self.ends.made),
+            version: self.ends.version,
             owners: Box::new(StateOwners(shared.data.state.clone())),
             wake: Arc::new(move || {
                 if let Some(node) = waking.upgrade() {

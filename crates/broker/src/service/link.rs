@@ -21,11 +21,7 @@ impl Broker {
 
     pub(super) fn own_link_status(&self) -> LinkStatus {
         let _fatal = queen_api::panic::fatal();
-        let single = |_| {
-            let mut status = LinkStatus::default();
-            status.is_leader = true;
-            status
-        };
+        let single = |_| LinkStatus { is_leader: true, ..LinkStatus::default() };
         self.standby().map_or_else(single, |standby| standby.status())
     }
 

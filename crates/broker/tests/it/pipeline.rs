@@ -51,16 +51,16 @@ impl Replicator for Delayed {
         Ok(())
     }
 
-    fn commit(&mut self, steps: &mut Vec<Step>) -> Result<(), Fault> {
+    fn wait(&mut self, steps: &mut Vec<Step>, limit: std::time::Duration) -> Result<(), Fault> {
         let count = self.allowed.swap(0, Ordering::Relaxed).min(self.held.len());
         for proposal in self.held.drain(..count) {
             self.local.propose(proposal)?;
         }
-        self.local.commit(steps)
+        self.local.wait(steps, limit)
     }
 
-    fn begin_round(&mut self, steps: &mut Vec<Step>) -> Result<(), Fault> {
-        self.commit(steps)
+    fn begin_round(&mut self, steps: &mut Vec<Step>) -> Result<bool, Fault> {
+        self.wait(steps, std::time::Duration::ZERO).map(|()| true)
     }
 
     fn end_round(&mut self) {}

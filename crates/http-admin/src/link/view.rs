@@ -283,8 +283,7 @@ mod tests {
     use super::*;
 
     fn view(role: ClusterRole, token: Option<&str>) -> LinkView {
-        let mut status = LinkStatus::default();
-        status.role = role;
+        let status = LinkStatus { role, ..LinkStatus::default() };
         LinkView::of(status).with_token(token.map(str::to_owned))
     }
 

@@ -55,7 +55,7 @@ pub(super) async fn of_all<A: Api>(call: &Call<'_, A>) -> Result<NodeFindings, A
                 all.findings.extend(findings);
                 all.fetched_queues.extend(fetched_queues);
             }
-            // An older node lacks the route.
+            // An absent member has its own finding.
             Err(error) => tracing::debug!("cannot get the findings of a member: {error}"),
         }
     }

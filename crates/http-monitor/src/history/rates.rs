@@ -27,7 +27,7 @@ impl Range {
     ) -> Decimal {
         self.rate(minute, told, |node, minute| {
             let row = find(&node.steps, minute).and_then(|rows| rows.get(queue));
-            // An older node does not report its time.
+            // Without the node's own row of this step, the whole step counts.
             let whole = || row.map(|_| 1000 * self.seconds());
             let sampled_ms = find(&node.sampled_ms, minute).copied().or_else(whole)?;
             Some((row.map_or(0, |row| row.count(count)), sampled_ms))

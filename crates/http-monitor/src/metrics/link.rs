@@ -148,8 +148,7 @@ mod tests {
         let mut status = LinkStatus::default();
         assert!(!text(&status).contains("_link_"));
         status.role = ClusterRole::Standby;
-        let mut follower = FollowerStatus::default();
-        follower.lag_ms = 1500;
+        let mut follower = FollowerStatus { lag_ms: 1500, ..FollowerStatus::default() };
         for (state, last_answer_ms, has_lag) in [
             (FollowerState::Idle, Some(1), false),
             (FollowerState::Waiting, None, false),

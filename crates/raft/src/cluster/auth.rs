@@ -3,11 +3,8 @@
 //! - A1: both ends prove that they know the token, and neither sends it ([`queen_raft_net::proof`]). The dialer proves first, so a stranger
 //!   who connects gets nothing to test guesses against.
 //! - A2: a proof is valid for one connection, one direction and one pair of node IDs.
-//! - A3: the token travels in clear only to or from a build of cluster version 6, and never once the cluster version is 7
-//!   (`fallback.rs`).
+//! - A3: no token is sent or accepted in clear. `HELLO` is only for clusters without a token.
 //! - A4: a connection does not outlive the token that it proved by more than a grace period ([`queen_raft_net::tokens`]).
-
-mod fallback;
 
 use std::sync::Arc;
 
@@ -15,14 +12,12 @@ use queen_tls::PeerTls;
 
 use super::Group;
 
-pub(crate) use fallback::{Fallback, Stage};
 pub(crate) use queen_raft_net::proof::{Nonce, Role, Transcript, nonce};
 pub(crate) use queen_raft_net::tokens::Token;
 pub use queen_raft_net::tokens::{EmptyToken, Tokens};
 
-/// How a member protects its Raft port. Start from the default and set fields.
+/// How a member protects its Raft port.
 #[derive(Clone, Default)]
-#[non_exhaustive]
 pub struct SecurityOptions {
     /// Tokens that can change at run time; `None` uses [`crate::ClusterOptions::token`].
     pub tokens: Option<Tokens>,

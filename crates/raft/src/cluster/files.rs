@@ -4,7 +4,7 @@
 //! state.json       whose directory, vote, purge point, where each term begins: replaced whole and synced, in order with the appends
 //! seen.json        starts of other directories: replaced whole and synced before they count; now and then how far they are
 //! committed.json   a hint, rewritten in place and never synced: unreadable means unknown
-//! version.json     present once the cluster version is 7 (`auth/fallback.rs`)
+//! version.json     left by releases up to 0.7.0, and not read
 //! membership.json  the last applied membership: replaced whole and synced before it counts as applied
 //!
 //! entry bytes of the cluster's own entries: FF FF FF FF, then 01 (blank), 02 and the membership as JSON, or 03 (in the place

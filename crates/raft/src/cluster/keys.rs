@@ -1,7 +1,7 @@
 //! Compares the fingerprints of the members' encryption keys.
 //!
-//! Only two fingerprints that differ are a conflict. A member that is absent, has no key or runs an
-//! older release has none, and causes a warning.
+//! Only two fingerprints that differ are a conflict. A member that is absent or has no key has
+//! none, and causes a warning.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,7 +29,7 @@ impl Keys {
         }
         if fingerprint.is_none() && host.key_fingerprint().is_some() {
             let reason = match report {
-                Some(_) => "it has no key, or runs an older release",
+                Some(_) => "it has no key",
                 None => "it does not respond",
             };
             tracing::warn!("cannot compare the encryption key of node {node}: {reason}");
@@ -75,9 +75,8 @@ impl Shared {
 }
 
 impl Cluster {
-    /// Whether members report their keys, and none has done so to this node since its start.
+    /// Whether no member has reported its key to this node since its start.
     pub fn awaits_first_key(&self) -> bool {
-        let reports = &self.caller.store.reports;
-        reports.is_enabled() && !reports.keys.lock().has_report
+        !self.caller.store.reports.keys.lock().has_report
     }
 }

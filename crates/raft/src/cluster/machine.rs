@@ -16,7 +16,6 @@ use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf};
 use queen_model::Entry;
 use queen_record::ids::EntryIndex;
 
-use super::auth::Fallback;
 use super::files::Files;
 use super::runtime::blocking;
 use super::store::Shared;
@@ -60,7 +59,6 @@ pub(crate) struct Machine {
     core: Core,
     store: Arc<Shared>,
     files: Files,
-    fallback: Fallback,
     applied: Option<LogId>,
 }
 
@@ -69,10 +67,9 @@ impl Machine {
         core: Core,
         store: Arc<Shared>,
         files: Files,
-        fallback: Fallback,
         applied: Option<LogId>,
     ) -> Self {
-        Self { core, store, files, fallback, applied }
+        Self { core, store, files, applied }
     }
 
     /// Waits until this member's own logs hold the entry durably.
@@ -107,8 +104,6 @@ impl Machine {
         self.store.committed_term.store(term, Ordering::SeqCst);
         match payload {
             Payload::Normal(command) => {
-                self.fallback.observe(&command.0).await;
-                self.store.reports.observe(&command.0);
                 self.core.tell(Event::Entry { index, term, entry: command.0 });
             }
             Payload::Blank => self.core.tell(Event::Own { index, term }),

@@ -286,17 +286,6 @@ impl Cluster {
         self.shared.cut_off.borrow().clone()
     }
 
-    /// Whether this member started empty or another one has never been met, and none is known to
-    /// run an earlier release.
-    pub fn is_new_and_upgraded(&self) -> bool {
-        let is_incomplete = self.shared.memberships.lock().last().is_none_or(|stored| {
-            stored.membership().nodes().any(|(_, member)| member.disk.is_none())
-        });
-        let oldest =
-            self.shared.catalogues.lock().values().copied().fold(self.shared.catalogue, u32::min);
-        (self.shared.began_empty || is_incomplete) && oldest >= queen_model::KINDS_VERSION
-    }
-
     /// Whether this node is outside its cluster, so that no leader serves it until it is added.
     pub fn is_outside(&self) -> bool {
         let metrics = self.raft.server_metrics();

@@ -263,12 +263,9 @@ impl Monitor {
             std::mem::take(&mut self.pings).values().for_each(JoinHandle::abort);
         }
         self.pings.retain(|_, ping| !ping.is_finished());
-        let has_reports = self.store.reports.is_enabled();
         let is_current =
             *self.store.applied.borrow() >= view.membership_index.unwrap_or(EntryIndex(0));
-        // A leader's heartbeats measure the round trip.
-        let is_wanted = if is_leader { has_reports } else { is_current };
-        if !is_wanted {
+        if !is_leader && !is_current {
             return;
         }
         let every = if is_leader { LEADER_PING_EVERY } else { PING_EVERY };
@@ -285,11 +282,7 @@ impl Monitor {
                 let node = member.node;
                 spawn(async move {
                     let began = Instant::now();
-                    let result = if has_reports {
-                        caller.fetch_report(node, &mut peer).await
-                    } else {
-                        peer.ping().await
-                    };
+                    let result = caller.fetch_report(node, &mut peer).await;
                     let result = result.map_err(|failed| failed.to_string());
                     drop(peer);
                     let is_urgent = result.is_err() && leader.is_some();

@@ -5,7 +5,6 @@
 //! - T2: a request times out when the peer shows no progress, however large the request is ([`connection`]).
 //! - T3: cancelling a request does not cancel the connection attempt that it started, and a cancelled vote or heartbeat
 //!   leaves its connection for the next request (`dial.rs`).
-//! - T4: a frame of version 7 goes only to a peer that announced that version in its greeting.
 
 mod append;
 mod client;
@@ -23,7 +22,7 @@ use openraft::errors::{NetworkError, RPCError, Unreachable};
 use parking_lot::Mutex;
 use queen_raft_net::connection;
 
-use super::auth::{Fallback, Tokens};
+use super::auth::Tokens;
 use super::identity::Identity;
 use super::snapshot::send::Sending;
 use super::store::Shared;
@@ -34,7 +33,8 @@ use super::types::Types;
 pub(crate) use client::Peers;
 use dial::Pool;
 #[cfg(test)]
-pub(crate) use handshake::OLD_BUILD_REFUSAL;
+pub(crate) use handshake::FIRST_RELEASE_REFUSAL;
+pub(crate) use handshake::{put_reserved, skip_reserved};
 pub(crate) use peer::Peer;
 pub use queen_cluster_types::{PeerStats, Traffic};
 pub(crate) use queen_raft_net::frame::{
@@ -49,10 +49,9 @@ pub(crate) const MAGIC: [u8; 8] = *b"QNRAFT2\0";
 #[derive(Clone)]
 pub(crate) struct Caller {
     pub(crate) identity: Arc<Identity>,
-    node: u64,
+    pub(crate) node: u64,
     pub(crate) group: super::Group,
     pub(crate) tokens: Tokens,
-    pub(crate) fallback: Fallback,
     pub(crate) transport: Transport,
     pub(crate) timing: Timing,
     pub(crate) store: Arc<Shared>,
@@ -74,14 +73,13 @@ impl Caller {
         store: Arc<Shared>,
         identity: Arc<Identity>,
         transport: Transport,
-        (tokens, fallback): (Tokens, Fallback),
+        tokens: Tokens,
     ) -> Self {
         Self {
             identity,
             node: options.node,
             group: super::Group::default(),
             tokens,
-            fallback,
             transport,
             timing: Timing::new(options),
             store,

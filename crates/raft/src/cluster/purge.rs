@@ -123,15 +123,16 @@ impl Purge {
 
         let is_brief =
             self.is_brief_hold(&view, space.map_or(0, |space| space.used + space.available));
-        let mut conditions = HoldConditions::default();
-        conditions.now = now - self.started;
-        conditions.own = self.own();
-        conditions.purged = self.store.purged_count();
-        conditions.hold = self.hold;
-        conditions.live_within = self.live_within;
-        conditions.is_over_hold_limit = used_percent >= limits.hold_percent && !is_brief;
-        conditions.is_full = used_percent >= limits.full_percent;
-        conditions.is_reserve_threatened = self.store.qlog.account().is_reserve_threatened();
+        let conditions = HoldConditions {
+            now: now - self.started,
+            own: self.own(),
+            purged: self.store.purged_count(),
+            hold: self.hold,
+            live_within: self.live_within,
+            is_over_hold_limit: used_percent >= limits.hold_percent && !is_brief,
+            is_full: used_percent >= limits.full_percent,
+            is_reserve_threatened: self.store.qlog.account().is_reserve_threatened(),
+        };
         self.store.transfers.observe(&view, now, conditions.own);
         let floor = self.update_floor(&view, &conditions);
         let is_short = used_percent >= limits.keep_percent.min(limits.hold_percent);

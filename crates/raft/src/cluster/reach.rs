@@ -14,7 +14,6 @@ use tokio::time::Instant;
 
 /// Why a member cannot get a request to a leader, and why waiting would not help.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum CutOff {
     /// It cannot follow a new leader until its disk has stored the vote.
     DiskBlocked,

@@ -19,7 +19,6 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use queen_model::Entry;
-use queen_model::{Feature, Features};
 use queen_qlog::Fault;
 use queen_record::ids::{EntryIndex, Micros};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
@@ -118,28 +117,12 @@ impl Replicator for ClusterReplicator {
         Ok(())
     }
 
-    fn commit(&mut self, steps: &mut Vec<Step>) -> Result<(), Fault> {
-        while !self.try_commit(steps)? {
-            self.wait(steps, Duration::MAX)?;
-        }
-        Ok(())
-    }
-
-    fn try_commit(&mut self, steps: &mut Vec<Step>) -> Result<bool, Fault> {
-        self.drain(steps);
-        Ok(self.in_flight.is_empty())
-    }
-
     fn proposal_delay(&self) -> Duration {
         if self.leading.is_some() && self.turn.try_read().is_err() {
             return CHANGE_POLL;
         }
         let Some(newest) = self.in_flight.back() else { return Duration::ZERO };
-        // An older member cannot skip a failed entry that others were planned on (K2 of `skip`).
-        if self.stop_by.is_some()
-            || !Features::of(self.others_read().min(self.store.catalogue))
-                .has(Feature::RaftPipeline)
-        {
+        if self.stop_by.is_some() {
             return Duration::MAX;
         }
         let flushed = *self.store.flushed.borrow();
@@ -165,15 +148,7 @@ impl Replicator for ClusterReplicator {
         Ok(())
     }
 
-    fn begin_round(&mut self, steps: &mut Vec<Step>) -> Result<(), Fault> {
-        while !self.try_begin_round(steps)? {
-            self.end_round();
-            self.wait(steps, self.proposal_delay())?;
-        }
-        Ok(())
-    }
-
-    fn try_begin_round(&mut self, steps: &mut Vec<Step>) -> Result<bool, Fault> {
+    fn begin_round(&mut self, steps: &mut Vec<Step>) -> Result<bool, Fault> {
         self.drain(steps);
         if self.leading.is_some() && self.held.is_none() {
             let Ok(turn) = self.turn.clone().try_read_owned() else { return Ok(false) };

@@ -1,17 +1,16 @@
 //! Makes this member's report, and collects those of the others into one view.
 //!
-//! From cluster version 11 the monitor's ping asks for a report. Followers ping too, so a new
-//! leader usually starts with a view. Nothing here touches the disk.
+//! The monitor's ping asks for a report. Followers ping too, so a new leader usually starts with a
+//! view. Nothing here touches the disk.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use queen_members::{DiskSpace, LogGrowth, MeasuredAllowance, Member, Members, Report};
-use queen_model::{Effect, Entry, Feature, Features};
 use tokio::time::Instant;
 
 use super::keys::Keys;
@@ -30,17 +29,13 @@ pub trait Host: Send + Sync {
     fn wall_us(&self) -> i64;
 
     /// An estimate of the space that the node lacks to send a snapshot.
-    fn copy_missing_bytes(&self) -> u64 {
-        0
-    }
+    fn copy_missing_bytes(&self) -> u64;
 
     /// The fingerprint of the node's encryption key, if it has one.
-    fn key_fingerprint(&self) -> Option<&str> {
-        None
-    }
+    fn key_fingerprint(&self) -> Option<&str>;
 
     /// Receives whether two members have different keys, whenever that changes.
-    fn set_keys_differ(&self, _differ: bool) {}
+    fn set_keys_differ(&self, differ: bool);
 
     /// Receives the duration of each sync of the log.
     fn synced(&self, took: Duration);
@@ -62,11 +57,6 @@ impl Wire for Report {
 pub(crate) struct Reports {
     pub(crate) host: OnceLock<Arc<dyn Host>>,
     pub(crate) keys: Mutex<Keys>,
-    /// Whether the cluster version has reports.
-    has_version: AtomicBool,
-    /// Whether every member could use that version. A new cluster needs reports to plan its first
-    /// entry, which sets the version.
-    is_supported: AtomicBool,
     /// The bytes that this leader may accept until the next refresh, and those that it has.
     allowed: AtomicU64,
     accepted: AtomicU64,
@@ -104,12 +94,10 @@ struct Exchange {
 }
 
 impl Reports {
-    pub(crate) fn new(cluster_version: u32) -> Self {
+    pub(crate) fn new() -> Self {
         Self {
             host: OnceLock::new(),
             keys: Mutex::default(),
-            has_version: has_reports(cluster_version).into(),
-            is_supported: false.into(),
             allowed: u64::MAX.into(),
             accepted: 0.into(),
             below_limit: u64::MAX.into(),
@@ -118,31 +106,12 @@ impl Reports {
             collected: Mutex::default(),
         }
     }
-
-    pub(crate) fn is_enabled(&self) -> bool {
-        self.has_version.load(Ordering::Relaxed) || self.is_supported.load(Ordering::Relaxed)
-    }
-
-    /// Enables the reports if this committed entry raises the cluster version far enough.
-    pub(crate) fn observe(&self, entry: &Entry) {
-        let raises =
-            |it: &Effect| matches!(it, Effect::CatalogueSet { version } if has_reports(*version));
-        if !self.has_version.load(Ordering::Relaxed) && entry.effects.iter().any(raises) {
-            self.has_version.store(true, Ordering::Relaxed);
-        }
-    }
-}
-
-fn has_reports(cluster_version: u32) -> bool {
-    Features::of(cluster_version).has(Feature::MemberReports)
 }
 
 impl Collected {
     fn member(&self, known: &MemberView) -> Member {
-        let mut member = Member::default();
-        member.node = known.node;
-        member.matched = known.matched.map_or(0, |index| index.0);
-        member.is_live = true;
+        let matched = known.matched.map_or(0, |index| index.0);
+        let mut member = Member { node: known.node, matched, is_live: true, ..Member::default() };
         if let Some(peer) = self.peers.get(&known.node) {
             let is_overdue = peer.asked.is_some_and(|at| at.elapsed() > self.live_within);
             member.is_live = !peer.has_failed && !is_overdue;
@@ -163,21 +132,20 @@ impl Shared {
     /// This member's report; `None` until its node has started.
     pub(crate) fn report(&self) -> Option<Report> {
         let host = self.reports.host.get()?;
-        let mut report = Report::default();
-        report.space = host.space();
-        report.snapshot = self.transfers.incoming();
-        report.copy_missing_bytes = host.copy_missing_bytes();
-        report.wall_us = host.wall_us();
-        report.key_fingerprint = host.key_fingerprint().map(str::to_owned);
-        report.sync_us = u64::try_from(self.disk_watch.sync_time().as_micros()).unwrap_or(u64::MAX);
-        Some(report)
+        Some(Report {
+            space: host.space(),
+            snapshot: self.transfers.incoming(),
+            copy_missing_bytes: host.copy_missing_bytes(),
+            wall_us: host.wall_us(),
+            key_fingerprint: host.key_fingerprint().map(str::to_owned),
+            sync_us: u64::try_from(self.disk_watch.sync_time().as_micros()).unwrap_or(u64::MAX),
+        })
     }
 
     /// The members and their latest reports.
     pub(crate) fn members(&self) -> Members {
         let report = self.report();
         let mut members = Members::default();
-        members.has_reports = self.reports.is_enabled();
         let collected = self.reports.collected.lock();
         let Some(view) = &collected.view else { return members };
         members.own = view.node;
@@ -222,8 +190,6 @@ impl Caller {
     /// Brings the view up to date, and renews the bytes that a leader may accept.
     pub(crate) fn refresh_members(&self, view: &View) -> Members {
         let Shared { reports, qlog, flushed, .. } = &*self.store;
-        let supported = self.store.others_read(view.node).min(self.store.catalogue);
-        reports.is_supported.store(has_reports(supported), Ordering::Relaxed);
         let written = qlog.counters().appended_bytes;
         let index = flushed.borrow().0;
         let grown = {

@@ -15,11 +15,6 @@ pub trait Owners: Send {
 
     /// The last entry that the answers take into account.
     fn applied(&self) -> EntryIndex;
-
-    /// The cluster version as of that entry; 0 if it is unknown.
-    fn cluster_version(&self) -> u32 {
-        0
-    }
 }
 
 /// The logs of entries that are written before they are applied.

@@ -18,11 +18,10 @@ use queen_record::ids::EntryIndex;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::auth::{Fallback, Tokens};
 use super::errands::{Errands, Together, run_all};
 use super::identity::{Identity, Seen};
 use super::link::Link;
-use super::network::{frame, kind, write_frame};
+use super::network::{Caller, frame, kind, write_frame};
 use super::reach::CutOff;
 use super::reads::confirmed;
 use super::runtime::{Stopped, blocking, spawn};
@@ -48,9 +47,8 @@ const RESTARTING: &str = "this node is restarting to load a snapshot";
 #[derive(Clone)]
 pub(crate) struct Server {
     pub(crate) node: u64,
-    pub(crate) group: super::Group,
-    pub(crate) tokens: Tokens,
-    pub(crate) fallback: Fallback,
+    /// Has the group and the tokens, and dials back.
+    pub(crate) caller: Caller,
     pub(crate) raft: Raft,
     pub(crate) store: Arc<Shared>,
     pub(crate) identity: Arc<Identity>,

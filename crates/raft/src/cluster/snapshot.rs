@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! leader                                   member
-//! SNAPSHOT vote            --->            an answer: go on, or a higher vote
+//! SNAPSHOT vote | 1        --->            ACCEPT, or an answer with a higher vote
 //! SNAPSHOT_HEAD head       --->            <data>/snapshots/recv-<entry>/ grows
 //! SNAPSHOT_PIECE ...       --->            (an archive: its sums come last)
 //! SNAPSHOT_END             --->            all synced; the log's writer decides and writes snapshot.pending
@@ -11,9 +11,8 @@
 //! head = vote | log id (the entry it covers) | opt log id, membership (in force at that entry) | archive bytes u64
 //! ```
 //!
-//! Between nodes of version 7 the request is extended and the member responds with `ACCEPT`. Both then send keepalives
-//! and a delta replaces the pieces unless an earlier one failed. The `raft-snapshot` crate
-//! implements both.
+//! Both sides send keepalives, and a delta replaces the pieces unless an earlier one failed. The
+//! `raft-snapshot` crate implements both.
 //!
 //! - N1: a snapshot covers one entry, and its membership is the one in force there.
 //! - N2: the member's log writer decides in the order of the appends whether it is needed, and writes nothing after the
@@ -83,21 +82,21 @@ impl Wire for Head {
     }
 }
 
-/// The first frame: the leader's vote, followed by a byte 1 if the frames of version 7 are used.
+/// The first frame: the leader's vote, followed by a byte 1.
 #[derive(Clone, Copy)]
 struct Request {
     vote: Vote,
-    is_extended: bool,
 }
 
 impl Wire for Request {
     fn put(&self, out: &mut Vec<u8>) {
         self.vote.put(out);
-        out.extend(self.is_extended.then_some(1));
+        out.push(1);
     }
 
     fn read(from: &mut Bytes) -> Result<Self, WireError> {
-        Ok(Self { vote: Vote::read(from)?, is_extended: !from.is_empty() && u8_of(from)? != 0 })
+        let vote = Vote::read(from)?;
+        u8_of(from).map(|_| Self { vote })
     }
 }
 

@@ -17,12 +17,11 @@ use tokio::time::Instant;
 use super::address::listen_address;
 use super::agree::Comparer;
 use super::alone::{Alone, Ends, adopt};
-use super::auth::{Fallback, SecurityOptions, Tokens};
+use super::auth::{SecurityOptions, Tokens};
 use super::changes::JointFinisher;
 use super::errands::{Errands, LANES, Runner};
 use super::failover::Failover;
 use super::files::{Files, FilesError};
-use super::hint;
 use super::identity::{Binder, Identity};
 use super::link::Network;
 use super::machine::{Core, Event, Machine};
@@ -44,6 +43,7 @@ use super::transport::Transport;
 use super::types::{LogId, Member, Raft, Vote, log_id, raft_index};
 use super::unsent::Giver;
 use super::writer::{Pace, Writer};
+use super::{floor, hint};
 
 /// How long an empty node waits for the answer of a listed member to one question.
 const ASK_MAX: Duration = Duration::from_millis(750);
@@ -103,11 +103,13 @@ pub struct ClusterParts {
     pub owners: Box<dyn Owners>,
     /// Partitions that entries above `durable` make, as [`crate::examine`] found them.
     pub made: Vec<(PartitionId, QueueId, EntryIndex)>,
+    /// The highest cluster version in the checkpoint and the logs.
+    pub version: u32,
     /// Wakes the core thread.
     pub wake: Arc<dyn Fn() + Send + Sync>,
     /// Told once when the node must stop.
     pub failed: Arc<dyn Fn(String) + Send + Sync>,
-    /// Told once when the process must end, to load a snapshot at its next start.
+    /// Told when the process must end and start again, for example to load a snapshot.
     pub restart: Arc<dyn Fn(String) + Send + Sync>,
     /// Draws a number that nobody else draws: a directory's name, and that of a start.
     pub draw: Arc<dyn Fn() -> u128 + Send + Sync>,
@@ -163,6 +165,9 @@ pub enum ClusterError {
     /// The directory cannot be forced to go on alone.
     #[error("QUEEN_RAFT_FORCE_RECOVER: {0}")]
     NotForced(String),
+    /// This node's data is below the floor, and so is a member that is running.
+    #[error("{0}")]
+    OldMember(String),
     /// The library refuses what it finds.
     #[error("cannot open the consensus log: {0}")]
     Log(String),
@@ -172,7 +177,7 @@ pub enum ClusterError {
 ///
 /// # Errors
 /// [`ClusterError`]: refuse to start.
-pub fn start_with(
+pub fn start(
     options: &ClusterOptions,
     security: &SecurityOptions,
     parts: ClusterParts,
@@ -247,6 +252,7 @@ impl<'a> Opened<'a> {
             durable,
             owners,
             made,
+            version,
             wake,
             failed,
             restart,
@@ -271,8 +277,6 @@ impl<'a> Opened<'a> {
                 .flatten()
         };
         let Ends { last, durable } = ends;
-        let is_empty = last.max(durable).is_none();
-        let fallback = Fallback::open(files.clone(), owners.cluster_version(), is_empty)?;
         let tokens = security.tokens.clone().unwrap_or_else(|| Tokens::new(&options.token, ""));
         let (store, writer) = Store::open(StoreParts {
             files: files.clone(),
@@ -284,6 +288,7 @@ impl<'a> Opened<'a> {
             made,
             cache_bytes_max: options.cache_bytes_max,
             catalogue: options.catalogue,
+            version,
             draw,
             failed: Box::new({
                 let failed = failed.clone();
@@ -295,12 +300,10 @@ impl<'a> Opened<'a> {
         qlog.set_floor(purged.map_or(EntryIndex(0), |id| super::types::entry_index(id.index)));
         let (events, received) = channel();
         let core = Core { events, wake };
-        let machine =
-            Machine::new(core.clone(), shared.clone(), files.clone(), fallback.clone(), durable);
+        let machine = Machine::new(core.clone(), shared.clone(), files.clone(), durable);
         let identity = Arc::new(Identity::open(options.node, files.clone(), shared.clone())?);
-        let mut caller =
-            Caller::new(options, shared.clone(), identity, transport, (tokens, fallback))
-                .sending(Sending::new(snapshots, shared.clone()));
+        let mut caller = Caller::new(options, shared.clone(), identity, transport, tokens)
+            .sending(Sending::new(snapshots, shared.clone()));
         caller.group = security.group;
         let intake = Arc::new(Intake {
             disk,
@@ -349,9 +352,12 @@ impl<'a> Opened<'a> {
         } = self;
         if let Some(alone) = alone {
             alone.carry_out(&mut store, &files).await.map_err(ClusterError::Log)?;
+        } else {
+            caller.check_members().await.map_err(ClusterError::OldMember)?;
         }
         let shared = store.shared().clone();
         spawn(hint::keep(files.committed_hint()?, shared.clone(), failed.clone()));
+        spawn(floor::end_on_refusal(shared.clone(), intake.restart.clone()));
         let config = Arc::new(caller.timing.config());
         let raft = Raft::new(options.node, config, Peers(caller.clone()), store, machine)
             .await
@@ -464,9 +470,7 @@ impl Running<'_> {
             let listener = listening.map_err(|error| ClusterError::Listen { address, error })?;
             let server = Server {
                 node: self.options.node,
-                group: self.caller.group,
-                tokens: self.caller.tokens.clone(),
-                fallback: self.caller.fallback.clone(),
+                caller: self.caller.clone(),
                 raft: self.raft.clone(),
                 store: self.store.clone(),
                 identity: self.caller.identity.clone(),

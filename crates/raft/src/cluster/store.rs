@@ -33,6 +33,7 @@ use super::disk_watch::DiskWatch;
 use super::errands::Outbox;
 use super::failover::Suspicion;
 use super::files::{Files, FilesError, State, VoteJson, own_payload};
+use super::floor::Floor;
 use super::identity::{Boot, DiskId, names_a_majority};
 use super::monitor::Status;
 use super::network::{FrameEncoder, NetworkStats};
@@ -124,8 +125,7 @@ pub(crate) struct Shared {
     /// The newest catalogue of effects that this build reads, and those that directories have said to read.
     pub(crate) catalogue: u32,
     pub(crate) catalogues: Mutex<BTreeMap<DiskId, u32>>,
-    /// Whether this member started without a log.
-    pub(crate) began_empty: bool,
+    pub(crate) floor: Floor,
     /// The directory's own name, and this start of it.
     pub(crate) disk: DiskId,
     pub(crate) boot: Boot,
@@ -153,6 +153,8 @@ pub(crate) struct StoreParts {
     pub(crate) cache_bytes_max: usize,
     /// The newest catalogue of effects that this build reads.
     pub(crate) catalogue: u32,
+    /// The highest cluster version in the checkpoint and the logs.
+    pub(crate) version: u32,
     /// Draws a number that nobody else draws.
     pub(crate) draw: Arc<dyn Fn() -> u128 + Send + Sync>,
     /// Told once when nothing can be written any more.
@@ -282,6 +284,7 @@ impl Store {
             made,
             cache_bytes_max,
             catalogue,
+            version,
             draw,
             failed,
         } = parts;
@@ -315,7 +318,7 @@ impl Store {
             disk_watch: DiskWatch::default(),
             resigned: watch::Sender::new(None),
             probes: Probes::default(),
-            reports: Reports::new(owners.cluster_version()),
+            reports: Reports::new(),
             is_joining: AtomicBool::new(false),
             cut_off: Latest::new(None),
             applied: Latest::new(owners.applied()),
@@ -339,7 +342,7 @@ impl Store {
             qlog: qlog.clone(),
             catalogue,
             catalogues: Mutex::default(),
-            began_empty: next == 0,
+            floor: Floor::new(version),
             disk,
             boot: state.boot,
         });
@@ -429,6 +432,9 @@ impl RaftLogStorage<Types> for Store {
             let mut cache = self.shared.cache.lock();
             for entry in &entries {
                 cache.push(entry.clone());
+                if let Payload::Normal(command) = &entry.payload {
+                    self.shared.floor.observe(&command.0);
+                }
             }
             let flushed = self.shared.flushed.borrow().0;
             let applied = self.shared.applied.borrow().0;

@@ -53,7 +53,7 @@ fn digest_of(index: u64) -> String {
 fn open(disk: &Arc<dyn Disk>) -> Qlog {
     let options = Options { fsync_threads: 0, ..Options::new(Path::new(DATA).join("qlog")) };
     let (qlog, recovery) = Qlog::open(disk.clone(), options, &DurablePoint::default()).unwrap();
-    examine(recovery).unwrap();
+    examine(recovery, queen_model::KINDS_VERSION).unwrap();
     qlog
 }
 
@@ -67,7 +67,7 @@ fn filled() -> SimDisk {
     for index in 1..=DUE {
         let (entry, logs) = (planned(index), LOGS.to_vec());
         replicator.propose(Proposal { entry, logs }).unwrap();
-        replicator.commit(&mut Vec::new()).unwrap();
+        replicator.wait(&mut Vec::new(), std::time::Duration::MAX).unwrap();
     }
     let own = |index| EntryWrite {
         index: EntryIndex(index),
@@ -161,7 +161,7 @@ fn entries_planned_while_the_skipped_one_was_in_flight_are_skipped_with_it() {
         let mut entry = planned(DUE + 1);
         crate::basis::record(&mut entry, EntryIndex(applied));
         replicator.propose(Proposal { entry, logs: vec![LOGS[0], LOGS[1], LOGS[0]] }).unwrap();
-        replicator.commit(&mut Vec::new()).unwrap();
+        replicator.wait(&mut Vec::new(), std::time::Duration::MAX).unwrap();
         start(&sim, &[&DUE.to_string()])
     };
     let entries = with_successor(DUE - 1).unwrap();

@@ -40,7 +40,6 @@ const MOUNT_DIR: &str = "disk";
 
 /// What the device is formatted with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum FileSystem {
     /// XFS.
     Xfs,

@@ -102,11 +102,6 @@ impl Replicator for Lockstep {
         Ok(())
     }
 
-    fn commit(&mut self, steps: &mut Vec<Step>) -> Result<(), Fault> {
-        self.thread.lock().flush();
-        self.collect(steps, Replicator::commit)
-    }
-
     fn proposal_delay(&self) -> Duration {
         self.inner.proposal_delay()
     }
@@ -118,16 +113,9 @@ impl Replicator for Lockstep {
         self.collect(steps, |inner, steps| inner.wait(steps, limit))
     }
 
-    fn begin_round(&mut self, steps: &mut Vec<Step>) -> Result<(), Fault> {
-        while !self.try_begin_round(steps)? {
-            self.wait(steps, Duration::MAX)?;
-        }
-        Ok(())
-    }
-
-    fn try_begin_round(&mut self, steps: &mut Vec<Step>) -> Result<bool, Fault> {
+    fn begin_round(&mut self, steps: &mut Vec<Step>) -> Result<bool, Fault> {
         self.inner.set_pipeline(self.thread.lock().is_pipelined.then_some(PIPELINE_ENTRIES));
-        self.collect(steps, Replicator::try_begin_round)
+        self.collect(steps, Replicator::begin_round)
     }
 
     fn end_round(&mut self) {

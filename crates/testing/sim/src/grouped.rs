@@ -53,7 +53,7 @@ fn write_groups(disk: &SimDisk, bare: Bare, run: &mut Run, seed: u64) -> Result<
             history.sent.push((before, proposed.0));
         }
         let mut state = shared.write();
-        replicator.commit(&mut steps).map_err(|fault| fault.to_string())?;
+        replicator.wait(&mut steps, std::time::Duration::MAX).map_err(|fault| fault.to_string())?;
         for step in steps.drain(..) {
             let Step::Committed { committed, .. } = step else { continue };
             state

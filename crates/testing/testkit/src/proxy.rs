@@ -24,7 +24,6 @@ const CHUNKS_MAX: usize = 1024;
 const READ_AHEAD: Duration = Duration::from_millis(5);
 
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub enum Mode {
     #[default]
     Pass,

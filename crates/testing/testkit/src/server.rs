@@ -64,7 +64,6 @@ pub fn is_end_to_end(header: &str) -> bool {
     !own.iter().any(|name| header.eq_ignore_ascii_case(name))
 }
 
-#[non_exhaustive]
 pub struct Request {
     pub method: String,
     pub path: String,

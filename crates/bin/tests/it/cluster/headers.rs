@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::trio::{Trio, wait_or};
+use super::trio::Trio;
 
 #[test]
 fn headers_pass_through_a_follower_and_survive_a_failover() {
@@ -19,9 +19,6 @@ fn headers_pass_through_a_follower_and_survive_a_failover() {
             json!({"queue": "e", "messages": [{"payload": 1, "headers": headers}]}),
         ),
     ];
-    wait_or("the cluster version does not rise", || {
-        trio.health(0).1["raft"]["clusterVersion"].as_u64() >= Some(8)
-    });
     let [leader, follower, _] = trio.leader_first();
     for (path, body) in &requests {
         trio.ask_until_taken(follower, "POST", path, &body.to_string());

@@ -130,8 +130,6 @@ fn a_push_that_is_retried_on_the_next_leader_is_not_a_duplicate() {
 fn an_ack_that_is_retried_on_the_next_leader_has_the_result_of_its_first_attempt() {
     let mut cluster = Proxied::start();
     let leader = cluster.trio.leader();
-    let is_current = || cluster.trio.health(leader).1["raft"]["clusterVersion"].as_u64() >= Some(8);
-    wait(is_current, || "the cluster version does not rise".to_owned());
     let popped = cluster.trio.ask_until_taken(leader, "GET", "/api/v1/pop/queue/q", "");
     let message = &serde_json::from_str::<Value>(&popped).unwrap()["messages"][0];
     let ack = json!({"transactionId": "t0", "partitionId": message["partitionId"],

@@ -238,16 +238,11 @@ fn pose_as_old_build(listener: &TcpListener, stop: &AtomicBool) -> Vec<u8> {
 fn a_listener_at_a_members_address_never_sees_the_token() {
     let settings = [("QUEEN_RAFT_TOKEN", OLD), ("QUEEN_RAFT_DURABLE_EVERY_MS", "3600000")];
     let mut trio = Trio::start(&settings);
-    for node in 0..3 {
-        let is_upgraded =
-            || trio.health(node).1["raft"]["clusterVersion"] == queen_model::KINDS_VERSION;
-        wait(is_upgraded, || format!("node {node}: {:?}", trio.health(node)));
-    }
     trio.kill(2);
     let (listener, stop) = (TcpListener::bind(trio.raft(2)).unwrap(), Arc::<AtomicBool>::default());
     let stopped = stop.clone();
     let mock = std::thread::spawn(move || pose_as_old_build(&listener, &stopped));
-    let refusal = ["it asks for QUEEN_RAFT_TOKEN in clear", "node 3"];
+    let refusal = ["runs a release before", "upgrade node 3"];
     trio.expect_log(trio.leader(), "WARN", &refusal);
 
     // As after a power cut: no checkpoint, no commit hint, and no other member to learn the version from.

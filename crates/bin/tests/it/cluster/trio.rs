@@ -134,8 +134,7 @@ impl Trio {
         self.wait_for_version();
     }
 
-    /// A new cluster is healthy with a majority, but raises its version only when every member has
-    /// responded. A standby has the version of its source.
+    /// A new cluster rises above the floor only when every member has responded. A standby has the version of its source.
     fn wait_for_version(&self) {
         for node in self.cluster.all() {
             let is_settled = || {

@@ -171,11 +171,12 @@ impl<'a> Checked<'a> {
 
     fn check_caught_up(&self, member: &MemberView, force: bool) -> Result<(), NotChanged> {
         let id = member.node;
-        let mut rules = PromotionRules::default();
-        rules.last = self.view.last.0;
-        rules.purged = self.gaps.purged;
-        rules.lag_max = self.rules.promote_lag_max;
-        rules.live_within = self.rules.live_within;
+        let rules = PromotionRules {
+            last: self.view.last.0,
+            purged: self.gaps.purged,
+            lag_max: self.rules.promote_lag_max,
+            live_within: self.rules.live_within,
+        };
         let matched = member.matched.map(|index| index.0);
         let silence = member.answered.unwrap_or(Duration::MAX);
         let learner = Replica::new(matched, silence, self.gaps.snapshots.get(&id));

@@ -20,7 +20,6 @@ use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendRe
 use tokio::time::Instant;
 
 use super::client::Client;
-use super::connection::Connection;
 use super::notices::Notices;
 use super::{CallFailed, Channel, Peer, kind};
 use crate::cluster::replicator::PIPELINE_ROUND_TRIP_MIN;
@@ -170,10 +169,8 @@ impl<'a> AppendStream<'a> {
 impl Peer {
     pub(super) async fn heartbeat(&mut self, request: &Request) -> Result<Response, CallFailed> {
         self.connect().await?;
-        let is_pipelined = self.connection.as_ref().is_some_and(Connection::is_pipelined);
-        let kind = if is_pipelined { kind::HEARTBEAT } else { kind::APPEND };
         let sent_at = Instant::now();
-        let sent = self.send_append(Channel::Control, kind, request)?;
+        let sent = self.send_append(Channel::Control, kind::HEARTBEAT, request)?;
         let response = self.receive_append(sent).await?;
         self.caller.store.network.record_round_trip(self.target, sent_at.elapsed());
         Ok(response)

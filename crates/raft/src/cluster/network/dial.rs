@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use queen_model::FLOOR_VERSION;
 use tokio::sync::{Semaphore, oneshot};
 
 use super::connection::{Connection, Remote};
@@ -98,17 +99,19 @@ impl Caller {
         let token = self.tokens.current();
         let handshake = Handshake { caller: self, target, address: &address, token: &token };
         let Greeted { link, meter, greeting, welcome } = handshake.run().await?;
-        let version = match welcome {
-            Welcome::Known { catalogue, .. } => catalogue.min(self.store.catalogue),
-            _ => 0,
-        };
+        if let Welcome::Known { catalogue, now, .. } = welcome
+            && catalogue < FLOOR_VERSION
+        {
+            let reason = self.store.floor.reject(target, Some(now.boot));
+            return Err(CallFailed::NotWelcome { target, address, reason });
+        }
         // A start that is seen first is written down.
         let identity = self.identity.clone();
         let taken = blocking(move || identity.welcomed(target, welcome)).await;
         match taken.unwrap_or_else(|error| Err(NotWelcome::Refused(error.to_string()))) {
             Ok(disk) => Ok(Connection::new(
                 (token.guard(link), meter),
-                Remote { disk, expected: greeting.means, version },
+                Remote { disk, expected: greeting.means },
                 token,
             )),
             Err(NotWelcome::Unnamed) => Err(CallFailed::Unnamed { target }),

@@ -4,12 +4,12 @@
 //! dialer                                     listener
 //! OPEN   magic | from | to | nonce      ->
 //!                                       <-   CHALLENGE  nonce                   left out with TLS
-//! PROOF  signed(stage | greeting)       ->
-//!                                       <-   ANSWER     signed(stage | welcome)
+//! PROOF  signed(reserved | greeting)    ->
+//!                                       <-   ANSWER     signed(reserved | welcome)
 //! ```
 //!
-//! A node without a token, and a build of cluster version 6, sends `HELLO` (magic | from | to | token | greeting) instead
-//! and receives an unsigned welcome.
+//! A node without a token sends `HELLO` (magic | from | to | empty blob | greeting) instead, and
+//! receives an unsigned welcome.
 
 use std::io;
 use std::sync::Arc;
@@ -17,15 +17,25 @@ use std::sync::Arc;
 use bytes::{BufMut, Bytes};
 
 use super::{CallFailed, Caller, MAGIC, Meter, frame, kind, read_frame, write_frame};
-use crate::cluster::auth::{Nonce, Role, Stage, Token, Transcript, nonce};
+use crate::cluster::auth::{Nonce, Role, Token, Transcript, nonce};
 use crate::cluster::identity::{Greeting, Welcome};
 use crate::cluster::link::Link;
 use crate::cluster::transport::TLS_REQUIRED;
-use crate::cluster::wire::{Wire, WireError, put_blob};
+use crate::cluster::wire::{Wire, WireError, put_blob, u8_of};
 
 const RESPONSE_BYTES_MAX: usize = 4096;
-/// How a build of cluster version 6 refuses `OPEN`.
-pub(crate) const OLD_BUILD_REFUSAL: &str = "this is no greeting of this version";
+/// How the first release refuses `OPEN`. It states its version only in return for the token itself.
+pub(crate) const FIRST_RELEASE_REFUSAL: &str = "this is no greeting of this version";
+
+/// Appends the first byte of a signed message. Release 0.7.0 expects it, and ignores the value 0.
+pub(crate) fn put_reserved(out: &mut Vec<u8>) {
+    out.put_u8(0);
+}
+
+/// Removes that byte.
+pub(crate) fn skip_reserved(message: &mut Bytes) -> Result<(), WireError> {
+    u8_of(message).map(drop)
+}
 
 /// A link whose handshake is complete.
 pub(super) struct Greeted {
@@ -57,11 +67,9 @@ impl Handshake<'_> {
         if self.token.is_empty() {
             return self.hello(dialed).await;
         }
-        let is_tls = dialed.binding.is_some();
         match self.prove(dialed).await {
-            // An old build has no TLS.
-            Err(CallFailed::Refused { reason, .. }) if reason == OLD_BUILD_REFUSAL && !is_tls => {
-                self.fall_back().await
+            Err(CallFailed::Refused { reason, .. }) if reason == FIRST_RELEASE_REFUSAL => {
+                Err(self.distrusted(&self.caller.store.floor.reject(self.target, None)))
             }
             proved => proved,
         }
@@ -90,7 +98,7 @@ impl Handshake<'_> {
         let (dialer, listener, is_tls) = (self.caller.node, self.target, binding.is_some());
         let transcript = Transcript { dialer, listener, nonce, is_tls, challenge };
         let mut message = Vec::new();
-        self.caller.fallback.stage().put(&mut message);
+        put_reserved(&mut message);
         greeting.put(&mut message);
         unsent.extend(frame(kind::PROOF, |out| {
             transcript.sign(self.token, Role::Dialer, &message, out);
@@ -99,50 +107,15 @@ impl Handshake<'_> {
         let Some(mut message) = transcript.verify(self.token, Role::Listener, &signed) else {
             return Err(self.distrusted("it did not prove that it knows QUEEN_RAFT_TOKEN"));
         };
-        let stage = Stage::read(&mut message).map_err(|error| self.malformed(&error))?;
+        skip_reserved(&mut message).map_err(|error| self.malformed(&error))?;
         let welcome = Welcome::decode(message).map_err(|error| self.malformed(&error))?;
-        if matches!(welcome, Welcome::Known { .. }) {
-            self.caller.fallback.advance(stage).await;
-        }
         Ok(Greeted { link, meter, greeting, welcome })
-    }
-
-    /// Connects again and sends the token itself. Anyone at the member's address can ask for this, so the stage decides.
-    async fn fall_back(&self) -> Result<Greeted, CallFailed> {
-        self.check_fallback()?;
-        let dialed = self.connect().await?;
-        self.check_fallback()?;
-        let warning = format!(
-            "sending QUEEN_RAFT_TOKEN in clear to node {} at {}, which runs an older version: finish the upgrade, then rotate the token",
-            self.target, self.address
-        );
-        if self.caller.warnings.allows(&warning) {
-            tracing::warn!("{warning}");
-        }
-        self.hello(dialed).await
-    }
-
-    fn check_fallback(&self) -> Result<(), CallFailed> {
-        if !self.caller.group.is_only() {
-            return Err(
-                self.distrusted("it runs an older version without Raft groups: upgrade that node")
-            );
-        }
-        match self.caller.fallback.stage() {
-            Stage::Open => Ok(()),
-            Stage::Unknown => Err(self.distrusted(
-                "it runs an older version that needs QUEEN_RAFT_TOKEN in clear, and this new node waits for a member to connect first",
-            )),
-            Stage::Closed => Err(self.distrusted(
-                "it asks for QUEEN_RAFT_TOKEN in clear, which cluster version 7 does not allow: upgrade that node",
-            )),
-        }
     }
 
     async fn hello(&self, dialed: Dialed) -> Result<Greeted, CallFailed> {
         let Dialed { mut link, meter, greeting, .. } = dialed;
         let hello = self.first_frame(kind::HELLO, |out| {
-            put_blob(out, self.token.secret().as_bytes());
+            put_blob(out, &[]);
             greeting.put(out);
         });
         let body = self.exchange(&mut link, &hello, kind::ANSWER).await?;

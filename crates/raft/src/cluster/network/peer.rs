@@ -3,12 +3,9 @@
 use std::io;
 use std::time::Duration;
 
-use tokio::time::Instant;
-
 use super::connection::Connection;
 use super::dial::Dialing;
 use super::{CallFailed, Caller, Channel, kind};
-use crate::cluster::types::Vote;
 use crate::cluster::wire::Wire;
 
 /// A client of one member. All methods are cancel safe.
@@ -35,16 +32,6 @@ impl Peer {
         self.connect().await?;
         self.send(Channel::Control, kind, message);
         self.receive(idle_max).await
-    }
-
-    /// Measures the round-trip time with a request that every version answers from memory.
-    pub(crate) async fn ping(&mut self) -> Result<(), CallFailed> {
-        self.connect().await?;
-        let sent_at = Instant::now();
-        self.send(Channel::Control, kind::FOUNDED, |_| ());
-        self.receive::<Option<Vote>>(self.caller.timing.idle_max()).await?;
-        self.caller.store.network.record_round_trip(self.target, sent_at.elapsed());
-        Ok(())
     }
 
     /// Makes sure that there is an open connection with no request in flight.
@@ -103,12 +90,11 @@ impl Peer {
         })
     }
 
-    /// Whether another request fits a window of this size. A peer of an older version gets one request at a time.
+    /// Whether another request fits a window of this size.
     pub(crate) fn has_room(&self, count_max: usize, bytes_max: usize) -> bool {
         self.connection.as_ref().is_some_and(|connection| {
             let (count, bytes) = connection.in_flight();
-            let may_pipeline = connection.is_pipelined() && connection.has_current_token();
-            count == 0 || may_pipeline && count < count_max && bytes < bytes_max
+            count == 0 || connection.has_current_token() && count < count_max && bytes < bytes_max
         })
     }
 }

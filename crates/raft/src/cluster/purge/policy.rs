@@ -5,7 +5,6 @@ const STEP_MAX: u64 = 1024;
 
 /// Limits on the disk space that the raft log keeps from being reclaimed. Percentages are of the data volume in use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct LogRetention {
     /// Bytes of sealed files that may be kept for entries that all members have.
     pub keep_bytes: u64,

@@ -14,7 +14,6 @@ const FILE: &str = "link_gap.json";
 /// Entries that a standby needs and its source no longer has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Gap {
     /// The last source entry that the standby has.
     pub after: u64,

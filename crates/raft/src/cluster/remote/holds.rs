@@ -30,7 +30,6 @@ const REPORTING_MAX: Duration = Duration::from_secs(3);
 /// One standby's position.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Hold {
     /// The standby's name.
     pub name: String,

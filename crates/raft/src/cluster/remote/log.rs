@@ -14,7 +14,6 @@ use crate::cluster::wire::Wire;
 
 /// One position of the log.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct LogItem {
     /// Its index.
     pub index: u64,

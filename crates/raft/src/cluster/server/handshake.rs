@@ -8,14 +8,16 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::{HELLO_BYTES_MAX, Server};
 use crate::cluster::Group;
-use crate::cluster::auth::{Nonce, Role, Stage, Token, Transcript, nonce};
+use crate::cluster::auth::{Nonce, Role, Token, Transcript, nonce};
 use crate::cluster::identity::{Greeting, Welcome};
 use crate::cluster::link::Link;
-use crate::cluster::network::{MAGIC, frame, kind, read_frame, write_frame};
-use crate::cluster::remote;
+use crate::cluster::network::{
+    MAGIC, frame, kind, put_reserved, read_frame, skip_reserved, write_frame,
+};
 use crate::cluster::runtime::blocking;
 use crate::cluster::transport::{Opened, Opening};
 use crate::cluster::wire::{Wire, WireError, blob_of, u64_of};
+use crate::cluster::{floor, remote};
 
 /// Bytes that are read and discarded after a refusal.
 const DISCARD_BYTES_MAX: u64 = 64 << 10;
@@ -25,7 +27,6 @@ pub(super) struct Verified {
     pub(super) from: u64,
     token: Arc<Token>,
     greeting: Greeting,
-    stage: Stage,
     /// `None` after a `HELLO`.
     transcript: Option<Transcript>,
 }
@@ -93,21 +94,20 @@ impl Server {
         link: &mut Box<dyn Link>,
         verified: Verified,
     ) -> io::Result<bool> {
-        let Verified { from, token, greeting, stage, transcript } = verified;
+        let Verified { from, token, greeting, transcript } = verified;
+        if self.store.floor.is_outdated(from, greeting.now.boot) {
+            return self.refuse(link, &floor::outdated(from)).await.map(|()| false);
+        }
         let identity = self.identity.clone();
         let welcome = match blocking(move || identity.welcome(from, &greeting)).await? {
             Ok(welcome) => welcome,
             Err(error) => return self.refuse(link, &error.to_string()).await.map(|()| false),
         };
         let is_known = matches!(welcome, Welcome::Known { .. });
-        // Only a member of this cluster can close the fallback. An old build opens it by sending the token in clear.
-        if is_known || transcript.is_none() {
-            self.fallback.advance(stage).await;
-        }
         let response = frame(kind::ANSWER, |out| {
             let Some(transcript) = transcript else { return welcome.put(out) };
             let mut message = Vec::new();
-            self.fallback.stage().put(&mut message);
+            put_reserved(&mut message);
             welcome.put(&mut message);
             transcript.sign(&token, Role::Listener, &message, out);
         });
@@ -124,7 +124,7 @@ impl Server {
         let group = Group::take(&mut body);
         if first == kind::LINK_OPEN {
             // Before the token: a group that the source lacks dials a port that may belong to another cluster.
-            if let Some(reason) = self.group.link_mismatch(group) {
+            if let Some(reason) = self.caller.group.link_mismatch(group) {
                 return Err(Failure::Refused(reason));
             }
             let admitted = remote::admit(&self.store.port, link, binding, &body).await?;
@@ -149,7 +149,7 @@ impl Server {
             };
             self.verify_proof(link, transcript).await?
         };
-        if let Some(reason) = self.group.mismatch(from, group) {
+        if let Some(reason) = self.caller.group.mismatch(from, group) {
             return Err(Failure::Refused(reason));
         }
         if to != self.node {
@@ -174,25 +174,26 @@ impl Server {
         }
         let (from, verify) =
             (transcript.dialer, |token: &Token| transcript.verify(token, Role::Dialer, &signed));
-        let token = self.tokens.find(|token| verify(token).is_some());
+        let token = self.caller.tokens.find(|token| verify(token).is_some());
         let proved = token.and_then(|token| Some((verify(&token)?, token)));
         let (mut message, token) = proved.ok_or_else(|| different_token(from))?;
-        let (stage, greeting) = (Stage::read(&mut message)?, Greeting::decode(message)?);
-        Ok(Verified { from, token, greeting, stage, transcript: Some(transcript) })
+        skip_reserved(&mut message)?;
+        Ok(Verified {
+            from,
+            token,
+            greeting: Greeting::decode(message)?,
+            transcript: Some(transcript),
+        })
     }
 
     fn verify_hello(&self, from: u64, mut body: Bytes) -> Result<Verified, Failure> {
-        let given = blob_of(&mut body)?;
-        // Before the comparison, so that the response says nothing about the token.
-        if !given.is_empty() && self.fallback.stage() == Stage::Closed {
-            return Err(Failure::Refused(format!(
-                "node {from} sent QUEEN_RAFT_TOKEN in clear, which cluster version 7 does not allow: upgrade node {from}"
-            )));
+        // Only the first release sends its token here. The response says nothing about that token.
+        if !blob_of(&mut body)?.is_empty() {
+            return Err(Failure::Refused(floor::outdated(from)));
         }
         let token =
-            self.tokens.find(|token| token.equals(&given)).ok_or_else(|| different_token(from))?;
-        let stage = if token.is_empty() { Stage::Unknown } else { Stage::Open };
-        Ok(Verified { from, token, greeting: Greeting::decode(body)?, stage, transcript: None })
+            self.caller.tokens.find(Token::is_empty).ok_or_else(|| different_token(from))?;
+        Ok(Verified { from, token, greeting: Greeting::decode(body)?, transcript: None })
     }
 
     async fn refuse(&self, link: &mut Box<dyn Link>, reason: &str) -> io::Result<()> {

@@ -32,17 +32,12 @@ impl Server {
         let (mut link, meter) = self.store.network.meter(from, link);
         // Unbuffered, because a snapshot takes over the link.
         let first = read_frame(&mut link, BODY_BYTES_MAX).await?;
-        // A member of version 6 does not name its channel.
-        match first.0 {
-            kind::SNAPSHOT => {
-                meter.set_channel(Channel::Snapshot);
-                return self.snapshot(&mut link, first.1).await;
-            }
-            kind::APPEND => meter.set_channel(Channel::Replication),
-            kind::ERRANDS => meter.set_channel(Channel::Forward),
-            _ => {}
+        // Only now, because a member that dials back sends no request.
+        self.caller.check_member(from).await.map_err(io::Error::other)?;
+        if first.0 == kind::SNAPSHOT {
+            meter.set_channel(Channel::Snapshot);
+            return self.snapshot(&mut link, first.1).await;
         }
-        let reports_progress = first.0 == kind::CHANNEL;
         let mut link = FramedRead::new(link, FrameDecoder);
         let (mut pending, mut pending_bytes) = (FuturesOrdered::new(), 0);
         let (mut processing_since, mut partial_bytes) = (Instant::now(), 0);
@@ -77,7 +72,7 @@ impl Server {
                     write_frame(link.get_mut(), &responses).await?;
                     processing_since = Instant::now();
                 }
-                () = &mut report, if reports_progress => {
+                () = &mut report => {
                     let before = std::mem::replace(&mut partial_bytes, link.read_buffer().len());
                     let is_receiving = partial_bytes > 0 && partial_bytes != before;
                     if is_receiving || !pending.is_empty() && processing_since.elapsed() < PROCESSING_MAX {

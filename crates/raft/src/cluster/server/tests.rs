@@ -13,11 +13,11 @@ use queen_qlog::{DurablePoint, Options, Qlog};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
-use super::super::auth::{Role, Stage, Transcript, nonce};
+use super::super::auth::{Role, Tokens, Transcript, nonce};
 use super::super::identity::{Boot, DiskId, Greeting, Sighting, Welcome};
 use super::super::link::{Listen, Network};
 use super::super::member::Cluster;
-use super::super::network::{MAGIC, OLD_BUILD_REFUSAL, read_frame};
+use super::super::network::{FIRST_RELEASE_REFUSAL, MAGIC, put_reserved, read_frame};
 use super::super::replicator::ClusterReplicator;
 use super::super::runtime::Tasks;
 use super::super::snapshot::{Snapshot, SnapshotSource};
@@ -69,7 +69,7 @@ async fn member(network: OnePort, peers: BTreeMap<u64, Member>) -> (Cluster, Clu
     disk.create_dir(dir).unwrap();
     let options = Options { fsync_threads: 0, ..Options::new(dir.join("qlog")) };
     let (qlog, recovery) = Qlog::open(disk.clone(), options, &DurablePoint::default()).unwrap();
-    let found = crate::examine(recovery).unwrap();
+    let found = crate::examine(recovery, queen_model::KINDS_VERSION).unwrap();
     let parts = ClusterParts {
         disk,
         qlog,
@@ -77,6 +77,7 @@ async fn member(network: OnePort, peers: BTreeMap<u64, Member>) -> (Cluster, Clu
         durable: (EntryIndex(0), 0),
         owners: Box::new(Nobody),
         made: found.made,
+        version: queen_model::FLOOR_VERSION,
         wake: Arc::new(|| ()),
         failed: Arc::new(|reason| panic!("{reason}")),
         restart: Arc::new(|reason| panic!("{reason}")),
@@ -137,14 +138,15 @@ impl Rig {
         (link, Transcript { dialer: 2, listener: 1, nonce: [7; 32], is_tls: false, challenge })
     }
 
-    /// Refuses node 1's next connections as an old build does. Returns whether any of them carried the token.
+    /// Refuses node 1's next connections as the first release does. Returns whether any of them carried the token.
     async fn leaks_token(&mut self) -> bool {
         let mut leaks = false;
         for _ in 0..5 {
             let mut link = self.dialed.recv().await.unwrap();
             let (_, body) = read_frame(&mut link, HELLO_BYTES_MAX).await.unwrap();
             leaks |= body.windows(TOKEN.len()).any(|bytes| bytes == TOKEN.as_bytes());
-            let refusal = frame(kind::REFUSED, |out| out.put_slice(OLD_BUILD_REFUSAL.as_bytes()));
+            let refusal =
+                frame(kind::REFUSED, |out| out.put_slice(FIRST_RELEASE_REFUSAL.as_bytes()));
             link.write_all(&refusal).await.unwrap();
         }
         leaks
@@ -177,7 +179,7 @@ fn first(kind: u8, rest: &[u8]) -> Vec<u8> {
     })
 }
 
-/// The first frame of an old build.
+/// The first frame of the first release.
 fn hello() -> Vec<u8> {
     let mut rest = Vec::new();
     put_blob(&mut rest, TOKEN.as_bytes());
@@ -185,9 +187,9 @@ fn hello() -> Vec<u8> {
     first(kind::HELLO, &rest)
 }
 
-fn proof(transcript: &Transcript, token: &str, role: Role, stage: Stage) -> Vec<u8> {
+fn proof(transcript: &Transcript, token: &str, role: Role) -> Vec<u8> {
     let mut message = Vec::new();
-    stage.put(&mut message);
+    put_reserved(&mut message);
     greeting().put(&mut message);
     frame(kind::PROOF, |out| {
         transcript.sign(&Tokens::new(token, "").current(), role, &message, out);
@@ -198,7 +200,7 @@ fn proof(transcript: &Transcript, token: &str, role: Role, stage: Stage) -> Vec<
 async fn only_a_fresh_proof_of_the_token_is_accepted_and_returned() {
     let rig = Rig::start().await;
     let (mut link, transcript) = rig.open().await;
-    let valid = proof(&transcript, TOKEN, Role::Dialer, Stage::Unknown);
+    let valid = proof(&transcript, TOKEN, Role::Dialer);
     let (found, signed) = exchange(&mut link, &valid).await;
     assert_eq!(found, kind::ANSWER);
     let token = Tokens::new(TOKEN, "").current();
@@ -208,7 +210,7 @@ async fn only_a_fresh_proof_of_the_token_is_accepted_and_returned() {
     assert_eq!(exchange(&mut rig.open().await.0, &valid).await, refused, "a replay");
     for (token, role) in [("another", Role::Dialer), ("", Role::Dialer), (TOKEN, Role::Listener)] {
         let (mut link, transcript) = rig.open().await;
-        let invalid = proof(&transcript, token, role, Stage::Closed);
+        let invalid = proof(&transcript, token, role);
         assert_eq!(exchange(&mut link, &invalid).await, refused, "{token:?} {role:?}");
     }
 }
@@ -223,29 +225,48 @@ async fn a_listener_that_returns_the_dialers_proof_gets_no_request() {
     assert_eq!(found, kind::PROOF);
     let reflected = frame(kind::ANSWER, |out| {
         out.put_slice(&signed[..=32]);
-        Welcome::Known { disk: DiskId(8), now: greeting().now, catalogue: 7 }.put(out);
+        Welcome::Known {
+            disk: DiskId(8),
+            now: greeting().now,
+            catalogue: queen_model::KINDS_VERSION,
+        }
+        .put(out);
     });
     link.write_all(&reflected).await.unwrap();
     assert_eq!(link.read(&mut [0]).await.unwrap(), 0);
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_token_travels_in_clear_only_between_meeting_an_old_build_and_version_7() {
+async fn the_token_is_neither_sent_nor_accepted_in_clear() {
     let mut rig = Rig::start().await;
-    assert!(!rig.leaks_token().await, "a new node has no evidence of an old build");
-
-    assert_eq!(rig.connect(&hello()).await.1.0, kind::ANSWER);
-    assert!(rig.leaks_token().await, "an old member needs the token");
-
-    let (mut link, transcript) = rig.open().await;
-    let upgraded = proof(&transcript, TOKEN, Role::Dialer, Stage::Closed);
-    assert_eq!(exchange(&mut link, &upgraded).await.0, kind::ANSWER);
     let (_, (found, reason)) = rig.connect(&hello()).await;
     assert_eq!(found, kind::REFUSED);
     assert!(reason.ends_with(b"upgrade node 2"), "{reason:?}");
-    // A connection that was opened before may be closed without a frame.
-    while rig.dialed.try_recv().is_ok() {}
-    assert!(!rig.leaks_token().await, "the cluster version is 7");
+    assert!(!rig.leaks_token().await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_below_the_floor_gets_no_request_and_is_refused() {
+    let mut rig = Rig::start().await;
+    let mut link = rig.dialed.recv().await.unwrap();
+    let (_, open) = read_frame(&mut link, HELLO_BYTES_MAX).await.unwrap();
+    let challenge = nonce();
+    exchange(&mut link, &frame(kind::CHALLENGE, |out| out.extend(challenge))).await;
+    let nonce = open[open.len() - 32..].try_into().unwrap();
+    let transcript = Transcript { dialer: 1, listener: 2, nonce, is_tls: false, challenge };
+    let mut message = Vec::new();
+    put_reserved(&mut message);
+    let catalogue = queen_model::FLOOR_VERSION - 1;
+    Welcome::Known { disk: DiskId(8), now: greeting().now, catalogue }.put(&mut message);
+    let token = Tokens::new(TOKEN, "").current();
+    let answer = frame(kind::ANSWER, |out| transcript.sign(&token, Role::Listener, &message, out));
+    link.write_all(&answer).await.unwrap();
+    assert_eq!(link.read(&mut [0]).await.unwrap(), 0);
+
+    let (mut link, transcript) = rig.open().await;
+    let (found, reason) = exchange(&mut link, &proof(&transcript, TOKEN, Role::Dialer)).await;
+    assert_eq!(found, kind::REFUSED);
+    assert!(reason.ends_with(b"upgrade node 2"), "{reason:?}");
 }
 
 /// Whether the other side keeps a link that it said nothing over.
@@ -269,10 +290,12 @@ async fn the_oldest_stranger_makes_way_for_whoever_comes() {
     let began = Instant::now();
     let mut strangers: Vec<DuplexStream> = (0..STRANGERS_MAX).map(|_| dial()).collect();
     let mut caller = dial();
-    caller.write_all(&hello()).await.unwrap();
-    let (kind, welcome) = read_frame(&mut caller, HELLO_BYTES_MAX).await.unwrap();
+    let (_, challenge) = exchange(&mut caller, &first(kind::OPEN, &[7; 32])).await;
+    let challenge = (*challenge).try_into().unwrap();
+    let transcript =
+        Transcript { dialer: 2, listener: 1, nonce: [7; 32], is_tls: false, challenge };
+    let (kind, welcome) = exchange(&mut caller, &proof(&transcript, TOKEN, Role::Dialer)).await;
     assert_eq!(kind, kind::ANSWER, "{welcome:?}");
-    assert!(matches!(Welcome::decode(welcome).unwrap(), Welcome::Known { .. }));
     assert_eq!(strangers.remove(0).read(&mut [0]).await.unwrap(), 0);
 
     // Whoever has greeted is no stranger: there is room for one more.

@@ -62,7 +62,6 @@ pub(crate) enum Taken {
 
 /// Whether a member needs a snapshot that it has not staged yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum SnapshotNeed {
     /// It follows or leads from its log, or it has staged one.
     None,
@@ -127,7 +126,7 @@ impl Intake {
             return Err("a snapshot is pending until this node restarts".to_owned());
         }
         let _receiving = Receiving::begin(&self.store);
-        let mut session = Session::new(link, request.is_extended);
+        let mut session = Session::new(link);
         let running = self.store.transfers.begin_receiving();
         session.attempt = running.0.clone();
         let result = self.receive(&mut session, request, &mut turn).await;
@@ -149,12 +148,7 @@ impl Intake {
         if let Some((bytes, _)) = turn.too_large.filter(|(_, until)| asked < *until) {
             self.check_room(session, bytes).await?;
         }
-        let accept = if request.is_extended {
-            frame(ACCEPT, |out| out.push(u8::from(!turn.needs_full)))
-        } else {
-            frame(kind::ANSWER, |out| None::<Vote>.put(out))
-        };
-        session.send(accept).await?;
+        session.send(frame(ACCEPT, |out| out.push(u8::from(!turn.needs_full)))).await?;
         let head = Head::decode(session.receive_kind(kind::SNAPSHOT_HEAD).await?)?;
         if head.vote != request.vote {
             return Err(TransferError::invalid("the snapshot header has a different vote"));

@@ -58,12 +58,8 @@ impl Sending {
         least: Option<LogId>,
         running: Running,
     ) -> Result<Sent, SendError> {
-        let request = Request {
-            vote,
-            is_extended: queen_model::Features::of(self.common_version(target))
-                .has(queen_model::Feature::DeltaSnapshots),
-        };
-        let mut session = Session::new(link, request.is_extended);
+        let request = Request { vote };
+        let mut session = Session::new(link);
         session.attempt = running.0.clone();
         let result = tokio::select! {
             biased;
@@ -86,14 +82,6 @@ impl Sending {
         result.map_err(|error| SendError { target, error })
     }
 
-    /// The lower of this node's version and the one in the member's last greeting.
-    fn common_version(&self, target: u64) -> u32 {
-        let memberships = self.store.memberships.lock();
-        let disk = memberships.last().and_then(|last| last.membership().get_node(&target)?.disk);
-        let announced = disk.and_then(|disk| self.store.catalogues.lock().get(&disk).copied());
-        announced.unwrap_or(0).min(self.store.catalogue)
-    }
-
     async fn transfer(
         &self,
         session: &mut Session<'_>,
@@ -104,10 +92,11 @@ impl Sending {
         session.send(frame(kind::SNAPSHOT, |out| request.put(out))).await?;
         let accepts_delta = match session.receive().await? {
             (ACCEPT, mut body) => u8_of(&mut body)? != 0,
-            (kind::ANSWER, body) => match Option::<Vote>::decode(body)? {
-                Some(higher) => return Ok(Sent { vote: higher, covers: None }),
-                None => false,
-            },
+            (kind::ANSWER, body) => {
+                let higher = Option::<Vote>::decode(body)?;
+                let vote = higher.ok_or_else(|| TransferError::invalid("a refusal has no vote"))?;
+                return Ok(Sent { vote, covers: None });
+            }
             (found, _) => return Err(TransferError::Invalid(format!("unexpected frame {found}"))),
         };
         let delta = accepts_delta && !self.needs_full.lock().contains(&target);

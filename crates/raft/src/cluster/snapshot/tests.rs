@@ -98,7 +98,7 @@ struct Pair {
 }
 
 impl Pair {
-    fn new(member_version: u32) -> Self {
+    fn new() -> Self {
         let member = node(0);
         let open = |disk| open_on(disk, Path::new("/data"), |reason| panic!("{reason}"));
         let (ours, theirs) = (open(node(0)), open(member.clone()));
@@ -106,7 +106,6 @@ impl Pair {
         let nodes = BTreeMap::from([(2, Member { disk: Some(disk), ..Member::default() })]);
         let membership = Membership::new(vec![[2].into()], nodes).unwrap();
         shared.memberships.lock().push(StoredMembership::new(Some(log_id(1, 0)), membership));
-        shared.catalogues.lock().insert(disk, member_version);
         let source = Arc::new(FakeSource { disk: node(2), lies: false.into() });
         let intake = Intake {
             disk: member.clone(),
@@ -146,14 +145,13 @@ impl Pair {
 }
 
 #[tokio::test]
-async fn only_a_member_of_version_7_gets_a_delta() {
-    assert_eq!(Pair::new(6).attempt().await, Some(false));
-    assert_eq!(Pair::new(7).attempt().await, Some(true));
+async fn a_member_gets_a_delta() {
+    assert_eq!(Pair::new().attempt().await, Some(true));
 }
 
 #[tokio::test]
 async fn a_full_copy_follows_a_delta_that_the_leader_cannot_make() {
-    let pair = Pair::new(7);
+    let pair = Pair::new();
     flip(&pair.source.disk, 200);
     assert_eq!(pair.attempt().await, None);
     assert_eq!(pair.attempt().await, Some(false));
@@ -161,7 +159,7 @@ async fn a_full_copy_follows_a_delta_that_the_leader_cannot_make() {
 
 #[tokio::test]
 async fn a_full_copy_follows_a_delta_that_fails_verification() {
-    let pair = Pair::new(7);
+    let pair = Pair::new();
     *pair.source.lies.lock() = true;
     assert_eq!(pair.attempt().await, None);
     *pair.source.lies.lock() = false;

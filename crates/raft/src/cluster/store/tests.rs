@@ -101,7 +101,7 @@ pub(crate) fn open_on(
 ) -> Store {
     let options = Options { fsync_threads: 0, ..Options::new(dir.join("qlog")) };
     let (qlog, recovery) = Qlog::open(disk.clone(), options, &DurablePoint::default()).unwrap();
-    let found = crate::examine(recovery).unwrap();
+    let found = crate::examine(recovery, queen_model::KINDS_VERSION).unwrap();
     let term = found.last_term.unwrap_or_default();
     let last = raft_index(found.cut.last).map(|index| log_id(term, index));
     let files = Files::open(disk, dir).unwrap();
@@ -116,7 +116,8 @@ pub(crate) fn open_on(
         owners,
         made: found.made,
         cache_bytes_max: 300,
-        catalogue: 7,
+        catalogue: queen_model::KINDS_VERSION,
+        version: queen_model::KINDS_VERSION,
         draw: Arc::new(|| 7),
         failed,
     };
@@ -306,7 +307,8 @@ async fn a_snapshot_that_is_none_leaves_nothing() {
             let sent = frame(kind, |out| out.extend_from_slice(&bytes));
             there.write_all(&sent).await.unwrap();
         }
-        assert!(intake.take(&mut link, bytes_of(&vote).into()).await.is_err());
+        let request = [bytes_of(&vote), vec![1]].concat();
+        assert!(intake.take(&mut link, request.into()).await.is_err());
         let left = std::fs::read_dir(dir.join("snapshots")).unwrap().count();
         assert_eq!((left, dir.join("snapshot.pending").exists()), (0, false));
         assert_eq!(std::fs::read_dir(root.path()).unwrap().count(), 1);

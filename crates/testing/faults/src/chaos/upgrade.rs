@@ -1,6 +1,10 @@
-//! A rolling upgrade from each released build, under the load and the rules of `chaos`.
+//! Upgrades of a cluster from a released build, under the load and the rules of `chaos`.
 //!
-//! Every mix of builds serves for a while: each build leads followers of the other and sends one of them a snapshot.
+//! In a rolling upgrade every mix of builds serves for a while: each build leads followers of the
+//! other and sends one of them a snapshot.
+
+mod full_stop;
+mod standby;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -11,7 +15,7 @@ use anyhow::{Context, bail, ensure};
 use queen_testkit::cluster::{Cluster, MEMBERS};
 use queen_testkit::scratch::Scratch;
 use queen_testkit::tally::Tally;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::load::{self, Load, Shared};
 use super::{SHOWN_MAX, three};
@@ -32,21 +36,34 @@ const SETTINGS: [(&str, &str); 4] = [
     ("QUEEN_RAFT_PURGE_HOLD_S", "2"),
 ];
 
+/// How a cluster gets from the old build to the new one.
+#[derive(Clone, Copy, Debug)]
+pub enum Way {
+    /// Node by node, from the previous release.
+    Rolling,
+    /// From an older release, beside which a new node must refuse to run.
+    FullStop,
+}
+
 /// Upgrades a cluster from `old` to `new`. After a failure its directories and logs are kept.
-pub fn run(old: &Path, new: &Path, seed: u64) -> anyhow::Result<Tally> {
-    Scratch::keep_on_error("upgrade", |base| run_in(base, old, new, seed))
+pub fn run(way: Way, old: &Path, new: &Path, seed: u64) -> anyhow::Result<Tally> {
+    Scratch::keep_on_error("upgrade", |base| run_in(base, way, old, new, seed))
         .with_context(|| format!("the upgrade failed with seed {seed}"))?;
     Ok(Tally::one(true))
 }
 
-fn run_in(base: &Path, old: &Path, new: &Path, seed: u64) -> anyhow::Result<()> {
+fn run_in(base: &Path, way: Way, old: &Path, new: &Path, seed: u64) -> anyhow::Result<()> {
     let mut cluster = Cluster::new(base, old)?;
     cluster.set_all(&SETTINGS);
     cluster.start_all()?;
+    let old_version = raft_field(&cluster, 0, "kinds")?;
     let shared = Arc::new(Shared::new(cluster.addresses(), load::CONSUMERS));
     load::configure(&shared)?;
     let load = Load::start(&shared, seed);
-    let rolled = roll(&mut cluster, &shared, old, new);
+    let rolled = match way {
+        Way::Rolling => roll(&mut cluster, &shared, old, new),
+        Way::FullStop => full_stop::run(&mut cluster, &shared, old, new),
+    };
     shared.is_calm.store(true, Ordering::SeqCst);
     let settled = rolled.and_then(|()| three::settle(&mut cluster, &shared));
     shared.is_over.store(true, Ordering::SeqCst);
@@ -65,7 +82,12 @@ fn run_in(base: &Path, old: &Path, new: &Path, seed: u64) -> anyhow::Result<()> 
     violations.truncate(SHOWN_MAX);
     ensure!(violations.is_empty(), "{}", violations.join("\n"));
     ensure!(verdict.acknowledged > 0, "no push was acknowledged");
-    three::compare_rows(cluster, new)
+    three::compare_rows(cluster, new)?;
+    // The first release has no standbys.
+    if matches!(way, Way::FullStop) && old_version > 6 {
+        standby::run(base, old, new).context("a source and its standby")?;
+    }
+    Ok(())
 }
 
 fn roll(cluster: &mut Cluster, load: &Shared, old: &Path, new: &Path) -> anyhow::Result<()> {
@@ -76,9 +98,7 @@ fn roll(cluster: &mut Cluster, load: &Shared, old: &Path, new: &Path) -> anyhow:
 
     restart(cluster, load, first, new)?;
     stage(cluster, load, "old leader, one new follower", last, version)?;
-    check_refusals(cluster, first, version).context("on a new follower")?;
     stage(cluster, load, "new leader, two old followers", first, version)?;
-    check_refusals(cluster, first, version).context("on a new leader")?;
     fall_behind(cluster, load, second)?;
     stage(cluster, load, "snapshot from a new leader to an old follower", first, version)?;
 
@@ -120,41 +140,6 @@ fn stage(
     Ok(())
 }
 
-/// Checks that an upgraded member refuses what one below version 8 would drop or could not read.
-fn check_refusals(cluster: &mut Cluster, at: usize, version: u64) -> anyhow::Result<()> {
-    if version >= 8 {
-        return Ok(());
-    }
-    let (queue, headers) = ("refused", json!({"type": "refund"}));
-    let items = json!([{"queue": queue, "payload": 1, "headers": headers}]);
-    let delayed = json!([{"op": "schedule", "queue": queue, "timerKey": "k", "txn": "t",
-        "payload": "MQ==", "delayMs": 0, "headers": headers}]);
-    let recurring = json!([{"op": "schedule", "queue": queue, "timerKey": "k", "payload": "MQ==",
-        "cron": "@daily"}]);
-    let messages = json!([{"payload": 1, "headers": headers}]);
-    let options = cluster.options(at)?.clone();
-    for (method, path, body) in [
-        ("POST", "push", json!({ "items": items })),
-        ("POST", "transaction", json!({"operations": [{"type": "push", "items": items}]})),
-        ("POST", "ephemeral/push", json!({"queue": queue, "messages": messages})),
-        ("POST", "timers", delayed),
-        ("POST", "timers", recurring),
-        ("POST", "consumer-groups/g/subscription", json!({"queue": queue, "where": "data exists"})),
-        ("GET", "pop/queue/refused?consumerGroup=g&where=data%20exists", Value::Null),
-        ("PUT", "limits/refused", json!({"ratePerSecond": 1})),
-    ] {
-        let (path, mut last) = (format!("/api/v1/{path}"), None);
-        cluster.wait(&format!("an answer to {method} {path}"), |_| {
-            last = options.ask(method, &path, &body, REQUEST_LIMIT).ok();
-            last.as_ref().is_some_and(|answer| answer.status != 503)
-        })?;
-        let answer = last.context("no answer")?;
-        let (status, text) = (answer.status, answer.json().to_string());
-        ensure!(status == 400 && text.contains("cluster version"), "{path}: {status} {text}");
-    }
-    Ok(())
-}
-
 /// Restarts leaders until `wanted` has led for the length of a stage.
 fn lead(cluster: &mut Cluster, load: &Shared, wanted: usize) -> anyhow::Result<()> {
     for _ in 0..ELECTIONS_MAX {
@@ -184,9 +169,14 @@ fn lead(cluster: &mut Cluster, load: &Shared, wanted: usize) -> anyhow::Result<(
 
 fn restart(cluster: &mut Cluster, load: &Shared, at: usize, binary: &Path) -> anyhow::Result<()> {
     cluster.stop(at)?;
-    binary.clone_into(&mut cluster.members().get_mut(at).context("no such member")?.binary);
+    set_binary(cluster, at, binary)?;
     cluster.launch(at)?;
     catch_up(cluster, load)
+}
+
+fn set_binary(cluster: &mut Cluster, at: usize, binary: &Path) -> anyhow::Result<()> {
+    binary.clone_into(&mut cluster.members().get_mut(at).context("no such member")?.binary);
+    Ok(())
 }
 
 /// Keeps a follower down until the leader has purged entries that it lacks, so that it needs a snapshot.

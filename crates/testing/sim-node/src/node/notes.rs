@@ -50,16 +50,8 @@ impl Replicator for Noting {
         self.inner.propose(proposal)
     }
 
-    fn commit(&mut self, steps: &mut Vec<Step>) -> Result<(), Fault> {
-        self.inner.commit(steps)
-    }
-
-    fn begin_round(&mut self, steps: &mut Vec<Step>) -> Result<(), Fault> {
+    fn begin_round(&mut self, steps: &mut Vec<Step>) -> Result<bool, Fault> {
         self.inner.begin_round(steps)
-    }
-
-    fn try_begin_round(&mut self, steps: &mut Vec<Step>) -> Result<bool, Fault> {
-        self.inner.try_begin_round(steps)
     }
 
     fn proposal_delay(&self) -> Duration {

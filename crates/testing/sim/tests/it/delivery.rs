@@ -100,7 +100,6 @@ fn check_in_steps(script: &Script, fill_step: Option<usize>) -> Result<Cases, St
     run_or_shrink(&script.steps, |steps| {
         run(&Script { steps: steps.to_vec(), ..*script }, fill_step)
     })
-    .map_err(|report| format!("version {}: {report}", script.version))
 }
 
 fn seeds_or(default: Range<u64>) -> Range<u64> {

@@ -7,10 +7,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use queen_broker::api::PushStatus;
-use queen_model::EXTENSION_VERSION;
 use queen_qlog::ReadLimit;
 use queen_record::ids::{Offset, Tenant};
-use queen_state::State;
 use tokio::time::sleep;
 
 use super::{Client, ack_items};
@@ -31,8 +29,7 @@ impl Client {
         while !self.world.is_over() {
             sleep(Duration::from_millis(20 + self.rng.below(200))).await;
             if !is_configured {
-                is_configured = self.on_leader(State::catalogue) >= Some(EXTENSION_VERSION)
-                    && self.configure(QUEUE, compaction::options()).await;
+                is_configured = self.configure(QUEUE, compaction::options()).await;
                 continue;
             }
             match self.rng.below(6) {

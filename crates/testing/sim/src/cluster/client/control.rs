@@ -12,9 +12,7 @@ use std::time::Duration;
 use queen_broker::api::{
     AckStatus, Api, CursorName, PauseChange, Selection, Unblock, UnblockAction,
 };
-use queen_model::{
-    EXTENSION_VERSION, Feature, OnRetriesExhausted, OptionChanges, Partitions, PauseScope,
-};
+use queen_model::{OnRetriesExhausted, OptionChanges, Partitions, PauseScope};
 use queen_record::ids::{Offset, PartitionId, Tenant};
 use queen_state::State;
 use tokio::time::{Instant, sleep};
@@ -117,8 +115,7 @@ impl Client {
         let changes = OptionChanges::default()
             .retry_limit(RETRY_LIMIT.cast_signed())
             .on_retries_exhausted(exhausted);
-        self.on_leader(State::catalogue) >= Some(EXTENSION_VERSION)
-            && self.configure(queue, changes).await
+        self.configure(queue, changes).await
     }
 
     async fn push_steps(&mut self, ledger: &mut Ledger) {
@@ -149,11 +146,10 @@ impl Client {
             None if !is_over && self.rng.below(8) == 0 => {
                 let group = (self.rng.below(2) == 0).then(|| GROUP.to_owned());
                 let lane = self.rng.below(LANES);
-                let has_keys = self.on_leader(|state| state.features().has(Feature::KeyScopes));
                 let partitions = match self.rng.below(4) {
                     0 => Partitions::All,
-                    1 if has_keys == Some(true) => Partitions::Prefix(format!("lane {lane}")),
-                    2 if has_keys == Some(true) => key_of(&format!("lane {lane}/")),
+                    1 => Partitions::Prefix(format!("lane {lane}")),
+                    2 => key_of(&format!("lane {lane}/")),
                     _ => Partitions::One(format!("lane {lane}/{lane}")),
                 };
                 (PauseScope::of(group, &partitions), true)

@@ -10,7 +10,6 @@ use std::time::Duration;
 use queen_broker::api::{
     AckStatus, Api, Filter, FilterChange, FilterLimits, Subscribe, WantedFilter,
 };
-use queen_model::EXTENSION_VERSION;
 use queen_record::ids::Tenant;
 use queen_state::State;
 use tokio::time::{Instant, sleep};
@@ -68,10 +67,7 @@ impl Client {
                 self.push_numbers(&mut ledger).await;
             }
             let has_queue = |state: &State| state.queue(Tenant::DEFAULT, QUEUE).is_some();
-            if ledger.pushed >= HISTORY
-                && self.on_leader(State::catalogue) >= Some(EXTENSION_VERSION)
-                && self.on_leader(has_queue) == Some(true)
-            {
+            if ledger.pushed >= HISTORY && self.on_leader(has_queue) == Some(true) {
                 self.take_matches(&mut ledger).await;
             }
         }

@@ -59,7 +59,7 @@ impl Client {
         let state = leader.state.read();
         self.made += 1;
         let id = self.repeated().id.0;
-        (state.catalogue() >= IdempotencyKey::CLUSTER_VERSION).then(|| Keyed {
+        Some(Keyed {
             key: IdempotencyKey::new([7; 16], id, id),
             name: format!("keyed {} of {}", self.made, self.number),
             began: state.last_now(),

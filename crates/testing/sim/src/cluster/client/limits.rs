@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use queen_broker::api::{AckStatus, Api, LimitScope};
-use queen_model::{DeliveryLimits, EXTENSION_VERSION, KeyLimits, Limit};
+use queen_model::{DeliveryLimits, KeyLimits, Limit};
 use queen_record::ids::{Micros, Tenant};
 use queen_state::State;
 use tokio::time::{Instant, sleep};
@@ -95,14 +95,12 @@ impl Client {
             limits.keys = (0..300).map(|key| (key.to_string(), own)).collect();
         }
         let scope = LimitScope::new(Tenant::DEFAULT, QUEUE.to_owned(), None);
-        self.on_leader(State::catalogue) >= Some(EXTENSION_VERSION)
-            && self
-                .call(
-                    "limits",
-                    |api| async move { api.set_limits(scope, Some(limits), CALL_MAX).await },
-                )
-                .await
-                .is_some()
+        self.call(
+            "limits",
+            |api| async move { api.set_limits(scope, Some(limits), CALL_MAX).await },
+        )
+        .await
+        .is_some()
     }
 
     async fn take_limited(&mut self, ledger: &mut Ledger) {

@@ -12,7 +12,7 @@ use std::time::Duration;
 use queen_broker::api::{
     Api, PositionSet, Pushes, Transaction, TransactionAnswer, TransactionStep,
 };
-use queen_model::{EXTENSION_VERSION, OpenTransactionId};
+use queen_model::OpenTransactionId;
 use queen_record::ids::{Offset, Tenant};
 use queen_state::State;
 use tokio::time::{Instant, sleep};
@@ -147,7 +147,7 @@ impl Client {
     }
 
     async fn begin(&mut self, ledger: &mut Ledger) -> Option<Open> {
-        if ledger.begun >= TRANSACTIONS || self.on_leader(State::catalogue)? < EXTENSION_VERSION {
+        if ledger.begun >= TRANSACTIONS || self.world.leader().is_none() {
             return None;
         }
         ledger.begun += 1;

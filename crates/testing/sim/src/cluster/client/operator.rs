@@ -23,10 +23,9 @@ use queen_broker::api::{
     NewMessage, PopTarget, PurgeRequest, Pushes, Reads, RequestId, Selection, TimerChange,
     Transaction, TransactionAnswer,
 };
-use queen_model::{Feature, OptionChanges, Partitions};
+use queen_model::{OptionChanges, Partitions};
 use queen_record::ids::{Tenant, Uuid};
 use queen_sim_judge::Judge;
-use queen_state::State;
 use queen_transfer::{Item, Kind};
 use tokio::time::{Instant, sleep};
 
@@ -145,9 +144,7 @@ impl Client {
         let attempt = || async {
             self.remove_phantom().await;
             let changes = OptionChanges::default().encryption_enabled(self.world.sizes.has_key);
-            let has_timeline = self.on_leader(State::catalogue)? >= Feature::Timeline.version();
-            self.configure(QUEUE, changes.timeline(has_timeline)).await.then_some(())?;
-            (self.on_leader(State::catalogue)? >= Feature::Removal.version()).then_some(())
+            self.configure(QUEUE, changes.timeline(true)).await.then_some(())
         };
         self.insist("a configure", attempt).await
     }

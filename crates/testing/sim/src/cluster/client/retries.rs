@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use queen_broker::api::{Ack, AckStatus, Api, LetterRef, ReplayEnd, ReplayRequest, ReplayTo};
-use queen_model::{DELIVERY_VERSION, OptionChanges};
+use queen_model::OptionChanges;
 use queen_record::ids::{Micros, PartitionId, Tenant, Uuid};
 use queen_state::State;
 use tokio::time::{Instant, sleep};
@@ -134,8 +134,7 @@ impl Client {
             .retry_jitter(250)
             .retry_delay_max(DELAY_MAX_MS)
             .max_deliveries(MAX_DELIVERIES);
-        self.on_leader(State::catalogue) >= Some(DELIVERY_VERSION)
-            && self.configure(QUEUE, changes).await
+        self.configure(QUEUE, changes).await
     }
 
     async fn work(&mut self, ledger: &mut Ledger) {

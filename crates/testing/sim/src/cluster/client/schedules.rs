@@ -13,10 +13,9 @@ use std::time::Duration;
 use queen_broker::api::{
     Api, LimitScope, Pushes, TimerAction, TimerChange, TimerResult, Transaction, TransactionAnswer,
 };
-use queen_model::{DeliveryLimits, EXTENSION_VERSION, Feature, TimerSchedule};
+use queen_model::{DeliveryLimits, TimerSchedule};
 use queen_qlog::ReadLimit;
 use queen_record::ids::{Micros, Offset, Tenant};
-use queen_state::State;
 use tokio::time::{Instant, sleep};
 
 use super::calls::new_request;
@@ -60,7 +59,7 @@ impl Client {
         let has_neighbour = self.rng.below(2) == 0;
         while !self.world.is_over() {
             sleep(Duration::from_millis(20 + self.rng.below(900))).await;
-            if self.on_leader(State::catalogue) < Some(EXTENSION_VERSION) {
+            if self.world.leader().is_none() {
                 continue;
             }
             promised.extend(self.register(&key).await);
@@ -89,9 +88,6 @@ impl Client {
 
     /// Makes an occurrence wait for room.
     async fn cap_for_a_while(&mut self, key: &str, has_neighbour: bool) {
-        if self.on_leader(State::catalogue) < Some(Feature::Caps.version()) {
-            return;
-        }
         if has_neighbour && self.set_cap(FULL, true).await {
             self.change_timers(reminders()).await;
         }

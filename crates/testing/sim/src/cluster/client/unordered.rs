@@ -8,9 +8,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use queen_broker::api::{AckStatus, Api, LimitScope};
-use queen_model::{DeliveryLimits, Feature, OptionChanges, Share};
+use queen_model::{DeliveryLimits, OptionChanges, Share};
 use queen_record::ids::Tenant;
-use queen_state::State;
 use tokio::time::{Instant, sleep};
 
 use super::control::{DRAIN_WITHIN, is_drained};
@@ -80,9 +79,7 @@ impl Client {
 
     async fn switch_order(&mut self, ledger: &mut Ledger) {
         let wanted = !ledger.is_unordered;
-        if self.rng.below(if wanted { 4 } else { 40 }) > 0
-            || self.on_leader(State::catalogue) < Some(Feature::UnorderedSpread.version())
-        {
+        if self.rng.below(if wanted { 4 } else { 40 }) > 0 || self.world.leader().is_none() {
             return;
         }
         let is_confirmed =

@@ -194,20 +194,8 @@ impl Model {
         let last_completed = named(Completed).next_back();
         let is_cumulative =
             conflates || last_completed > head || is_holder && named(DeadLetter).next().is_some();
-        if given_up.is_some() && !is_cumulative && self.version < 9 {
-            let left = self.pending(key).into_iter().filter(|offset| Some(*offset) > done);
-            let stop = left.into_iter().find(|offset| !is_given_up(offset)).unwrap_or(usize::MAX);
-            if named(DeadLetter).any(|offset| offset > stop) {
-                return false;
-            }
-        }
-        if self.is_disk_full
-            && let Some(head) = given_up
-        {
-            let is_first = !self.pending(key).iter().any(|at| Some(*at) > done && *at < head);
-            if is_first || is_cumulative || self.version >= 9 {
-                return self.settle_without_room(key, verdicts, is_holder);
-            }
+        if self.is_disk_full && given_up.is_some() {
+            return self.settle_without_room(key, verdicts, is_holder);
         }
         self.reader_mut(key).has_cursor = true;
         if let Some(done) = done {
@@ -241,9 +229,7 @@ impl Model {
             }
             Some(_) => {
                 for offset in verdicts.keys().copied().filter(is_given_up) {
-                    if self.version >= 9 || self.is_first(key, offset) {
-                        self.give_up(key, offset, is_filed(offset));
-                    }
+                    self.give_up(key, offset, is_filed(offset));
                 }
             }
             None => {}
@@ -254,21 +240,15 @@ impl Model {
         let delays_only = only_delays(&rejected);
         self.reject(key, &rejected, limit);
         self.delay_key(key, verdicts);
-        let is_uncounted = self.version >= 10 || self.options.retry.max_deliveries > 0;
-        if delays_only && lease.is_some() && is_uncounted {
+        if delays_only && lease.is_some() {
             self.give_back(key);
             let (at, delays) = self.delays(key, rejected[0].0);
             let was_delivered = lease.is_some_and(|it| it.messages.last() >= Some(&at));
-            self.progress(key).delays =
-                (self.version >= 10 && was_delivered).then_some((at, delays + 1));
+            self.progress(key).delays = was_delivered.then_some((at, delays + 1));
         } else if head.is_some()
             || lease.is_some_and(|it| {
-                // A forgotten cancel looks like a message, unless a filter skips it.
-                let first =
-                    if GROUPS[key.0].is_filtered { self.partitions[key.1].forgotten } else { 0 };
-                let is_awaited = |at: &usize| Some(*at) > done && *at >= first;
                 !it.messages.iter().any(|at| self.is_open(key, *at))
-                    && !it.cancelled.iter().any(is_awaited)
+                    && !it.cancelled.iter().any(|at| Some(*at) > done)
             })
         {
             self.end_lease(key);
@@ -312,9 +292,9 @@ impl Model {
             .filter(|_| limit == WITHOUT_ROOM)
             .map(|(at, _)| i64::from(slots[*at].failures.min(30)) * 1_000_000);
         let delay = delay.max(least);
-        let waits_for_room = item.waits_for_room && only_delays(rejected) && self.version >= 10;
+        let waits_for_room = item.waits_for_room && only_delays(rejected);
         let mut left = rejected.iter().filter(|(_, item)| item.status != AckStatus::DeadLetter);
-        let is_requested = self.version >= 8 && !left.any(|(_, item)| item.has_error());
+        let is_requested = !left.any(|(_, item)| item.has_error());
         let now = self.now;
         let progress = self.progress(key);
         progress.blocker = Some((offset, is_held));

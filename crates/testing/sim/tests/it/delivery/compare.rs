@@ -119,11 +119,10 @@ impl World {
             // What the group had done with it before may still show.
             let is_shown = found.0 == Status::Cancelled || found.1 == Some(SkipReason::OtherGroup);
             let is_open = matches!(found.0, Status::Pending | Status::Processing);
-            let is_kept = reader.closed_at_cancel.get(&offset).is_some_and(|before| {
-                // Below version 12, a seek back loses how it had ended.
-                let is_lost = self.first_version < 12 && *before != Status::Skipped;
-                found.0 != Status::Completed || *before == Status::Completed || is_lost
-            });
+            let is_kept = reader
+                .closed_at_cancel
+                .get(&offset)
+                .is_some_and(|before| found.0 != Status::Completed || *before == Status::Completed);
             check!(is_shown || !is_open && is_kept, "{key:?}: the cancelled {offset} is {found:?}");
             return Ok(());
         }

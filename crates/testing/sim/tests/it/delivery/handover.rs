@@ -3,7 +3,7 @@
 use queen_broker::api::LimitScope;
 use queen_broker::cycle::{ClaimData, Command};
 use queen_broker::lookup::frames_of;
-use queen_model::{DeliveryLimits, KINDS_VERSION};
+use queen_model::DeliveryLimits;
 use queen_record::frame::FrameReader;
 use queen_record::headers::Headers;
 
@@ -45,7 +45,7 @@ impl World {
 
     /// An encrypted queue with two waiting pops.
     fn with_polls() -> Self {
-        let mut world = Self::new(&Script { version: KINDS_VERSION, has_key: true, steps: vec![] });
+        let mut world = Self::new(&Script { has_key: true, steps: vec![] });
         let pop = Step::Pop(Pop {
             group: 1,
             source: Source::Queue,

@@ -78,8 +78,6 @@ pub(super) struct Partition {
     pub(super) messages: Vec<Message>,
     /// The messages before this one are removed.
     pub(super) start: usize,
-    /// Those before this one were removed below cluster version 10, which forgets their cancels.
-    pub(super) forgotten: usize,
     pub(super) cancelled: BTreeSet<usize>,
     /// The end of each append, and the bytes that it counts.
     pub(super) appends: Vec<(usize, u64)>,
@@ -206,7 +204,6 @@ pub(super) enum Next {
 #[derive(Default)]
 pub(super) struct Model {
     pub(super) now: i64,
-    pub(super) version: u32,
     pub(super) is_expiry_suspended: bool,
     pub(super) is_disk_full: bool,
     /// The cases that have occurred while the disk was full.
@@ -455,11 +452,7 @@ impl Model {
 
     /// Removes the messages before `start`.
     pub(super) fn trim(&mut self, partition: usize, start: usize) {
-        let partition = &mut self.partitions[partition];
-        partition.start = start;
-        if self.version < 10 {
-            partition.forgotten = start;
-        }
+        self.partitions[partition].start = start;
     }
 
     /// Draws the consequences of the last step and of the time.

@@ -19,7 +19,6 @@ use queen_broker::recover::{self, Kind};
 use queen_broker::retention::{Scanner, ScannerOptions};
 use queen_broker::{LeaderClock, PageLimits};
 use queen_io::{Disk, ManualClock, SimDisk};
-use queen_model::KINDS_VERSION;
 use queen_ops::kv::{KvAction, KvOp};
 use queen_planner::consume::DeliveryEvent;
 use queen_qlog::{Damage, Fault};
@@ -62,12 +61,12 @@ impl Replicator for Elected {
         self.0.propose(proposal)
     }
 
-    fn commit(&mut self, steps: &mut Vec<Step>) -> Result<(), Fault> {
+    fn wait(&mut self, steps: &mut Vec<Step>, limit: Duration) -> Result<(), Fault> {
         let mut orders = self.1.lock();
-        self.0.commit(if orders.holds_commits { &mut orders.steps } else { steps })
+        self.0.wait(if orders.holds_commits { &mut orders.steps } else { steps }, limit)
     }
 
-    fn begin_round(&mut self, steps: &mut Vec<Step>) -> Result<(), Fault> {
+    fn begin_round(&mut self, steps: &mut Vec<Step>) -> Result<bool, Fault> {
         let mut orders = self.1.lock();
         if !orders.holds_commits {
             steps.append(&mut orders.steps);
@@ -126,11 +125,15 @@ fn limits() -> CycleLimits {
 }
 
 impl Node {
-    pub(super) fn new(version: u32, has_key: bool, now: i64) -> Self {
-        Self::open(new_disk(), version, has_key, now, false)
+    pub(super) fn new(has_key: bool, now: i64) -> Self {
+        let mut node = Self::open(new_disk(), has_key, now, false);
+        // The first entry sets the cluster version.
+        node.send(Command::Progress);
+        node.settle().unwrap();
+        node
     }
 
-    fn open(disk: SimDisk, version: u32, has_key: bool, now: i64, is_restored: bool) -> Self {
+    fn open(disk: SimDisk, has_key: bool, now: i64, is_restored: bool) -> Self {
         let (shared, dir): (Arc<dyn Disk>, _) = (Arc::new(disk.clone()), Path::new(DATA));
         let mut store = DiskStore::open(shared.clone(), &dir.join("store")).unwrap();
         let qlog = queen_qlog::Options {
@@ -140,8 +143,7 @@ impl Node {
             fsync_threads: 0,
             ..queen_qlog::Options::new(dir.join("qlog"))
         };
-        let state = State::reading(version.min(KINDS_VERSION));
-        let how = recover::Recovery { state, ..recover::Recovery::new(Kind::Local) };
+        let how = recover::Recovery::new(Kind::Local);
         let opened = recover::open(&shared, dir, &qlog, &mut store, how).unwrap();
         let filter = recover::warm_filter(&opened.qlog, Micros(0)).unwrap();
         let events = Arc::<EventBuffer>::default();
@@ -191,19 +193,14 @@ impl Node {
         }
     }
 
-    pub(super) fn restart(
-        &mut self,
-        version: u32,
-        checkpoints: bool,
-        is_restored: bool,
-    ) -> Result<(), String> {
+    pub(super) fn restart(&mut self, checkpoints: bool, is_restored: bool) -> Result<(), String> {
         let (state, qlog) = (self.machine.state(), self.machine.reader().qlog());
         if checkpoints {
             let cutting = Cutting::begin(&mut state.write(), qlog);
             cutting.write(&mut state.write(), &mut *self.store.lock(), qlog)?;
         }
         let (digest, has_key) = (self.state().digest(), self.has_key());
-        let opened = Self::open(self.disk.clone(), version, has_key, self.now, is_restored);
+        let opened = Self::open(self.disk.clone(), has_key, self.now, is_restored);
         *self = Self { fill_step: self.fill_step, ..opened };
         check!(self.state().digest() == digest, "the state differs after a restart");
         self.send(Command::Progress);

@@ -1,8 +1,7 @@
 //! What an operator does: pauses, limits, filters, seeks, unblocks and replays.
 
 use queen_broker::api::{
-    CursorName, FilterChange, LimitScope, NotUnblocked, PauseChange, PositionSet, Unblock,
-    UnblockAction,
+    CursorName, FilterChange, NotUnblocked, PauseChange, PositionSet, Unblock, UnblockAction,
 };
 use queen_broker::cycle::{
     Command, DeleteGroupCommand, DeleteLettersCommand, PreparedTransaction, ReplayedLetter,
@@ -36,11 +35,7 @@ impl World {
         let result = self.node.try_ask(|reply| {
             Command::Pause(PauseChange::new(self.tenant, QUEUE.into(), names, is_paused), reply)
         })?;
-        let is_supported = prefix.is_none() || self.model.version >= 10;
-        check!(result.is_ok() == is_supported, "the pause ended as {result:?}");
-        if !is_supported {
-            return Ok(());
-        }
+        check!(result.is_ok(), "the pause ended as {result:?}");
         self.model.pauses.remove(&scope);
         self.model.pauses.extend(is_paused.then_some(scope));
         Ok(())
@@ -60,13 +55,6 @@ impl World {
             limits.share = share;
             limits
         });
-        if self.model.version < 12 && limits.as_ref().is_some_and(|it| it.share == Share::Time) {
-            let scope = LimitScope::new(self.tenant, QUEUE.into(), None);
-            let limits = limits.map(Box::new);
-            let result = self.node.try_ask(|reply| Command::SetLimits(scope, limits, reply))?;
-            check!(result.is_err(), "time is shared below cluster version 12");
-            return Ok(());
-        }
         self.model.limits.set = limits.unwrap_or_default();
         self.cap(self.model.caps)
     }
@@ -114,13 +102,7 @@ impl World {
             && found
                 .iter()
                 .any(|(it, _, offset)| *offset < self.model.partitions[*it].messages.len());
-        check!(
-            result.is_err() == (refilters && self.model.version < 9),
-            "the seek ended as {result:?}"
-        );
-        if result.is_err() {
-            return Ok(());
-        }
+        check!(result.is_ok(), "the seek ended as {result:?}");
         if refilters {
             let color = filters[filters.len() - 1].1;
             for filter in filters {
@@ -251,14 +233,6 @@ impl World {
             Some(_) if is_retry && progress.lease.is_some() => {
                 matches!(result, Ok(Err(NotUnblocked::Leased(_))))
             }
-            Some(offset)
-                if !is_retry
-                    && model.version < 9
-                    && !GROUPS[key.0].conflates
-                    && !model.is_first(key, offset) =>
-            {
-                result.is_err()
-            }
             Some(offset) => {
                 model.unblock(key, offset, is_retry);
                 result == Ok(Ok(Offset(offset as u64)))
@@ -352,9 +326,6 @@ impl World {
         let is_in_doubt = !is_certain
             && (has_newer(0..usize::MAX) || conflates && !kind.is_filtered && is_superseded);
         let got_newer = offset + 1 < start && model.reader(key).newest_delivered > Some(offset);
-        let has_conflating =
-            (0..GROUPS.len()).any(|it| GROUPS[it].conflates && model.groups[it].start.is_some());
-        let may_refuse = model.version < 9 && is_superseded && has_conflating && !is_group_only;
         let has_copy = model.partitions[key.1]
             .messages
             .iter()
@@ -364,7 +335,7 @@ impl World {
             return self.check_refused(&write);
         }
         if !matches!(outcome, TransactionOutcome::Committed { .. }) {
-            check!(may_refuse || is_in_doubt, "the replay of {letter:?} ended as {outcome:?}");
+            check!(is_in_doubt, "the replay of {letter:?} ended as {outcome:?}");
             return Ok(());
         }
         let (partition, end) =
@@ -386,15 +357,11 @@ impl World {
             "{letter:?} went to {only_for:?}"
         );
         check!(!is_outdated || only_for.is_none(), "{letter:?} has replaced a newer message");
-        check!(
-            !may_refuse || !is_stored || only_for.is_some(),
-            "{letter:?} has replaced a newer message"
-        );
         self.model
             .remove_letter(letter, if is_outdated { Status::Skipped } else { Status::Replayed });
         if is_stored {
             let (created, presence, copy_of) = (self.model.now, Presence::Stored, Some(offset));
-            let is_superseded = is_superseded && only_for.is_none() && self.model.version >= 9;
+            let is_superseded = is_superseded && only_for.is_none();
             self.check_admitted(&write)?;
             let copy = Message { created, presence, only_for, copy_of, is_superseded, ..original };
             self.model.append_all(key.1, vec![copy], write.bytes);

@@ -245,7 +245,6 @@ impl World {
             check!(granted.claims.len() == 1 || !model.is_isolated(key), "{key:?} was not alone");
             let (first, end) = (batch[0], model.partitions[key.1].messages.len());
             let opens_window = model.options.base.window_buffer > 0
-                && model.version >= 9
                 && model.pending(key)[0] >= model.progress(key).window_end;
             if opens_window {
                 model.progress(key).window_end = end;
@@ -329,20 +328,14 @@ impl World {
         let response = self.node.ask(|reply| Command::RenewLease(request, reply))?;
         let renewed = response.extended.renewed;
         for key in &covered {
-            let (lease, start) = (
-                self.model.reader(*key).progress.lease.as_ref().unwrap(),
-                self.model.partitions[key.1].forgotten,
-            );
+            let lease = self.model.reader(*key).progress.lease.as_ref().unwrap();
             let is_told = |offset: &usize| {
                 response
                     .cancelled
                     .iter()
                     .any(|it| *it.1 == *PARTITIONS[key.1] && index(it.2.0) == *offset)
             };
-            check!(
-                lease.cancelled.range(start..).all(is_told),
-                "{response:?} lacks one of {lease:?}"
-            );
+            check!(lease.cancelled.iter().all(is_told), "{response:?} lacks one of {lease:?}");
         }
         check!(renewed as usize == covered.len(), "{renewed} of {covered:?} were renewed");
         for key in covered {

@@ -75,7 +75,7 @@ impl World {
         self.abandon(|Poll { pop, .. }| {
             pop.commits || pop.partitions == 1 || GROUPS[pop.group].conflates
         })?;
-        let quota = change.filter(|_| self.model.version >= 9).map(|it| self.quota_of(it));
+        let quota = change.map(|it| self.quota_of(it));
         let mut write = self.write(Way::RacingPush);
         self.node.hold_commits(true);
         let change = quota.map(|quota| self.send_quota(quota)).transpose()?;

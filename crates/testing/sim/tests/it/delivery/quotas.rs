@@ -203,9 +203,6 @@ impl World {
     }
 
     pub(super) fn set_quota(&mut self, quota: Quota) -> Result<(), String> {
-        if self.model.version < 9 {
-            return Ok(());
-        }
         self.check_bound(false)?;
         let mut pending = self.send_quota(quota)?;
         check!(matches!(pending.try_recv(), Ok(Ok(_))), "{quota:?} was not stored");

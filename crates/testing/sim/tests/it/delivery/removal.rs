@@ -27,8 +27,7 @@ impl World {
             stored.into_iter().filter(|at| messages[*at].id == messages[chosen].id).collect();
         let named = offsets.iter().map(|at| Offset(*at as u64)).collect();
         let result = self.node.try_ask(|reply| Command::Cancel(self.tenant, (id, named), reply))?;
-        check!(result.is_ok() == (self.model.version >= 9), "the cancel ended as {result:?}");
-        let Ok(held_by) = result else { return Ok(()) };
+        let held_by = result.map_err(|error| format!("the cancel ended as {error:?}"))?;
         let mut holders = Vec::new();
         for key in keys().filter(|key| key.1 == partition) {
             for offset in
@@ -65,11 +64,11 @@ impl World {
         else {
             return Ok(());
         };
-        let Partition { messages, forgotten, .. } = &self.model.partitions[key.1];
+        let messages = &self.model.partitions[key.1].messages;
         let is_unique = |at: &&usize| {
             messages.iter().filter(|other| other.id == messages[**at].id).count() == 1
         };
-        let Some(&offset) = lease.cancelled.range(*forgotten..).find(is_unique) else {
+        let Some(&offset) = lease.cancelled.iter().find(is_unique) else {
             return Ok(());
         };
         let ack =
@@ -111,7 +110,6 @@ impl World {
     pub(super) fn cap(&mut self, caps: (Option<u64>, Option<u64>)) -> Result<(), String> {
         let mut limits = self.model.limits.set.clone();
         (limits.total.max_backlog, limits.per_key.max_backlog) = caps;
-        let is_allowed = self.model.version >= 9 || !limits.has_caps();
         let scope = LimitScope::new(self.tenant, QUEUE.into(), None);
         // Other caps are set by a patch, which must keep the limits that the model goes on checking.
         let result = if caps == self.model.caps {
@@ -126,31 +124,24 @@ impl World {
             check!(result.iter().all(|it| it.limits == limits), "the patch gave {result:?}");
             result.map(drop)
         };
-        check!(result.is_ok() == is_allowed, "the limits ended as {result:?}");
-        if is_allowed {
-            self.model.caps = caps;
-        }
+        check!(result.is_ok(), "the limits ended as {result:?}");
+        self.model.caps = caps;
         Ok(())
     }
 
     pub(super) fn erase(&mut self, partition: usize) -> Result<(), String> {
         let Some(id) = self.id_of(partition) else { return Ok(()) };
         let result = self.node.try_ask(|reply| Command::Erase(vec![id], reply))?;
-        check!(result.is_ok() == (self.model.version >= 9), "the erasure ended as {result:?}");
-        if result.is_ok() {
-            self.model.partitions[partition] = Partition::default();
-            self.model.letters.retain(|letter| letter.key.1 != partition);
-            self.model
-                .groups
-                .iter_mut()
-                .for_each(|group| group.readers[partition] = Reader::default());
-        }
+        check!(result.is_ok(), "the erasure ended as {result:?}");
+        self.model.partitions[partition] = Partition::default();
+        self.model.letters.retain(|letter| letter.key.1 != partition);
+        self.model.groups.iter_mut().for_each(|group| group.readers[partition] = Reader::default());
         Ok(())
     }
 
     pub(super) fn import(&mut self, key: Key, bits: u64) -> Result<(), String> {
         let group = &self.model.groups[key.0];
-        if self.model.version < 9 || group.start.is_none() {
+        if group.start.is_none() {
             return Ok(());
         }
         let messages = self.new_messages(key.1, (2, bits), Presence::Stored);

@@ -252,13 +252,10 @@ pub(super) enum Step {
         checkpoints: bool,
     },
     LeaderChange,
-    Upgrade,
 }
 
 #[derive(Clone, Debug)]
 pub(super) struct Script {
-    /// The cluster version at its start.
-    pub(super) version: u32,
     pub(super) has_key: bool,
     pub(super) steps: Vec<Step>,
 }
@@ -299,7 +296,7 @@ impl Script {
                 .collect(),
             rng,
         };
-        let (version, has_key) = (dice.pick(&[8, 9, 10, 11, 12]), dice.chance(4));
+        let has_key = dice.chance(4);
         let mut steps = vec![dice.configure_all()];
         let has_two_tenants = dice.chance(3);
         if has_two_tenants {
@@ -331,7 +328,7 @@ impl Script {
                 }
             }
         }
-        Self { version, has_key, steps }
+        Self { has_key, steps }
     }
 }
 
@@ -590,7 +587,7 @@ impl Dice {
             16 => Step::Resubscribe { group: self.group(), ago: self.rng.below(50) },
             17 => Step::DeleteGroup { group: self.group(), metadata: self.chance(2) },
             18 if self.chance(3) => Step::DeleteQueue,
-            18 => Step::Upgrade,
+            18 => Step::Restart { checkpoints: false },
             19 if self.chance(3) => Step::Retry(self.target(), self.scope()),
             19 => Step::Unblock {
                 target: self.target(),

@@ -47,9 +47,8 @@ impl World {
             } else {
                 let is_behind = !left_open.is_empty()
                     && (item.status != AckStatus::Retry || self.model.holds());
-                let needs_version = self.model.version < 9 && item.status == AckStatus::DeadLetter;
                 check!(
-                    fate != Fate::Valid || is_behind || has_ended || needs_version,
+                    fate != Fate::Valid || is_behind || has_ended,
                     "{key:?}: the transaction for {offset} was rolled back"
                 );
             }

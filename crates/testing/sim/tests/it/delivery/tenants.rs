@@ -30,7 +30,7 @@ pub(super) struct IdleTenant {
 
 impl World {
     pub(super) fn add_second_tenant(&mut self) {
-        let model = Model { now: self.model.now, version: self.model.version, ..Model::default() };
+        let model = Model { now: self.model.now, ..Model::default() };
         self.idle = Some(IdleTenant { tenant: TENANTS[1], model, ..IdleTenant::default() });
         self.swap_tenants();
         self.set_up_tenant();

@@ -37,17 +37,14 @@ struct Lines<'a> {
 
 impl World {
     pub(super) fn transfer(&mut self) -> Result<(), String> {
-        if self.model.version < 9 {
-            return Ok(());
-        }
         self.abandon(|_| true)?;
         let (header, items) = self.export()?;
         self.node.ask(|reply| {
             Command::DeleteQueue(DeleteQueueCommand((self.tenant, QUEUE.into()), reply))
         })?;
         self.check_bound(false)?;
-        let Model { now, version, ref options, .. } = self.model;
-        let copy = Model { now, version, options: options.clone(), ..Model::default() };
+        let Model { now, ref options, .. } = self.model;
+        let copy = Model { now, options: options.clone(), ..Model::default() };
         let old = std::mem::replace(&mut self.model, copy);
         self.begin_import(&old, &header)?;
         for (partition, name) in PARTITIONS.iter().enumerate() {

@@ -30,8 +30,6 @@ pub(super) const STEP: i64 = 1000;
 pub(super) struct World {
     pub(super) node: Node,
     pub(super) cases: Cases,
-    /// The cluster version at the start.
-    pub(super) first_version: u32,
     /// How often the time may still move without a step, before a deadline could coincide with one.
     spare_ticks: usize,
     pub(super) idle: Option<IdleTenant>,
@@ -52,13 +50,12 @@ pub(super) struct World {
 impl World {
     pub(super) fn new(script: &Script) -> Self {
         let mut world = Self {
-            node: Node::new(script.version, script.has_key, EPOCH),
+            node: Node::new(script.has_key, EPOCH),
             cases: Cases::default(),
-            first_version: script.version,
             spare_ticks: 99 - script.steps.len(),
             idle: None,
             tenant: TENANTS[0],
-            model: Model { now: EPOCH, version: script.version, ..Model::default() },
+            model: Model { now: EPOCH, ..Model::default() },
             polls: Vec::new(),
             counter: 0,
             query: Uuid::default(),
@@ -230,26 +227,20 @@ impl World {
                 self.node.clean().and_then(|()| self.for_each_tenant(Self::note_removals))
             }
             Step::Restart { checkpoints } => {
-                self.lose_leader(self.model.version)?;
-                self.node.restart(self.model.version, checkpoints, false)
-            }
-            Step::Upgrade => {
-                self.lose_leader((self.model.version + 1).min(queen_model::KINDS_VERSION))?;
-                self.node.restart(self.model.version, false, false)
+                self.lose_leader()?;
+                self.node.restart(checkpoints, false)
             }
             Step::LeaderChange => {
-                self.lose_leader(self.model.version)?;
+                self.lose_leader()?;
                 self.node.change_leader()
             }
         }
     }
 
-    /// The next leader has this cluster version.
-    fn lose_leader(&mut self, version: u32) -> Result<(), String> {
+    fn lose_leader(&mut self) -> Result<(), String> {
         self.for_each_tenant(|world| {
             world.polls.clear();
             world.model.change_leader();
-            world.model.version = version;
             Ok(())
         })
     }
@@ -291,11 +282,6 @@ impl World {
     fn configure(&mut self, options: &[(&str, &str)]) -> Result<(), String> {
         let mut changes = OptionChanges::default().namespace("ns".into()).retry_jitter(0);
         for (name, text) in options {
-            if ["consumedRetentionSeconds", "declaredGroupsOnly", "timeline"].contains(name)
-                && self.model.version < 11
-            {
-                continue;
-            }
             let value = match (text.parse::<i64>(), text.parse::<bool>()) {
                 (Ok(number), _) => OptionValue::Number(number),
                 (_, Ok(value)) => OptionValue::Boolean(value),
@@ -383,23 +369,20 @@ impl World {
         self.node.ask(|reply| {
             Command::DeleteQueue(DeleteQueueCommand((self.tenant, QUEUE.into()), reply))
         })?;
-        self.model = Model { now: self.model.now, version: self.model.version, ..Model::default() };
+        self.model = Model { now: self.model.now, ..Model::default() };
         self.configure(&[])
     }
 
     /// A restore aborts the open transaction. The retention that follows removes no pending message by its age.
     fn restore(&mut self) -> Result<(), String> {
         self.for_each_tenant(|world| {
-            if world.model.version >= 9 && world.transaction.take().is_some() {
+            if world.transaction.take().is_some() {
                 world.end_uncommitted(Presence::Gone);
             }
             Ok(())
         })?;
-        self.lose_leader(self.model.version)?;
-        self.node.restart(self.model.version, false, true)?;
-        if self.model.version < 7 {
-            return Ok(());
-        }
+        self.lose_leader()?;
+        self.node.restart(false, true)?;
         self.node.retain()?;
         self.for_each_tenant(|world| {
             world.model.is_expiry_suspended = true;

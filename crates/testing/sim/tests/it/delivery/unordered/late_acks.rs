@@ -2,7 +2,6 @@
 
 use queen_broker::api::{Ack, AckStatus, Acks};
 use queen_broker::cycle::Command;
-use queen_model::KINDS_VERSION;
 use queen_model::OptionValue::{Boolean, Number};
 
 use super::client::{TENANT, configure};
@@ -25,7 +24,7 @@ fn leased(workers: &mut Workers) -> Vec<Ack> {
 #[test]
 fn a_late_completion_of_a_job_that_the_broker_has_given_up_is_rejected() {
     for has_letters in [true, false] {
-        let mut workers = Workers::at_version(KINDS_VERSION, 1);
+        let mut workers = Workers::idle(1);
         let options = [
             ("maxDeliveries", Number(1)),
             ("deadLetterQueue", Boolean(has_letters)),

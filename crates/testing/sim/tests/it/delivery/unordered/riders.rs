@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use queen_broker::api::{Ack, AckStatus, Acks, LimitScope};
 use queen_broker::cycle::{AckDoneItem, Command, PopGranted};
-use queen_model::{DeliveryLimits, KINDS_VERSION, KeyLimits, Limit, OptionValue, Share};
+use queen_model::{DeliveryLimits, KeyLimits, Limit, OptionValue, Share};
 use queen_sim_node::node::EPOCH;
 use tokio::sync::oneshot::channel;
 
@@ -20,8 +20,8 @@ struct Worker {
 type Rider = (Pending<Vec<AckDoneItem>>, Pending<PopGranted>);
 
 impl Worker {
-    fn new(version: u32) -> Self {
-        let mut node = Node::new(version, false, EPOCH);
+    fn new() -> Self {
+        let mut node = Node::new(false, EPOCH);
         let spread = ("unorderedSpread", OptionValue::Boolean(true));
         configure(&mut node, &[spread, ("leaseTime", OptionValue::Number(30))]).unwrap();
         Self { node, token: 0 }
@@ -68,7 +68,7 @@ impl Worker {
 #[test]
 fn a_rider_shares_the_next_push_s_entry_and_takes_its_job() {
     for (first, next) in [("a", "b"), ("a", "a"), ("a/spread-0", "a/spread-0")] {
-        let mut worker = Worker::new(KINDS_VERSION);
+        let mut worker = Worker::new();
         worker.set_limits(|it| it.share = Share::Time);
         let ack = worker.lease(first).0;
         let before = worker.entries();
@@ -83,7 +83,7 @@ fn a_rider_shares_the_next_push_s_entry_and_takes_its_job() {
 
 #[test]
 fn a_rider_waits_at_most_5_ms() {
-    let mut worker = Worker::new(KINDS_VERSION);
+    let mut worker = Worker::new();
     let ack = worker.lease("a").0;
     let (mut acked, mut popped) = worker.ride(ack);
     worker.pass(4900);
@@ -104,7 +104,7 @@ fn an_ack_that_anything_waits_for_does_not_ride() {
         ("a limit", |it, _| it.set_limits(|it| it.total.max_in_flight = Some(9))),
     ];
     for (name, prepare) in cases {
-        let mut worker = Worker::new(KINDS_VERSION);
+        let mut worker = Worker::new();
         let mut ack = worker.lease("a").0;
         prepare(&mut worker, &mut ack);
         assert!(worker.ride(ack).0.try_recv().is_ok(), "{name}");
@@ -114,7 +114,7 @@ fn an_ack_that_anything_waits_for_does_not_ride() {
 #[test]
 fn a_stop_plans_a_rider_and_a_leader_change_drops_it() {
     for stops in [true, false] {
-        let mut worker = Worker::new(KINDS_VERSION);
+        let mut worker = Worker::new();
         let ack = worker.lease("a").0;
         let mut acked = worker.ride(ack).0;
         if stops {
@@ -129,14 +129,13 @@ fn a_stop_plans_a_rider_and_a_leader_change_drops_it() {
 }
 
 #[test]
-fn spares_need_version_13_enough_deliveries_and_no_strict_limit() {
+fn spares_need_enough_deliveries_and_no_strict_limit() {
     type Change = fn(&mut DeliveryLimits);
     fn named(limit: Limit, priority: Option<i32>) -> [(String, KeyLimits); 1] {
         [("other".into(), KeyLimits::new(limit, Some(2), priority))]
     }
-    assert!(!Worker::new(12).lease("a").1);
     for (max_deliveries, expected) in [(0, true), (1, false), (4, false), (5, true)] {
-        let mut worker = Worker::new(KINDS_VERSION);
+        let mut worker = Worker::new();
         let option = ("maxDeliveries", OptionValue::Number(max_deliveries));
         configure(&mut worker.node, &[option]).unwrap();
         assert_eq!(worker.lease("a").1, expected, "{max_deliveries}");
@@ -150,7 +149,7 @@ fn spares_need_version_13_enough_deliveries_and_no_strict_limit() {
         (|it| it.keys = named(Limit::new(Some(5.0), None, None), None).into(), false),
         (|it| it.total.max_backlog = Some(99), true),
     ];
-    let mut worker = Worker::new(KINDS_VERSION);
+    let mut worker = Worker::new();
     for (at, (change, expected)) in cases.into_iter().enumerate() {
         worker.set_limits(change);
         assert_eq!(worker.lease(&format!("p{at}")).1, expected, "case {at}");
@@ -159,7 +158,7 @@ fn spares_need_version_13_enough_deliveries_and_no_strict_limit() {
 
 #[test]
 fn shared_time_does_not_charge_a_key_for_waiting_in_the_worker() {
-    let mut worker = Worker::new(KINDS_VERSION);
+    let mut worker = Worker::new();
     worker.set_limits(|it| it.share = Share::Time);
     for key in ["waits", "starts"] {
         push(&mut worker.node, key, 0..100).unwrap();

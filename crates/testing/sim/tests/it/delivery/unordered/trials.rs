@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use queen_broker::api::{Ack, AckStatus, CursorName, LimitScope, Unblock, UnblockAction};
 use queen_broker::cycle::Command;
 use queen_model::OptionValue::Number;
-use queen_model::{DeliveryLimits, Feature, KINDS_VERSION, Share};
+use queen_model::{DeliveryLimits, Share};
 use queen_sim_node::node::EPOCH;
 
 use super::client::{QUEUE, TENANT, configure};
@@ -24,8 +24,8 @@ fn run(workers: &mut Workers, seconds: i64, bad: usize) {
 }
 
 /// One partition, whose first 8 jobs have failed. It has no others yet.
-fn stopped(version: u32) -> Workers {
-    let mut workers = Workers::at_version(version, 16);
+fn stopped() -> Workers {
+    let mut workers = Workers::idle(16);
     workers.push("key", 1, 0..8);
     run(&mut workers, 3, 8);
     workers
@@ -41,7 +41,7 @@ fn failures(workers: &Workers) -> Vec<u32> {
 
 /// The same after 20 more jobs have failed as trials, and the first 8 have a long backoff.
 fn with_parked_trials() -> Workers {
-    let mut workers = stopped(KINDS_VERSION);
+    let mut workers = stopped();
     workers.push("key", 1, 8..28);
     run(&mut workers, 130, 28);
     assert_eq!(failures(&workers)[8..], [1; 20]);
@@ -49,13 +49,11 @@ fn with_parked_trials() -> Workers {
 }
 
 #[test]
-fn a_healthy_job_starts_behind_eight_that_fail_from_version_13() {
-    for (version, completed) in [(Feature::Trials.version(), 1), (12, 0)] {
-        let mut workers = stopped(version);
-        workers.push("key", 1, 8..9);
-        run(&mut workers, 5, 8);
-        assert_eq!(workers.completed.len(), completed, "at version {version}");
-    }
+fn a_healthy_job_starts_behind_eight_that_fail() {
+    let mut workers = stopped();
+    workers.push("key", 1, 8..9);
+    run(&mut workers, 5, 8);
+    assert_eq!(workers.completed.len(), 1);
 }
 
 #[test]
@@ -71,7 +69,7 @@ fn a_job_that_hangs_does_not_prevent_a_trial() {
 
 #[test]
 fn healthy_jobs_start_behind_a_thousand_that_fail() {
-    let mut workers = Workers::at_version(KINDS_VERSION, 64);
+    let mut workers = Workers::idle(64);
     workers.push("key", 64, 0..16);
     run(&mut workers, 1, 16);
     workers.push("key", 50, 16..18);
@@ -81,7 +79,7 @@ fn healthy_jobs_start_behind_a_thousand_that_fail() {
 
 #[test]
 fn a_partition_tries_one_job_at_a_time_and_one_a_second() {
-    let mut workers = stopped(KINDS_VERSION);
+    let mut workers = stopped();
     workers.push("key", 1, 8..100);
     run(&mut workers, 20, 100);
     assert!((8 + 15..=8 + 21).contains(&workers.started.len()), "{:?}", workers.started);
@@ -99,7 +97,7 @@ fn a_partition_tries_one_job_at_a_time_and_one_a_second() {
 #[test]
 fn no_job_is_tried_that_its_first_failure_would_give_up() {
     for option in [("retryLimit", Number(0)), ("maxDeliveries", Number(2))] {
-        let mut workers = Workers::at_version(KINDS_VERSION, 1);
+        let mut workers = Workers::idle(1);
         configure(&mut workers.node, &[option]).unwrap();
         workers.push("key", 1, 0..20);
         workers.take_jobs();
@@ -136,7 +134,7 @@ fn each_success_gives_one_attempt_to_the_8_trials_that_have_had_the_fewest() {
 
 #[test]
 fn trials_that_fail_slowly_leave_the_slots_to_other_jobs() {
-    let mut workers = Workers::at_version(KINDS_VERSION, 16);
+    let mut workers = Workers::idle(16);
     configure(&mut workers.node, &[("retryDelay", Number(300_000))]).unwrap();
     workers.push("key", 64, 0..100);
     for _ in 0..60 * SECOND / TICK {
@@ -173,7 +171,7 @@ fn an_outage_uses_up_the_deliveries_of_only_8_jobs_of_a_delayed_batch() {
 
 #[test]
 fn a_stopped_partition_notices_that_it_may_make_trials() {
-    let mut workers = Workers::at_version(KINDS_VERSION, 16);
+    let mut workers = Workers::idle(16);
     let options = [("retryDelay", Number(300_000)), ("maxDeliveries", Number(2))];
     configure(&mut workers.node, &options).unwrap();
     workers.push("key", 1, 0..8);
@@ -226,8 +224,8 @@ fn an_unblock_during_the_outage_costs_each_trial_one_attempt() {
 }
 
 /// The dead letters of one key in two cycles of retries, while 1% of the attempts succeed.
-fn dead_in_partial_outage(version: u32, partitions: usize, slots: usize) -> usize {
-    let mut workers = Workers::at_version(version, slots);
+fn dead_in_partial_outage(partitions: usize, slots: usize) -> usize {
+    let mut workers = Workers::idle(slots);
     workers.node.checks_engine = false;
     workers.push("key", partitions, 0..1000);
     for _ in 0..2 * CYCLE / TICK {
@@ -241,16 +239,15 @@ fn dead_in_partial_outage(version: u32, partitions: usize, slots: usize) -> usiz
 fn an_outage_in_which_some_jobs_succeed_does_not_use_up_the_retries_of_all_trials() {
     let size = |name, default| std::env::var(name).map_or(default, |it| it.parse().unwrap());
     let (partitions, slots) = (size("OUTAGE_PARTITIONS", 4), size("OUTAGE_SLOTS", 8));
-    let [without, with] =
-        [12, KINDS_VERSION].map(|it| dead_in_partial_outage(it, partitions, slots));
-    println!("{without} dead letters without trials, and {with} with them");
-    assert!(with <= 128 * partitions);
+    let dead = dead_in_partial_outage(partitions, slots);
+    println!("{dead} dead letters");
+    assert!(dead <= 128 * partitions);
 }
 
 #[test]
 fn a_healthy_key_keeps_its_share_and_its_spans_beside_ten_keys_in_an_outage() {
     const SLOTS: usize = 440;
-    let mut workers = Workers::at_version(KINDS_VERSION, SLOTS);
+    let mut workers = Workers::idle(SLOTS);
     workers.node.checks_engine = false;
     let mut limits = Box::<DeliveryLimits>::default();
     (limits.separator, limits.share) = (Some("/".into()), Share::Time);

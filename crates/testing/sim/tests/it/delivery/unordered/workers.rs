@@ -5,7 +5,6 @@ use std::ops::Range;
 
 use queen_broker::api::{Ack, AckStatus, Acks};
 use queen_broker::cycle::{Command, PopGranted};
-use queen_model::KINDS_VERSION;
 use queen_model::OptionValue::{Boolean, Number, Text};
 use queen_record::ids::PartitionId;
 use queen_sim_node::node::EPOCH;
@@ -45,7 +44,7 @@ impl Workers {
     }
 
     pub(super) fn with_batches(batch: u32, slots: usize, partitions: usize, jobs: usize) -> Self {
-        let mut workers = Self::at_version(KINDS_VERSION, slots);
+        let mut workers = Self::idle(slots);
         workers.batch = batch;
         workers.push("key", partitions, 0..jobs);
         workers.take_jobs();
@@ -53,8 +52,8 @@ impl Workers {
     }
 
     /// Without any job.
-    pub(super) fn at_version(version: u32, slots: usize) -> Self {
-        let mut node = Node::new(version, false, EPOCH);
+    pub(super) fn idle(slots: usize) -> Self {
+        let mut node = Node::new(false, EPOCH);
         let options = [
             ("preset", Text("recommended".into())),
             ("unorderedSpread", Boolean(true)),
@@ -86,7 +85,7 @@ impl Workers {
     /// The pops that wait are lost.
     pub(super) fn restart(&mut self, checkpoints: bool) {
         self.idle.clear();
-        self.node.restart(KINDS_VERSION, checkpoints, false).unwrap();
+        self.node.restart(checkpoints, false).unwrap();
     }
 
     pub(super) fn id_of(&self, partition: &str) -> PartitionId {

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::fmt::Debug;
 
-use queen_model::KINDS_VERSION;
 use queen_model::OptionValue::{Boolean, Number, Text};
 use queen_record::ids::{Micros, Offset, PartitionId, Uuid};
 use queen_sim_node::node::EPOCH;
@@ -38,7 +37,7 @@ pub(super) fn chosen<T: Clone>(values: &[T], pick: u64) -> Option<T> {
 
 impl World {
     pub(super) fn new(options: Options) -> Self {
-        let mut node = Node::new(KINDS_VERSION, false, EPOCH);
+        let mut node = Node::new(false, EPOCH);
         let values = [
             ("retryLimit", Number(options.retry_limit.into())),
             ("retryDelay", Number(options.retry_ms.into())),
@@ -144,7 +143,7 @@ impl World {
             Step::Retention { reclaims } => self.retain(reclaims),
             Step::Restart { checkpoints } => {
                 self.polls.clear();
-                self.node.restart(KINDS_VERSION, checkpoints, false)
+                self.node.restart(checkpoints, false)
             }
             Step::LeaderChange => {
                 self.polls.clear();
