@@ -1,9 +1,8 @@
-//! `cargo xtask api`: compares the crates' public items with those of the last release, with cargo-semver-checks.
+//! `cargo xtask api`: compares the client library's public items with those of the last release,
+//! with cargo-semver-checks. The other crates are internal.
 //!
-//! Left to itself, that tool skips unpublished crates, allows any change between two 0.x versions, and compiles the dependencies
-//! once for each crate. It is therefore given each crate's name and rustdoc output, and told that this is a minor release.
-
-mod moved;
+//! Left to itself, that tool skips unpublished crates, and allows any change between two 0.x
+//! versions. It is therefore given the rustdoc output, and told that this is a minor release.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -15,91 +14,34 @@ use anyhow::{Context, Result, ensure};
 use crate::baseline::{self, LAST};
 use crate::shell::{self, Scratch};
 use crate::test::Tally;
-use moved::Moves;
 
+const CRATE: &str = "queen-client";
 const TOOL: &str = "cargo-semver-checks";
 const TOOL_VERSION: &str = "0.51.0";
 const LIMIT: Duration = Duration::from_hours(1);
 /// The flags that the tool would give to rustdoc.
 const RUSTDOC_FLAGS: &str = "-Z unstable-options --document-private-items --document-hidden-items --output-format=json --cap-lints=allow";
 
-/// Check that programs written against the last release's crates still compile
-#[derive(clap::Args)]
-pub(crate) struct Args {
-    /// Check only these crates, such as queen-api
-    #[arg(value_name = "CRATE")]
-    crates: Vec<String>,
-}
-
 /// The command.
-pub(crate) fn api(args: &Args) -> Result<()> {
-    let Tally { passed, failed } = run(&args.crates)?;
+pub(crate) fn api() -> Result<()> {
+    let Tally { passed, failed } = run()?;
     println!("{passed} passed, {failed} failed");
     ensure!(failed == 0, "public items of {} were broken; see CONTRIBUTING.md", LAST.commit);
     Ok(())
 }
 
-/// Each released library counts as one, or only those that are named.
-pub(crate) fn run(only: &[String]) -> Result<Tally> {
-    let (tool, released) = (install()?, released_items()?);
+pub(crate) fn run() -> Result<Tally> {
+    let tool = install()?;
     check_tool(&tool)?;
+    let released = released_items()?;
     let current = document(&shell::root(), &shell::target()?)?;
-    let mut crates = Vec::new();
-    for entry in fs::read_dir(&released)? {
-        let file = entry?.file_name().to_string_lossy().into_owned();
-        crates
-            .extend(file.strip_suffix(".json").map(|stem| (stem.replace('_', "-"), file.clone())));
-    }
-    crates.sort();
-    for name in only {
-        ensure!(crates.iter().any(|(known, _)| known == name), "{name} is not a released library");
-    }
-    let lists = moved::LISTS.iter().map(|path| fs::read_to_string(shell::root().join(path)));
-    let list = lists.collect::<Result<String, _>>()?;
-    let moves = Moves::parse(&list)?;
-    let mut tally = Tally::default();
-    for (name, file) in crates.iter().filter(|(name, _)| only.is_empty() || only.contains(name)) {
-        let breaks = compare_parts(&tool, &moves, &released.join(file), &current)?;
-        tally.add(Tally::one(breaks.is_none()));
-        println!("{name:<28} {}", breaks.as_deref().unwrap_or("ok"));
-    }
-    Ok(tally)
-}
-
-/// Compares the items of a released crate with each crate in `current` that defines some of them.
-fn compare_parts(
-    tool: &Path,
-    moves: &Moves<'_>,
-    released: &Path,
-    current: &Path,
-) -> Result<Option<String>> {
-    let name = released.file_stem().context("no crate name")?.to_string_lossy();
-    let scratch = Scratch::new("api")?;
-    let crates = moves.crates_below(&name);
-    let mut reports = Vec::new();
-    for new_crate in &crates {
-        let file = format!("{new_crate}.json");
-        let mut baseline = released.to_owned();
-        if crates.len() > 1 {
-            let part = moves.part(serde_json::from_slice(&fs::read(released)?)?, new_crate)?;
-            baseline = scratch.path().join(&file);
-            fs::write(&baseline, part.to_string())?;
-        }
-        reports.extend(compare(
-            tool,
-            &new_crate.replace('_', "-"),
-            &baseline,
-            &current.join(file),
-        )?);
-    }
-    Ok((!reports.is_empty()).then(|| reports.join("\n")))
+    let breaks = compare(&tool, CRATE, &released, &current)?;
+    println!("{CRATE}: {}", breaks.as_deref().unwrap_or("ok"));
+    Ok(Tally::one(breaks.is_none()))
 }
 
 /// The tool's report, if anything is broken.
 fn compare(tool: &Path, name: &str, released: &Path, current: &Path) -> Result<Option<String>> {
-    if !current.is_file() {
-        return Ok(Some("the crate was removed".to_owned()));
-    }
     let mut check = Command::new(tool);
     check.args(["semver-checks", "--release-type", "minor", "--package", name]);
     check.arg("--baseline-rustdoc").arg(released).arg("--current-rustdoc").arg(current);
@@ -107,12 +49,11 @@ fn compare(tool: &Path, name: &str, released: &Path, current: &Path) -> Result<O
     Ok((!done.status.success()).then(|| format!("not ok\n{}", done.text)))
 }
 
-/// Requires that an added variant is reported, also after a move, so that a check that has stopped working cannot pass.
+/// Requires that an added variant is reported, so that a check that has stopped working cannot pass.
 fn check_tool(tool: &Path) -> Result<()> {
     let scratch = Scratch::new("api")?;
-    let samples = [("old", "sample", "A"), ("new", "sample", "A, B"), ("new", "other", "A, C")];
-    for (directory, name, variants) in samples {
-        let source = scratch.path().join(format!("{name}.rs"));
+    for (directory, variants) in [("old", "A"), ("new", "A, B")] {
+        let source = scratch.path().join("sample.rs");
         let out = scratch.path().join(directory);
         fs::write(&source, format!("pub enum Effect {{ {variants} }}"))?;
         let mut rustdoc = Command::new("rustdoc");
@@ -122,27 +63,23 @@ fn check_tool(tool: &Path) -> Result<()> {
             .args(RUSTDOC_FLAGS.split(' '));
         shell::must(rustdoc.arg(source).arg("-o").arg(&out), LIMIT)?;
     }
-    let [old, new] = ["old/sample.json", "new"].map(|name| scratch.path().join(name));
-    for list in ["", "mod to_other {\nuse sample::Effect;\n}"] {
-        let report = compare_parts(tool, &Moves::parse(list)?, &old, &new)?.unwrap_or_default();
-        let variant = if list.is_empty() { ":B " } else { ":C " };
-        let is_found = report.contains("enum_variant_added") && report.contains(variant);
-        ensure!(is_found, "{TOOL} misses an added variant\n{report}");
-    }
+    let [old, new] = ["old", "new"].map(|name| scratch.path().join(name).join("sample.json"));
+    let report = compare(tool, "sample", &old, &new)?.unwrap_or_default();
+    ensure!(report.contains("enum_variant_added"), "{TOOL} misses an added variant\n{report}");
     Ok(())
 }
 
-/// The directory with the release's rustdoc output, which is made once.
+/// The release's rustdoc output, which is made once.
 fn released_items() -> Result<PathBuf> {
-    let cache = shell::target()?.join(format!("baseline/api-{}", LAST.commit));
-    if !cache.is_dir() {
+    let cache = shell::target()?.join(format!("baseline/api-{}.json", LAST.commit));
+    if !cache.is_file() {
         let source = baseline::source(LAST)?;
         fs::rename(document(source.path(), &baseline::build_directory()?)?, &cache)?;
     }
     Ok(cache)
 }
 
-/// Writes a JSON file for each library of a workspace, and returns their directory.
+/// Writes the library's items to a JSON file, and returns its path.
 fn document(workspace: &Path, target: &Path) -> Result<PathBuf> {
     let out = target.join("doc");
     if out.is_dir() {
@@ -152,10 +89,10 @@ fn document(workspace: &Path, target: &Path) -> Result<PathBuf> {
     cargo.current_dir(workspace).env("RUSTDOCFLAGS", RUSTDOC_FLAGS);
     cargo.env("RUSTDOC", shell::root().join("xtask/rustdoc-unstable.sh"));
     cargo
-        .args(["doc", "--locked", "--workspace", "--lib", "--no-deps", "--target-dir"])
+        .args(["doc", "--locked", "-p", CRATE, "--all-features", "--no-deps", "--target-dir"])
         .arg(target);
     ensure!(cargo.status().context("cannot run cargo")?.success(), "rustdoc failed");
-    Ok(out)
+    Ok(out.join(CRATE.replace('-', "_")).with_extension("json"))
 }
 
 fn install() -> Result<PathBuf> {

@@ -6,10 +6,11 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::Context;
+use queen_faults::chaos::upgrade::Way;
 
 use crate::shell::{self, Scratch};
 
-/// Names a ready binary of the first release. With `_` and a commit in upper case, it names one of that release.
+/// With `_` and a commit in upper case, it names a ready binary of that release.
 const VARIABLE: &str = "QUEEN_BASELINE_BINARY";
 const LIMIT: Duration = Duration::from_hours(1);
 /// The dev profile is chosen to save time, and compiles in half of it without optimization. The
@@ -25,17 +26,28 @@ pub(crate) struct Release {
     pub(crate) version: u64,
 }
 
-pub(crate) const FIRST: Release = Release { commit: "a530ce5", version: 6 };
-pub(crate) const SECOND: Release = Release { commit: "931a046", version: 7 };
-const THIRD: Release = Release { commit: "1a8b42e", version: 8 };
-const FOURTH: Release = Release { commit: "22effbb3", version: 9 };
-const FIFTH: Release = Release { commit: "0d7ee4e2", version: 10 };
-const SIXTH: Release = Release { commit: "cf84d292", version: 11 };
-pub(crate) const SEVENTH: Release = Release { commit: "a7c11b46", version: 12 };
+/// The only release that the current one can run beside.
 pub(crate) const LAST: Release = Release { commit: "c87b7ede", version: 13 };
+/// The newest release from which an upgrade takes a full stop.
+pub(crate) const BEFORE_LAST: Release = Release { commit: "a7c11b46", version: 12 };
 /// Oldest first.
-pub(crate) const RELEASES: [Release; 8] =
-    [FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH, LAST];
+pub(crate) const RELEASES: [Release; 8] = [
+    Release { commit: "a530ce5", version: 6 },
+    Release { commit: "931a046", version: 7 },
+    Release { commit: "1a8b42e", version: 8 },
+    Release { commit: "22effbb3", version: 9 },
+    Release { commit: "0d7ee4e2", version: 10 },
+    Release { commit: "cf84d292", version: 11 },
+    BEFORE_LAST,
+    LAST,
+];
+
+impl Release {
+    /// How a cluster of this release is upgraded.
+    pub(crate) fn way(self) -> Way {
+        if self == LAST { Way::Rolling } else { Way::FullStop }
+    }
+}
 
 impl std::str::FromStr for Release {
     type Err = anyhow::Error;
@@ -60,8 +72,7 @@ pub(crate) fn binary_in(
 ) -> anyhow::Result<PathBuf> {
     let commit = release.commit;
     let variable = format!("{VARIABLE}_{}", commit.to_uppercase());
-    let named = std::env::var_os(&variable)
-        .or_else(|| std::env::var_os(VARIABLE).filter(|_| release == FIRST));
+    let named = std::env::var_os(&variable);
     if let Some(path) = given.or(named.map(PathBuf::from)) {
         return path.canonicalize().with_context(|| format!("baseline binary {}", path.display()));
     }

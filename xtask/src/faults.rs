@@ -86,14 +86,14 @@ pub(crate) fn need_cluster_tools() -> Result<()> {
     shell::need(&[("ip", "iproute2"), ("iptables", "iptables"), ("strace", "strace")])
 }
 
-/// Test a rolling upgrade under load from each released commit
+/// Test an upgrade under load: a rolling one from the last release, and a full stop from each older one
 #[derive(clap::Args)]
 pub(crate) struct UpgradeArgs {
     /// Released commit: a530ce5, 931a046, 1a8b42e, 22effbb3, 0d7ee4e2, cf84d292, a7c11b46 or c87b7ede
     #[arg(long, value_name = "COMMIT")]
     release: Option<baseline::Release>,
     /// Use this binary of the release instead of building it
-    #[arg(long, value_name = "PATH")]
+    #[arg(long, value_name = "PATH", requires = "release")]
     baseline: Option<PathBuf>,
     /// Test this broker binary instead of building one
     #[arg(long, value_name = "PATH", value_parser = shell::existing_path)]
@@ -106,17 +106,9 @@ pub(crate) struct UpgradeArgs {
 pub(crate) fn upgrade(args: UpgradeArgs) -> Result<()> {
     let UpgradeArgs { release, baseline: old, binary: new, seed } = args;
     let new = new.map_or_else(node::build, Ok)?;
-    if old.is_some() {
-        return chaos::upgrade::run(
-            &baseline::binary(release.unwrap_or(baseline::FIRST), old)?,
-            &new,
-            seed,
-        )
-        .map(drop);
-    }
     for release in release.map_or(baseline::RELEASES.to_vec(), |release| vec![release]) {
         println!("upgrade from {} (version {})", release.commit, release.version);
-        chaos::upgrade::run(&baseline::binary(release, None)?, &new, seed)?;
+        chaos::upgrade::run(release.way(), &baseline::binary(release, old.clone())?, &new, seed)?;
     }
     Ok(())
 }

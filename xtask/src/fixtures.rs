@@ -13,18 +13,19 @@ mod scheduled;
 mod standby;
 mod unfinished;
 
-use std::net::{Ipv4Addr, TcpListener};
-use std::ops::RangeInclusive;
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::ops::{RangeBounds, RangeInclusive};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use queen_testkit::wait::retry;
+use serde_json::Value;
 
 use self::checks::Checks;
 use self::unfinished::Unfinished;
-use crate::baseline::{self, RELEASES, Release};
+use crate::baseline::{self, LAST, RELEASES, Release};
 use crate::cluster::{Cluster, MEMBERS};
 use crate::node::{self, Node, NodeOptions};
 use crate::shell::{self, Scratch};
@@ -130,10 +131,12 @@ pub(crate) fn fixtures(args: Args) -> anyhow::Result<()> {
 /// Opens and checks a copy of every fixture.
 pub(crate) fn run(binary: &Path) -> Tally {
     let mut tally = Tally::default();
-    for (fixture, archive) in RELEASES.into_iter().flat_map(archives) {
-        let checked = check(fixture, binary, &archive);
-        let checked = checked.inspect_err(|error| println!("{}: {error:#}", archive.display()));
-        tally.add(Tally::one(checked.is_ok()));
+    for release in RELEASES {
+        for (fixture, archive) in archives(release) {
+            let checked = check(fixture, release, binary, &archive);
+            let checked = checked.inspect_err(|error| println!("{}: {error:#}", archive.display()));
+            tally.add(Tally::one(checked.is_ok()));
+        }
     }
     tally
 }
@@ -144,21 +147,36 @@ fn archives(release: Release) -> impl Iterator<Item = (Fixture, PathBuf)> {
     written.map(move |(fixture, name, _)| (fixture, directory.join(format!("{name}.tar.gz"))))
 }
 
-fn check(fixture: Fixture, binary: &Path, archive: &Path) -> anyhow::Result<()> {
+fn unpack(archive: &Path) -> anyhow::Result<Scratch> {
     let scratch = Scratch::new("fixture")?;
+    shell::must(Command::new("tar").arg("-xzf").arg(archive).current_dir(scratch.path()), LIMIT)?;
+    Ok(scratch)
+}
+
+fn check(fixture: Fixture, release: Release, binary: &Path, archive: &Path) -> anyhow::Result<()> {
+    let scratch = unpack(archive)?;
     let base = scratch.path();
-    shell::must(Command::new("tar").arg("-xzf").arg(archive).current_dir(base), LIMIT)?;
     if fixture == Fixture::Installation {
         return installation::check(base, binary);
     }
     let checks = Checks::load(base)?;
     let unfinished = Unfinished::load(base)?;
     if fixture == Fixture::Standby {
+        standby::check_without_source(unpack(archive)?.path(), release, binary, &checks)
+            .context("without its source")?;
         return standby::check(base, binary, &checks, unfinished.as_ref());
     }
     if fixture == Fixture::Cluster {
-        let (_lock, mut cluster) = start_cluster(base, binary, &[FAST_CHECKPOINTS])?;
-        checks.verify(&cluster.addresses())?;
+        let (_lock, mut cluster) = new_cluster(base, binary, &[FAST_CHECKPOINTS])?;
+        // A majority must raise the version and serve everything, while one member is absent.
+        let majority: Vec<_> = cluster.addresses().into_iter().take(MEMBERS - 1).collect();
+        (0..majority.len()).try_for_each(|at| cluster.launch(at))?;
+        cluster.wait("two serving members", |cluster| {
+            cluster.running().all(|at| cluster.health(at).is_ok_and(|health| health.is_serving))
+        })?;
+        majority.iter().try_for_each(|node| require_version(*node, LAST.version..))?;
+        checks.verify(&majority)?;
+        cluster.start_all()?;
         if let Some(unfinished) = &unfinished {
             unfinished.finish(cluster.members())?;
         }
@@ -187,8 +205,16 @@ fn check(fixture: Fixture, binary: &Path, archive: &Path) -> anyhow::Result<()> 
     if fixture == Fixture::ScheduledBackups {
         scheduled::check(base, &options)?;
     }
+    require_version(options.address, LAST.version..)?;
     node.stop()?;
     doctor(&options)
+}
+
+fn require_version(node: SocketAddr, expected: impl RangeBounds<u64>) -> anyhow::Result<()> {
+    let health = checks::request(node, "/health", &Value::Null)?;
+    let version = health.pointer("/raft/clusterVersion").and_then(Value::as_u64);
+    ensure!(version.is_some_and(|it| expected.contains(&it)), "wrong cluster version: {health}");
+    Ok(())
 }
 
 /// The files below `directory` that contain `text`.
@@ -230,7 +256,7 @@ fn lock_addresses() -> anyhow::Result<TcpListener> {
     })
 }
 
-fn start_cluster(
+fn new_cluster(
     base: &Path,
     binary: &Path,
     settings: &[(&str, &str)],
@@ -239,6 +265,5 @@ fn start_cluster(
     let mut cluster = Cluster::on(base, binary, &MEMBER_IPS)?;
     cluster.set_all(&SETTINGS);
     cluster.set_all(settings);
-    cluster.start_all()?;
     Ok((lock, cluster))
 }

@@ -16,21 +16,20 @@ const LIMIT: Duration = Duration::from_hours(2);
 
 /// Which tests run.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Tier<'a> {
+pub(crate) enum Tier {
     /// confluent-kafka and raw requests, against a single node.
     Standard,
     /// The Java client, a compaction and a leader change.
     Extended,
-    /// Both of those, other clients, the frameworks and the limits. The tests of a mixed cluster
-    /// need `released`, a broker below version 8.
-    Slow { released: &'a Path },
+    /// Both of those, other clients, the frameworks and the limits.
+    Slow,
 }
 
-pub(crate) fn run(binary: &Path, tier: Tier<'_>) -> anyhow::Result<Tally> {
+pub(crate) fn run(binary: &Path, tier: Tier) -> anyhow::Result<Tally> {
     if tier != Tier::Standard {
         shell::need(&[("javac", "default-jdk-headless"), ("mvn", "maven")])?;
     }
-    let python = if matches!(tier, Tier::Slow { .. }) {
+    let python = if tier == Tier::Slow {
         shell::need(&[("kcat", "kcat"), ("openssl", "openssl"), ("prlimit", "util-linux")])?;
         Python::from_list("../kafka/slow-requirements.txt", "kafka-slow-venv")?
     } else {
@@ -44,9 +43,7 @@ pub(crate) fn run(binary: &Path, tier: Tier<'_>) -> anyhow::Result<Tally> {
     match tier {
         Tier::Standard => pytest.args(["-m", "not slow and not extended"]),
         Tier::Extended => pytest.args(["-m", "extended"]),
-        Tier::Slow { released } => {
-            pytest.env("QUEEN_TEST_GO", go()?).env("QUEEN_TEST_RELEASED_BINARY", released)
-        }
+        Tier::Slow => pytest.env("QUEEN_TEST_GO", go()?),
     };
     pytest_tally(&mut pytest, scratch.path(), LIMIT, None)
 }

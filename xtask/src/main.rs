@@ -80,7 +80,8 @@ enum Command {
     },
     /// Check the Rust dependencies for known vulnerabilities and yanked versions
     Advisories,
-    Api(api::Args),
+    /// Check that programs written against the last release of queen-client still compile
+    Api,
     Docs(docs::Args),
     /// Compile the program for macOS and the client library for Windows, without linking
     Platforms,
@@ -157,7 +158,7 @@ fn run(command: Command) -> anyhow::Result<()> {
         Command::Test(args) => test::test(args),
         Command::RunCheck { name, run } => run.execute(&name),
         Command::Advisories => deny::advisories(),
-        Command::Api(args) => api::api(&args),
+        Command::Api => api::api(),
         Command::Docs(args) => docs::docs(&args),
         Command::Platforms => cross::check_platforms().map(drop),
         Command::Demo(args) => demo::demo(&args),

@@ -6,7 +6,7 @@ use queen_faults::volumes;
 
 use super::schedule::Load::{self, Alone, Batch, Build, Deadlines};
 use super::{Run, Tally, long, workspace};
-use crate::baseline::{self, RELEASES, SECOND};
+use crate::baseline::{self, LAST, RELEASES};
 use crate::clients::{self, ClientsOptions};
 use crate::dashboard::{self, Browser};
 use crate::device::FileSystem;
@@ -119,10 +119,11 @@ pub(super) fn table(is_slow: bool) -> Result<Vec<Check>> {
     };
     for (age, release) in RELEASES.into_iter().rev().enumerate() {
         let built = format!("build {}", release.commit);
-        let suite = if age < 3 { Faults } else { Slow };
+        let suite = if age < 2 { Faults } else { Slow };
         row!(SetUp, built, Build, [], move |run| old(run, release).map(drop));
-        row!(suite, format!("rolling upgrade from {}", release.commit), Deadlines(100), [BROKER, &built],
-            move |run| chaos::upgrade::run(&old(run, release)?, &run.binary, run.seed));
+        let way = if release == LAST { "rolling" } else { "full-stop" };
+        row!(suite, format!("{way} upgrade from {}", release.commit), Deadlines(100), [BROKER, &built],
+            move |run| chaos::upgrade::run(release.way(), &old(run, release)?, &run.binary, run.seed));
         if release.commit == volumes::FILLING_RELEASE {
             row!(Faults, "small volumes", Deadlines(80), [BROKER, ROOT, &built],
                 move |run| Ok(volumes::run(&run.binary, &old(run, release)?, [run.seed], "")));
@@ -154,8 +155,7 @@ pub(super) fn table(is_slow: bool) -> Result<Vec<Check>> {
             move |run| libraries::scenarios::run(scenario, &run.binary, &libraries::installed()?));
     }
     if is_slow {
-        row!(Slow, "Kafka, all clients", Deadlines(100), [BROKER, JAVA, &format!("build {}", SECOND.commit)],
-            move |run| kafka::run(&run.binary, kafka::Tier::Slow { released: &old(run, SECOND)? }));
+        row!(Slow, "Kafka, all clients", Deadlines(100), [BROKER, JAVA], |run| kafka::run(&run.binary, kafka::Tier::Slow));
     } else {
         row!(Extended, "Kafka, one node", Deadlines(40), [BROKER], |run| kafka::run(&run.binary, kafka::Tier::Standard));
         row!(Extended, "Kafka, Java and clusters", Deadlines(60), [BROKER, JAVA], |run| kafka::run(&run.binary, kafka::Tier::Extended));
@@ -207,7 +207,7 @@ pub(super) fn table(is_slow: bool) -> Result<Vec<Check>> {
     row!(Slow, "libraries, Go package", Alone, [BROKER, PYTHON], move |run| libraries::go::package(&run.binary, &python()?));
     row!(Slow, "libraries, Rust package", Alone, [BROKER], |run| libraries::rust::package(&run.binary));
     row!(Slow, "libraries, Node.js tools", Alone, [BROKER], |run| libraries::typescript::tools(&run.binary));
-    row!(Slow, "public items", Alone, [], |_| api::run(&[]));
+    row!(Slow, "public items", Alone, [], |_| api::run());
     row!(Slow, "other platforms", Alone, [], |_| cross::check_platforms());
     row!(Slow, "monitoring", Alone, [BROKER], |run| monitoring::run(&run.binary));
     row!(Slow, "operator", Alone, [BROKER], |run| operator::run(&run.binary, 1));
