@@ -134,7 +134,6 @@ impl ReplayRequest {
 
 /// Whether a replay within a queue goes only to the group that failed the message, unless the request says otherwise.
 pub fn replays_to_failed_group(api: &impl Api, tenant: Tenant, queue: &str) -> bool {
-    api.retry_policy(tenant, queue).is_some_and(|policy| {
-        policy.options.preset == Preset::Recommended || policy.options.cleanup.compaction
-    })
+    api.queue_options(tenant, queue)
+        .is_some_and(|options| options.preset == Preset::Recommended || options.cleanup.compaction)
 }

@@ -59,7 +59,7 @@ impl Default for DescribedMessage {
     fn default() -> Self {
         let (message, encrypted, partition_uuid, partition, queue) = Default::default();
         let (error, retries, groups) = Default::default();
-        let options = QueueOptions::configured();
+        let options = QueueOptions::default();
         Self {
             message,
             encrypted,

@@ -186,6 +186,4 @@ pub struct QueueDefinition {
     pub created: Micros,
     /// Its options.
     pub options: QueueOptions,
-    /// Its further options.
-    pub retry: queen_model::RetryOptions,
 }

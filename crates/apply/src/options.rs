@@ -1,8 +1,7 @@
 //! A queue's existence and options.
 
 use queen_model::{
-    DeliveryLimits, KINDS_VERSION, OptionRange, OptionValue, QUEUE_OPTIONS, QueueOption,
-    StoredOptions,
+    DeliveryLimits, OptionRange, OptionValue, QUEUE_OPTIONS, QueueOption, QueueOptions,
 };
 use queen_transfer::{option_to_json, options_from_json, options_to_json};
 use serde::Deserialize;
@@ -30,7 +29,7 @@ pub(crate) fn queue_names(get: Get<'_>) -> Result<Vec<String>, String> {
 
 /// A queue as the broker shows it.
 pub(crate) struct Stored {
-    pub(crate) options: StoredOptions,
+    pub(crate) options: QueueOptions,
     pub(crate) topic: Option<topics::Stored>,
 }
 
@@ -65,19 +64,19 @@ pub(crate) fn fetch(get: Get<'_>, queue: &str) -> Result<Option<Stored>, String>
             *value = min.into();
         }
     }
-    let options = merged(&StoredOptions::default(), &options)?;
+    let options = merged(&QueueOptions::default(), &options)?;
     Ok(Some(Stored { options, topic: kafka }))
 }
 
 /// The preset, and what differs from it.
-pub(crate) fn to_file(stored: &StoredOptions) -> Map<String, Value> {
+pub(crate) fn to_file(stored: &QueueOptions) -> Map<String, Value> {
     let mut options = options_to_json(stored);
     // A queue that keeps everything says so, or another broker would give it its default retention.
     if options_from_json(&options).is_ok_and(|changes| !changes.names_retention()) {
         options.insert("retentionEnabled".to_owned(), false.into());
     }
-    if stored.retry.is_delay_explicit {
-        options.insert(RETRY_DELAY.to_owned(), stored.base.retry_delay.into());
+    if stored.is_delay_explicit {
+        options.insert(RETRY_DELAY.to_owned(), stored.retry_delay.into());
     }
     options
 }
@@ -91,14 +90,14 @@ pub(crate) fn preset_limits(wanted: &Map<String, Value>) -> Option<DeliveryLimit
 pub(crate) fn plan(
     queue: &str,
     wanted: &Map<String, Value>,
-    stored: Option<&StoredOptions>,
+    stored: Option<&QueueOptions>,
     new_limits: Option<&DeliveryLimits>,
 ) -> Result<Option<Change>, String> {
     let subject = format!("queue {queue}");
     let named = wanted.iter().map(|(name, value)| checked(name, value));
     let mut named =
         named.collect::<Result<Vec<_>, _>>().map_err(|error| format!("{subject}: {error}"))?;
-    let after = merged(stored.unwrap_or(&StoredOptions::default()), wanted);
+    let after = merged(stored.unwrap_or(&QueueOptions::default()), wanted);
     let mut after = all_of(&after.map_err(|error| format!("{subject}: {error}"))?);
     let before = stored.map(all_of);
     // A preset changes the lease time of some queues, and no response says of which.
@@ -137,7 +136,7 @@ fn checked(name: &str, value: &Value) -> Result<&'static str, String> {
         let advice = near.map(|near| format!(": did you mean {near}?")).unwrap_or_default();
         return Err(format!("unknown option {name}{advice}"));
     };
-    let (fits, kind) = match option.value(&StoredOptions::default()) {
+    let (fits, kind) = match option.value(&QueueOptions::default()) {
         OptionValue::Boolean(_) => (value.is_boolean(), "true or false"),
         OptionValue::Number(_) => (value.is_number(), "a number, without quotes or a unit"),
         OptionValue::Text(_) => (value.is_string(), "a string"),
@@ -156,13 +155,13 @@ fn checked(name: &str, value: &Value) -> Result<&'static str, String> {
     }
 }
 
-fn merged(stored: &StoredOptions, options: &Map<String, Value>) -> Result<StoredOptions, String> {
+fn merged(stored: &QueueOptions, options: &Map<String, Value>) -> Result<QueueOptions, String> {
     let changes = options_from_json(options)?;
-    changes.apply(stored, false, KINDS_VERSION).map_err(|refusal| refusal.to_string())
+    changes.apply(stored, false).map_err(|refusal| refusal.to_string())
 }
 
 /// Every option. A retry delay that is not set is null.
-fn all_of(stored: &StoredOptions) -> Map<String, Value> {
+fn all_of(stored: &QueueOptions) -> Map<String, Value> {
     let has_delay = to_file(stored).contains_key(RETRY_DELAY);
     let field = |option: &QueueOption| {
         let is_set = has_delay || option.name != RETRY_DELAY;

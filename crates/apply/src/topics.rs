@@ -61,7 +61,7 @@ impl Topic {
                 "keys move to other partitions, so their records can be consumed out of order; this cannot be undone",
             ),
             (None, Some(stored)) => {
-                stored.options.retry.cleanup.consumed_retention_seconds = 0;
+                stored.options.cleanup.consumed_retention_seconds = 0;
                 Some(
                     "Kafka clients see no other partitions of the queue, and its default retention ends",
                 )

@@ -22,7 +22,7 @@ pub(super) fn record_completions(cx: &mut Context, state: &State, draft: &mut Dr
     for (number, is_whole) in consumed_queues(cx, state, draft) {
         let Some(queue) = state.queue_by_number(number) else { continue };
         let first = state.first_partial_consumption(queue);
-        let retention_s = queue.retry.cleanup.consumed_retention_seconds.into();
+        let retention_s = queue.options.cleanup.consumed_retention_seconds.into();
         if is_whole || first.is_some_and(|first| first.plus_seconds(retention_s) <= draft.now()) {
             put(cx, state, draft, queue, (STARTED.to_owned(), None));
         } else if first.is_none() {
@@ -81,7 +81,7 @@ fn reads_whole_queue(cx: &Context, state: &State, queue: &Queue, group: &str) ->
     };
     let is_filtered = cx.overlay.filter(state, (queue.tenant, &queue.name), group).is_some();
     Some(
-        queue.retry.declared_groups_only
+        queue.options.declared_groups_only
             || starts_at_oldest && !is_filtered && !registration.conflation,
     )
 }
@@ -110,7 +110,7 @@ pub(super) fn forget(cx: &mut Context, state: &State, draft: &mut Draft<'_>, que
 }
 
 fn has_default_retention(queue: &Queue) -> bool {
-    queue.retry.cleanup.consumed_retention_seconds > 0
+    queue.options.cleanup.consumed_retention_seconds > 0
 }
 
 /// With `expect` of 0, it leaves a row that exists.

@@ -33,7 +33,8 @@ pub const CANCELLED_TIMERS_NAMESPACE: &str = "cancelled timers";
 /// The memory of a row besides its key and value.
 const ROW_OVERHEAD_BYTES: u64 = 128;
 
-/// The response to a transaction whose key was used before or has no room; `None` if the transaction may proceed.
+/// The response to a transaction whose key was used before or has no room; `None` if the
+/// transaction may proceed.
 pub(super) fn check_key(
     cx: &mut Context,
     state: &State,

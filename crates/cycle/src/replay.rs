@@ -144,8 +144,9 @@ pub(super) fn judge_letters(
             return refuse(format!("the group conflates, and {reason}"));
         }
     }
-    let is_compacted =
-        |queue: &&String| cx.overlay.retry_options(state, tenant, queue).cleanup.compaction;
+    let is_compacted = |queue: &&String| {
+        cx.overlay.options(state, tenant, queue).is_some_and(|it| it.cleanup.compaction)
+    };
     if letters.iter().any(|letter| letter.only_for.is_none())
         && let Some(queue) = parts.iter().map(|(part, _)| &part.queue).find(is_compacted)
     {
@@ -367,7 +368,7 @@ pub(super) fn move_letters(
             PassReason::Replayed
         };
         if let Some((source, letter)) = live_letter(cx, state, (tenant, &queue), id)
-            && source.retry.timeline
+            && source.options.timeline
         {
             let place = plan.own_copies.get(&id).filter(|_| reason == PassReason::Replayed);
             let copy = place.and_then(|place| offset_of(verdicts, *place));

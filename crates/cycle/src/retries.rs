@@ -209,5 +209,5 @@ fn live_queue_of<'s>(
 
 fn holds(state: &State, id: PartitionId) -> bool {
     let queue = state.partition(id).and_then(|row| state.queue_by_number(row.queue));
-    queue.is_some_and(|queue| queue.retry.on_retries_exhausted == OnRetriesExhausted::Hold)
+    queue.is_some_and(|queue| queue.options.on_retries_exhausted == OnRetriesExhausted::Hold)
 }

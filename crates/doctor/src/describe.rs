@@ -114,7 +114,7 @@ pub fn describe_effect(effect: &Effect) -> Described {
             ("queue", text(queue)),
             ("id", text(id)),
             ("createdUs", number(created.0)),
-            ("options", text(format_args!("{options:?}"))),
+            queen_state::describe_options(options, false),
         ],
         Effect::QueueDelete { tenant, queue } | Effect::EphemeralDelete { tenant, queue } => {
             vec![("tenant", text(tenant)), ("queue", text(queue))]

@@ -69,11 +69,11 @@ async fn configure<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
         }
     }
     if named.iter().any(|name| ["preset", "maxDeliveries"].contains(name))
-        && policy.is_some_and(|it| advice::exceeds_deliveries(&done.options, it.options))
+        && advice::exceeds_deliveries(&done.options)
     {
         warn(format!("retryLimit {}", advice::BEYOND_DELIVERIES));
     }
-    if named.contains(&"compaction") && policy.is_some_and(|it| it.options.cleanup.compaction) {
+    if named.contains(&"compaction") && done.options.cleanup.compaction {
         warn(
             "compaction keeps every message without a key: over HTTP, only a payload in the form of a Kafka envelope has one",
         );

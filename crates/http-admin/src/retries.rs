@@ -22,7 +22,7 @@ pub(super) fn option_fields(options: &QueueOptions, policy: Option<RetryPolicy>)
     QueueConfig {
         options: AllOptions {
             options: Options::of(options),
-            retry_options: policy.map(|policy| RetryOptions::of(policy.options)),
+            retry_options: policy.map(|_| RetryOptions::of(options)),
         },
         retry_policy: policy.map(|policy| EffectiveRetryPolicy {
             delay_ms: policy.delay_ms,
@@ -31,11 +31,11 @@ pub(super) fn option_fields(options: &QueueOptions, policy: Option<RetryPolicy>)
                 DelaySource::Node => RetrySource::Node,
                 DelaySource::None => RetrySource::None,
             },
-            backoff: Decimal::thousandths(policy.options.backoff),
+            backoff: Decimal::thousandths(policy.backoff),
             delay_max_ms: policy.delay_max_ms,
-            jitter: Decimal::thousandths(policy.options.jitter),
+            jitter: Decimal::thousandths(policy.jitter),
             retry_limit: options.retry_limit.max(0),
-            max_deliveries: policy.options.max_deliveries,
+            max_deliveries: options.max_deliveries,
         }),
         warnings: policy.is_some().then(warnings),
     }

@@ -2,7 +2,6 @@
 
 use queen_model::{
     OptionKind, OptionRange, OptionUnit, OptionValue, QUEUE_OPTIONS, QueueOption, QueueOptions,
-    StoredOptions,
 };
 use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
@@ -10,55 +9,33 @@ use utoipa::openapi::schema::SchemaType;
 use utoipa::openapi::{KnownFormat, ObjectBuilder, RefOr, Schema, SchemaFormat, Type};
 use utoipa::{PartialSchema, ToSchema};
 
-/// The options of `BASIC`, which the status of a queue and the report of a message show.
-pub struct Options(StoredOptions);
+/// The basic options without the labels, which the status of a queue and the report of a message
+/// show.
+pub struct Options(QueueOptions);
 
-/// The other options, without the labels.
-pub struct RetryOptions(StoredOptions);
+/// The extended options.
+pub struct RetryOptions(QueueOptions);
 
 /// The `options` of a configure request.
 pub struct QueueOptionsRequest;
 
 impl Options {
     pub fn of(options: &QueueOptions) -> Self {
-        Self(StoredOptions::new(options.clone(), queen_model::RetryOptions::default()))
+        Self(options.clone())
     }
 }
 
 impl RetryOptions {
-    pub fn of(retry: queen_model::RetryOptions) -> Self {
-        Self(StoredOptions::new(QueueOptions::configured(), retry))
+    pub fn of(options: &QueueOptions) -> Self {
+        Self(options.extended())
     }
 }
-
-/// The names of the options in [`Options`].
-const BASIC: &[&str] = &[
-    "leaseTime",
-    "retryLimit",
-    "retryDelay",
-    "deadLetterQueue",
-    "dlqAfterMaxRetries",
-    "dedupWindowSeconds",
-    "delayedProcessing",
-    "windowBuffer",
-    "retentionEnabled",
-    "retentionSeconds",
-    "completedRetentionSeconds",
-    "maxWaitTimeSeconds",
-    "retentionSinkHold",
-    "retentionSinkHoldMaxSeconds",
-    "encryptionEnabled",
-    "priority",
-    "ttl",
-    "maxSize",
-    "minPopWaitTime",
-];
 
 /// The fields of [`Options`] or of [`RetryOptions`].
 fn fields(are_basic: bool) -> impl Iterator<Item = (&'static str, &'static QueueOption)> {
     let options = QUEUE_OPTIONS
         .iter()
-        .filter(move |option| !option.is_label() && BASIC.contains(&option.name) == are_basic);
+        .filter(move |option| !option.is_label() && option.is_extended != are_basic);
     options.flat_map(|option| option.names().map(move |name| (name, option)))
 }
 

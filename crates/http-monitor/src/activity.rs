@@ -165,9 +165,7 @@ pub(crate) fn explained<'a, A: Api>(
         row.explanation.push_str(" Only messages that match the group's filter are counted.");
     }
     let is_unspread_backlog = lag.lag > 1 && lag.partition == PARTITION_DEFAULT;
-    if is_unspread_backlog
-        && api.retry_policy(tenant, &lag.queue).is_some_and(|it| it.options.unordered_spread)
-    {
+    if is_unspread_backlog && api.has_unordered_spread(tenant, &lag.queue) {
         row.explanation.push_str(
             " Jobs without a partition run one at a time: to run them in parallel, push them with \
              the libraries' option spread, or with queen push --spread.",

@@ -85,7 +85,7 @@ impl Lead {
         topics.retain(|topic| {
             let can_commit = is_topic_name(topic) && topic.len() + group.len() <= NAMES_BYTES_MAX;
             let queue = self.api.queue_definition(*tenant, topic);
-            can_commit && queue.is_some_and(|it| it.retry.cleanup.consumed_retention_seconds > 0)
+            can_commit && queue.is_some_and(|it| it.options.cleanup.consumed_retention_seconds > 0)
         });
         topics
     }

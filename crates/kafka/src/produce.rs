@@ -411,7 +411,7 @@ fn apply_configs(
         let reason = format_args!("the batch has {size} bytes, and {MESSAGE_BYTES} is {limit}");
         return Err(Failure::new(Code::MessageTooLarge, reason));
     }
-    if topic.cleanup.compaction && records.envelopes.has_null_key() {
+    if topic.options.cleanup.compaction && records.envelopes.has_null_key() {
         return Err(Failure::new(Code::InvalidRecord, "a record of a compacted topic needs a key"));
     }
     if topic.has_append_time() {

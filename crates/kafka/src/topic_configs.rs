@@ -252,8 +252,8 @@ impl Topic {
             self.cleanup_policy != DEFAULT_POLICY && !self.configs.contains_key(POLICY);
         let deletes = self.cleanup_policy == BOTH
             || self.options.retention_enabled && self.options.retention_seconds > 0
-            || self.cleanup.retention_bytes > 0;
-        match (self.cleanup.compaction || is_dormant, deletes) {
+            || self.options.cleanup.retention_bytes > 0;
+        match (self.options.cleanup.compaction || is_dormant, deletes) {
             (false, _) => DEFAULT_POLICY,
             (true, false) => COMPACT,
             (true, true) => BOTH,
@@ -262,7 +262,8 @@ impl Topic {
 
     /// The configs that are set, in the row or by a queue option.
     fn set_configs(&self) -> BTreeMap<String, String> {
-        let (mut configs, policy, cleanup) = (self.configs.clone(), self.policy(), self.cleanup);
+        let (mut configs, policy, cleanup) =
+            (self.configs.clone(), self.policy(), self.options.cleanup);
         if words(policy) != words(configs.get(POLICY).map_or(DEFAULT_POLICY, String::as_str)) {
             configs.insert(POLICY.to_owned(), policy.to_owned());
         }
@@ -339,7 +340,8 @@ impl Topic {
         if names(POLICY) {
             patch = patch.compaction(policy != DEFAULT_POLICY);
         }
-        let is_obeyed = policy == DEFAULT_POLICY || names(POLICY) || self.cleanup.compaction;
+        let is_obeyed =
+            policy == DEFAULT_POLICY || names(POLICY) || self.options.cleanup.compaction;
         self.configs.clone_from(&configs);
         if !is_obeyed {
             self.configs.remove(POLICY);

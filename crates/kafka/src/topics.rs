@@ -9,7 +9,7 @@ pub(crate) use queen_api::kafka::is_topic_name as is_name;
 use queen_api::kafka::{DECLARED_PARTITIONS_MAX, check_new_topic_name, segments_key, topic_key};
 use queen_api::{Api, Expiry, QueueChange, Reads};
 use queen_kafka_wire::request::TopicId;
-use queen_model::{CleanupOptions, OptionChanges, QueueOptions};
+use queen_model::{OptionChanges, QueueOptions};
 use queen_record::ids::{Tenant, Uuid};
 use serde::{Deserialize, Serialize};
 
@@ -43,7 +43,6 @@ pub(crate) struct Topic {
     pub(crate) partitions: i32,
     pub(crate) cleanup_policy: String,
     pub(crate) options: QueueOptions,
-    pub(crate) cleanup: CleanupOptions,
     /// As they were given.
     pub(crate) configs: BTreeMap<String, String>,
     /// The queue's ID.
@@ -63,12 +62,11 @@ pub(crate) struct Topic {
 impl Topic {
     /// A topic that is about to be created.
     pub(crate) fn new(partitions: i32) -> Self {
-        let (cleanup_policy, options) = (DEFAULT_POLICY.to_owned(), QueueOptions::configured());
+        let (cleanup_policy, options) = (DEFAULT_POLICY.to_owned(), QueueOptions::default());
         Self {
             partitions,
             cleanup_policy,
             options,
-            cleanup: queen_model::RetryOptions::default().cleanup,
             configs: BTreeMap::new(),
             id: TopicId::default(),
             leader_epoch: -1,
@@ -122,7 +120,6 @@ impl Call<'_> {
             partitions,
             cleanup_policy: policy.unwrap_or_else(|| DEFAULT_POLICY.to_owned()),
             options: queue.options,
-            cleanup: queue.retry.cleanup,
             configs,
             id: queue.id.0,
             leader_epoch: epochs.current(),
@@ -195,7 +192,7 @@ impl Call<'_> {
         let timeout = self.server.options.write_timeout;
         // A Kafka consumer may read without a group, so a topic never has the node's default
         // retention. This precedes the row, so that it is repeated after a failure.
-        if !topic.has_row && topic.cleanup.consumed_retention_seconds > 0 {
+        if !topic.has_row && topic.options.cleanup.consumed_retention_seconds > 0 {
             let keep = OptionChanges::default().consumed_retention_seconds(0);
             self.api
                 .configure_queue(QueueChange::new(self.tenant, name.to_owned(), keep), timeout)

@@ -159,7 +159,7 @@ impl Slot {
         Unstable { id: self.id.clone(), own: BTreeSet::new(), all: self.unstable.clone() }
     }
 
-    /// Reads the row and its version. If its transaction has timed out, it fences the producer first.
+    /// The row and its version. If its transaction has timed out, it fences the producer first.
     pub(crate) async fn current_row(&self, rows: &Rows<'_>) -> Result<Option<(Row, u64)>, Failure> {
         let Some((row, version)) = rows.get::<Row>(&transaction_key(&self.id.1))? else {
             return Ok(None);

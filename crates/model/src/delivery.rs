@@ -17,7 +17,8 @@ use queen_record::ids::{Micros, Offset, PartitionId, Tenant};
 use crate::cleanup::CleanupOptions;
 use crate::codec::{DecodeError, Put, Take};
 use crate::extension::ExtensionEffect;
-use crate::retry::{RetryOptions, RetryState};
+use crate::options::QueueOptions;
+use crate::retry::RetryState;
 
 /// The cluster version from which entries may hold a [`DeliveryEffect`].
 pub const DELIVERY_VERSION: u32 = 7;
@@ -35,14 +36,14 @@ pub(crate) const QUEUE_UNORDERED: u16 = 0x8009;
 /// A change to when, or to which group, messages are delivered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DeliveryEffect {
-    /// Replaces the retry options of a queue.
+    /// Replaces the extended options of a queue.
     QueueRetry {
         /// The tenant.
         tenant: Tenant,
         /// Queue name.
         queue: String,
-        /// The new options.
-        options: RetryOptions,
+        /// The result of [`QueueOptions::extended`].
+        options: Box<QueueOptions>,
     },
     /// Sets the retry state of a cursor. It follows the cursor's `CursorSet`, which clears that state.
     CursorRetry {
@@ -105,9 +106,9 @@ impl DeliveryEffect {
                 out.put_tenant(*tenant);
                 out.put_text(queue);
                 out.put_bool(options.is_delay_explicit);
-                out.put_u32(options.backoff);
-                out.put_u32(options.delay_max_ms);
-                out.put_u32(options.jitter);
+                out.put_u32(options.retry_backoff);
+                out.put_u32(options.retry_delay_max_ms);
+                out.put_u32(options.retry_jitter);
                 out.put_u32(options.max_deliveries);
                 if self.kind() != QUEUE_RETRY {
                     out.extend(options.choices());
@@ -147,7 +148,7 @@ impl DeliveryEffect {
             | QUEUE_UNORDERED => Self::QueueRetry {
                 tenant: body.tenant()?,
                 queue: body.text("queue")?.to_owned(),
-                options: decode_options(kind, body)?,
+                options: Box::new(decode_options(kind, body)?),
             },
             CURSOR_RETRY | CURSOR_DELAYS => Self::CursorRetry {
                 id: PartitionId(body.u64("partition id")?),
@@ -191,15 +192,15 @@ pub(crate) fn take_retry_state(
     })
 }
 
-fn decode_options(kind: u16, body: &mut Take<'_>) -> Result<RetryOptions, DecodeError> {
-    let mut options = RetryOptions {
+fn decode_options(kind: u16, body: &mut Take<'_>) -> Result<QueueOptions, DecodeError> {
+    let mut options = QueueOptions {
         is_delay_explicit: body.bool("explicit delay")?,
-        backoff: body.u32("retryBackoff")?,
-        delay_max_ms: body.u32("retryDelayMax")?,
-        jitter: body.u32("retryJitter")?,
+        retry_backoff: body.u32("retryBackoff")?,
+        retry_delay_max_ms: body.u32("retryDelayMax")?,
+        retry_jitter: body.u32("retryJitter")?,
         max_deliveries: body.u32("maxDeliveries")?,
         unordered_spread: kind == QUEUE_UNORDERED,
-        ..RetryOptions::ZERO
+        ..QueueOptions::default()
     };
     if kind == QUEUE_RETRY {
         return Ok(options);

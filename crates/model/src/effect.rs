@@ -277,8 +277,8 @@ pub enum Effect {
         queue: String,
         /// Queue id.
         id: Uuid,
-        /// All options.
-        options: QueueOptions,
+        /// The result of [`QueueOptions::basic`].
+        options: Box<QueueOptions>,
         /// When it was made.
         created: Micros,
     },
@@ -313,7 +313,7 @@ pub enum Effect {
     Append(Append),
     /// A cursor row is replaced.
     CursorSet(CursorSet),
-    /// Retry options, retry state or the recipient of a message change.
+    /// A queue's extended options, retry state or the recipient of a message change.
     Delivery(DeliveryEffect),
     /// Every key in [`crate::LOCK_NAMESPACE`] expires later and keeps its version. Needs cluster version 7.
     LocksExtend {

@@ -178,7 +178,7 @@ fn decode_body(kind: u16, version: u16, body: &mut Take<'_>) -> Result<Effect, D
             tenant: body.tenant()?,
             queue: body.text("queue")?.to_owned(),
             id: body.uuid("queue id")?,
-            options: decode_options(body)?,
+            options: Box::new(decode_options(body)?),
             created: Micros(body.i64("created")?),
         },
         (2, 1) => {
@@ -313,6 +313,7 @@ pub(crate) fn decode_options(body: &mut Take<'_>) -> Result<QueueOptions, Decode
         dedup_window_seconds: body.i32("dedupWindowSeconds")?,
         retention_sink_hold: body.text("retentionSinkHold")?.to_owned(),
         retention_sink_hold_max_seconds: body.i32("retentionSinkHoldMaxSeconds")?,
+        ..QueueOptions::default()
     })
 }
 

@@ -72,11 +72,11 @@ pub use open_transaction::{
 pub use options::{
     LEASE_TIME_DEFAULT, LEASE_TIME_IMPLICIT, OnRetriesExhausted, OptionChanges, OptionKind,
     OptionRange, OptionUnit, OptionValue, Patch, Preset, QUEUE_OPTIONS, QueueOption, QueueOptions,
-    SINK_HOLD_MAX_SECONDS_DEFAULT, StoredOptions,
+    SINK_HOLD_MAX_SECONDS_DEFAULT,
 };
 pub use quota::Quota;
 pub use refusal::{NAMES_BYTES_MAX, Refusal, RefusalKind, TRANSACTION_ID_BYTES_MAX};
-pub use retry::{DelaySource, RETRY_DELAY_DEFAULT_MS, RetryOptions, RetryPolicy, RetryState};
+pub use retry::{DelaySource, RETRY_DELAY_DEFAULT_MS, RetryPolicy, RetryState};
 pub use scope::{Partitions, PauseScope};
 pub use span::{Breaker, Span, SpanChanges, Trial};
 pub use spread::spread_prefix;

@@ -1,8 +1,8 @@
-//! Retry options of a queue, the policy that follows from them, and the retry state of a cursor.
+//! The retry policy that follows from the options of a queue, and the retry state of a cursor.
 
 use queen_record::ids::{Micros, Offset};
 
-use crate::{CleanupOptions, OnRetriesExhausted, Preset, QueueOptions, StoredOptions, Trial};
+use crate::{QueueOptions, Trial};
 
 /// The default `retryDelay`. The first release stored it for every queue, so it counts only when it was set explicitly.
 pub const RETRY_DELAY_DEFAULT_MS: i32 = 1000;
@@ -10,67 +10,6 @@ pub const RETRY_DELAY_DEFAULT_MS: i32 = 1000;
 const DELAY_MAX_DEFAULT_MS: u32 = 3_600_000;
 /// 1.0 in the thousandths that factors are stored in.
 const ONE: u32 = 1000;
-
-/// The stored options of a queue that [`QueueOptions`] does not have. This struct can grow.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(clippy::struct_excessive_bools, reason = "independent options")]
-pub struct RetryOptions {
-    /// Whether `retryDelay` was explicitly set to its default value.
-    pub is_delay_explicit: bool,
-    /// `retryBackoff`, in thousandths: each delay is the previous one times this factor.
-    pub backoff: u32,
-    /// `retryDelayMax`; 0 selects the default.
-    pub delay_max_ms: u32,
-    /// `retryJitter`, in thousandths: the largest share by which a delay is shortened at random.
-    pub jitter: u32,
-    /// `maxDeliveries`; 0 is unlimited.
-    pub max_deliveries: u32,
-    /// `onRetriesExhausted`.
-    pub on_retries_exhausted: OnRetriesExhausted,
-    /// `preset`.
-    pub preset: Preset,
-    /// Compaction and size-based retention.
-    pub cleanup: CleanupOptions,
-    /// `timeline`. Needs [`crate::Feature::Timeline`].
-    pub timeline: bool,
-    /// `declaredGroupsOnly`. Needs [`crate::Feature::DeclaredGroups`].
-    pub declared_groups_only: bool,
-    /// `unorderedSpread`. Needs [`crate::Feature::UnorderedSpread`].
-    pub unordered_spread: bool,
-}
-
-impl RetryOptions {
-    pub(crate) const ZERO: Self = Self {
-        is_delay_explicit: false,
-        backoff: 0,
-        delay_max_ms: 0,
-        jitter: 0,
-        max_deliveries: 0,
-        on_retries_exhausted: OnRetriesExhausted::DeadLetter,
-        preset: Preset::None,
-        cleanup: CleanupOptions::DEFAULT,
-        timeline: false,
-        declared_groups_only: false,
-        unordered_spread: false,
-    };
-
-    /// The stored form of the options that need cluster version 8; zeros if none is set.
-    pub fn choices(&self) -> [u8; 2] {
-        [self.on_retries_exhausted as u8, self.preset as u8]
-    }
-
-    /// The reverse of [`RetryOptions::choices`]; `None` if this build does not know a value.
-    pub fn with_choices(self, [on_retries_exhausted, preset]: [u8; 2]) -> Option<Self> {
-        let on_retries_exhausted = OnRetriesExhausted::numbered(on_retries_exhausted)?;
-        Some(Self { on_retries_exhausted, preset: Preset::numbered(preset)?, ..self })
-    }
-}
-
-impl Default for RetryOptions {
-    fn default() -> Self {
-        StoredOptions::default().retry
-    }
-}
 
 /// Where the delay of a policy comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,33 +25,41 @@ pub enum DelaySource {
 /// The retry policy in effect for a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RetryPolicy {
-    /// The stored options.
-    pub options: RetryOptions,
     /// The delay before the first retry.
     pub delay_ms: u32,
     /// The longest delay.
     pub delay_max_ms: u32,
+    /// `retryBackoff`, in thousandths.
+    pub backoff: u32,
+    /// `retryJitter`, in thousandths.
+    pub jitter: u32,
     /// Where `delay_ms` comes from.
     pub source: DelaySource,
 }
 
 impl RetryPolicy {
     /// Combines a queue's options with the node's default delay.
-    pub fn new(queue: &QueueOptions, options: RetryOptions, node_delay_ms: u32) -> Self {
-        let own = u32::try_from(queue.retry_delay).unwrap_or(0);
-        let is_named = options.is_delay_explicit || queue.retry_delay != RETRY_DELAY_DEFAULT_MS;
+    pub fn new(options: &QueueOptions, node_delay_ms: u32) -> Self {
+        let own = u32::try_from(options.retry_delay).unwrap_or(0);
+        let is_named = options.is_delay_explicit || options.retry_delay != RETRY_DELAY_DEFAULT_MS;
         let (delay_ms, source) = match node_delay_ms {
             _ if is_named => (own, DelaySource::Queue),
             // Backoff needs a delay to start from.
-            0 if options.backoff > ONE => (own, DelaySource::Queue),
+            0 if options.retry_backoff > ONE => (own, DelaySource::Queue),
             0 => (0, DelaySource::None),
             _ => (node_delay_ms, DelaySource::Node),
         };
-        let delay_max_ms = match options.delay_max_ms {
+        let delay_max_ms = match options.retry_delay_max_ms {
             0 => DELAY_MAX_DEFAULT_MS.max(delay_ms),
             max => max,
         };
-        Self { options, delay_ms: delay_ms.min(delay_max_ms), delay_max_ms, source }
+        Self {
+            delay_ms: delay_ms.min(delay_max_ms),
+            delay_max_ms,
+            backoff: options.retry_backoff,
+            jitter: options.retry_jitter,
+            source,
+        }
     }
 
     /// The delay before retry number `retry`, counted from 1. `random` is called only with jitter.
@@ -120,13 +67,13 @@ impl RetryPolicy {
         let (one, max) = (i64::from(ONE), i64::from(self.delay_max_ms) * 1000);
         let mut delay = i64::from(self.delay_ms) * 1000;
         for _ in 1..retry {
-            let next = (delay.saturating_mul(self.options.backoff.into()) / one).min(max);
+            let next = (delay.saturating_mul(self.backoff.into()) / one).min(max);
             if next <= delay {
                 break;
             }
             delay = next;
         }
-        match delay.saturating_mul(self.options.jitter.into()) / one {
+        match delay.saturating_mul(self.jitter.into()) / one {
             0 => delay,
             spread => delay - random().cast_signed().rem_euclid(spread + 1),
         }
@@ -173,14 +120,14 @@ impl RetryState {
 mod tests {
     use super::*;
 
-    fn policy(retry_delay: i32, options: RetryOptions, node: u32) -> RetryPolicy {
-        RetryPolicy::new(&QueueOptions { retry_delay, ..QueueOptions::configured() }, options, node)
+    fn policy(retry_delay: i32, options: &QueueOptions, node: u32) -> RetryPolicy {
+        RetryPolicy::new(&QueueOptions { retry_delay, ..options.clone() }, node)
     }
 
     #[test]
     fn the_stored_default_delay_counts_only_when_it_was_named() {
-        let plain = RetryOptions::default();
-        let named = RetryOptions { is_delay_explicit: true, ..plain };
+        let plain = &QueueOptions::default();
+        let named = &QueueOptions { is_delay_explicit: true, ..QueueOptions::default() };
         for (stored, options, node, expected) in [
             (1000, plain, 0, 0),
             (1000, plain, 250, 250),
@@ -195,11 +142,15 @@ mod tests {
 
     #[test]
     fn backoff_grows_to_the_cap_and_jitter_only_shortens() {
-        let options = RetryOptions { backoff: 1500, delay_max_ms: 300, ..RetryOptions::default() };
+        let options = QueueOptions {
+            retry_backoff: 1500,
+            retry_delay_max_ms: 300,
+            ..QueueOptions::default()
+        };
         let delays =
-            [1, 2, 3, 4, u32::MAX].map(|retry| policy(100, options, 0).delay_us(retry, || 7));
+            [1, 2, 3, 4, u32::MAX].map(|retry| policy(100, &options, 0).delay_us(retry, || 7));
         assert_eq!(delays, [100_000, 150_000, 225_000, 300_000, 300_000]);
-        let jittered = policy(100, RetryOptions { jitter: 500, ..options }, 0);
+        let jittered = policy(100, &QueueOptions { retry_jitter: 500, ..options }, 0);
         assert_eq!(jittered.delay_us(1, || 0), 100_000);
         assert_eq!(jittered.delay_us(1, || 50_000), 50_000);
         assert!((150_000..=300_000).contains(&jittered.delay_us(9, || u64::MAX)));

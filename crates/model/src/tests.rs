@@ -75,7 +75,7 @@ fn one_of_each() -> Vec<Effect> {
             tenant,
             queue: "q".into(),
             id: Uuid([1; 16]),
-            options: QueueOptions::implicit("a.b"),
+            options: QueueOptions::implicit("a.b").into(),
             created: Micros(8),
         },
         Effect::QueueDelete { tenant, queue: "gone".into() },

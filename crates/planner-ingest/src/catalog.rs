@@ -2,7 +2,7 @@
 
 use queen_model::{
     DeliveryEffect, Effect, ExtensionEffect, FilterSet, GroupUpsert, OptionChanges, Patch,
-    QueueOptions, Refusal, RetryOptions, StoredOptions, SubscriptionMode,
+    QueueOptions, Refusal, SubscriptionMode,
 };
 use queen_record::hash::queue_id;
 use queen_record::ids::{Micros, Tenant, Uuid};
@@ -49,8 +49,9 @@ impl Catalog<'_> {
         replace: bool,
     ) -> Result<(Uuid, QueueOptions), Refusal> {
         check_names(name, "")?;
-        let stored = self.stored_options(tenant, name);
-        let is_new = self.overlay.queue(self.state, tenant, name).is_none();
+        let stored = self.overlay.options(self.state, tenant, name).cloned();
+        let is_new = stored.is_none();
+        let stored = stored.unwrap_or_default();
         let takes_default = |option| match changes.get(option) {
             Patch::Absent => replace || is_new,
             patch => patch == Patch::Reset,
@@ -58,8 +59,7 @@ impl Catalog<'_> {
         let with_default =
             takes_default("preset").then(|| changes.clone().preset(self.overlay.default_preset()));
         let changes = with_default.as_ref().unwrap_or(changes);
-        let StoredOptions { base, retry: mut options, .. } =
-            changes.apply(&stored, replace, queen_model::KINDS_VERSION)?;
+        let mut options = changes.apply(&stored, replace)?;
         if takes_default("timeline") {
             options.timeline = self.overlay.default_timeline();
         }
@@ -67,41 +67,22 @@ impl Catalog<'_> {
             options.cleanup.consumed_retention_seconds =
                 self.overlay.default_retention_s(self.state, tenant, name);
         }
-        let id = self.upsert(draft, (tenant, name), &stored.base, &base);
-        if options != stored.retry {
-            set_retry_options(self.overlay, self.plan, draft, (tenant, name, id), options);
-        }
-        Ok((id, base))
-    }
-
-    /// The options of a queue; the defaults if it does not exist.
-    fn stored_options(&self, tenant: Tenant, name: &str) -> StoredOptions {
-        let view = self.overlay.queue(self.state, tenant, name);
-        let base = view.and_then(|_| self.overlay.options(self.state, tenant, name));
-        let retry = self.overlay.retry_options(self.state, tenant, name);
-        StoredOptions::new(base.unwrap_or_else(QueueOptions::configured), retry)
-    }
-
-    /// Writes the queue's row, unless the queue exists and its options stay the same.
-    fn upsert(
-        &mut self,
-        draft: &mut Draft<'_>,
-        (tenant, name): (Tenant, &str),
-        stored: &QueueOptions,
-        options: &QueueOptions,
-    ) -> Uuid {
         let (id, created, in_flight) = match self.overlay.queue(self.state, tenant, name) {
-            Some(view) if options == stored => return view.id,
+            Some(view) if options == stored => return Ok((view.id, options)),
             Some(view) => (view.id, view.created, view.in_flight),
             None => (draft.mint(), draft.now(), true),
         };
-        let view = QueueView::new(queue_id(tenant, name), id, created, options, in_flight);
+        let view = QueueView::new(queue_id(tenant, name), id, created, &options, in_flight);
         self.overlay.put_queue(self.plan, tenant, name, Some((view, options.clone())));
-        let queue = name.to_owned();
-        let effect = Effect::QueueUpsert { tenant, queue, id, options: options.clone(), created };
-        let bytes = 200 + name.len() + options.namespace.len() + options.task.len();
-        draft.add(effect, Route::Queue(view.route), bytes);
-        id
+        let basic = options.basic();
+        if is_new || basic != stored.basic() {
+            let bytes = 200 + name.len() + basic.namespace.len() + basic.task.len();
+            let queue = name.to_owned();
+            let effect = Effect::QueueUpsert { tenant, queue, id, options: basic.into(), created };
+            draft.add(effect, Route::Queue(view.route), bytes);
+        }
+        store_extended(draft, tenant, name, &stored, &options);
+        Ok((id, options))
     }
 
     /// Removes a queue; whether it existed.
@@ -277,15 +258,18 @@ impl Catalog<'_> {
     }
 }
 
-/// Replaces the retry options of the queue with this tenant, name and id.
-pub(crate) fn set_retry_options(
-    overlay: &mut Overlay,
-    plan: u64,
+/// Stores the extended options of a queue, if they differ from those `before`.
+pub(crate) fn store_extended(
     draft: &mut Draft<'_>,
-    (tenant, name, id): (Tenant, &str, Uuid),
-    options: RetryOptions,
+    tenant: Tenant,
+    name: &str,
+    before: &QueueOptions,
+    after: &QueueOptions,
 ) {
-    overlay.put_retry_options(plan, id, options);
-    let effect = DeliveryEffect::QueueRetry { tenant, queue: name.to_owned(), options };
-    draft.add(Effect::Delivery(effect), Route::Queue(queue_id(tenant, name)), 80 + name.len());
+    let options = after.extended();
+    if options != before.extended() {
+        let effect =
+            DeliveryEffect::QueueRetry { tenant, queue: name.to_owned(), options: options.into() };
+        draft.add(Effect::Delivery(effect), Route::Queue(queue_id(tenant, name)), 80 + name.len());
+    }
 }

@@ -295,7 +295,7 @@ impl DuplicateFilter {
     }
 
     /// Drops generations whose hashes are all older than the current window of their queues, and
-    /// closes one that has been open for a quarter of it, so that a quiet node's filter shrinks too.
+    /// closes one that has been open for a quarter of it, so that an idle filter shrinks too.
     pub fn expire(&mut self, state: &State, least: i64, now: Micros) {
         self.expire_with(&|owner| {
             let window_s = match owner {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use hashbrown::hash_map::Entry;
-use queen_model::{GroupUpsert, Preset, QueueOptions, RetryOptions, SubscriptionMode};
+use queen_model::{GroupUpsert, Preset, QueueOptions, SubscriptionMode};
 use queen_ops::kafka;
 use queen_record::ids::{Micros, Offset, PartitionId, QueueId, Tenant, TxHash, Uuid};
 use queen_state::{GroupFilter, State};
@@ -106,7 +106,6 @@ pub struct Overlay {
     default_timeline: bool,
     /// `None` marks a queue deleted in flight.
     queues: Table<(Tenant, Arc<str>), Tagged<PlannedQueue>>,
-    retry: Table<QueueKey, Tagged<RetryOptions>>,
     /// `None` marks a partition removed in flight.
     partitions: Table<(QueueKey, Arc<str>), Tagged<Option<PartitionId>>>,
     /// Applied partitions that are removed in flight.
@@ -185,11 +184,18 @@ impl Overlay {
     }
 
     /// All options of the queue of this name.
-    pub fn options(&self, state: &State, tenant: Tenant, name: &str) -> Option<QueueOptions> {
-        if let Some(tagged) = self.queues.get(&Name(tenant, name)) {
-            return tagged.value.as_ref().map(|(_, options)| options.clone());
+    pub fn options<'a>(
+        &'a self,
+        state: &'a State,
+        tenant: Tenant,
+        name: &str,
+    ) -> Option<&'a QueueOptions> {
+        if !self.queues.is_empty()
+            && let Some(tagged) = self.queues.get(&Name(tenant, name))
+        {
+            return tagged.value.as_ref().map(|(_, options)| options);
         }
-        state.queue(tenant, name).map(|queue| queue.options.clone())
+        state.queue(tenant, name).map(|queue| &queue.options)
     }
 
     /// Notes a queue made or changed by this plan; `None` for one deleted by it, with all of its groups.
@@ -239,22 +245,7 @@ impl Overlay {
 
     /// The preset of the queue of this name, or the one that it would be created with.
     pub fn preset(&self, state: &State, tenant: Tenant, name: &str) -> Preset {
-        match self.queue(state, tenant, name) {
-            Some(_) => self.retry_options(state, tenant, name).preset,
-            None => self.default_preset,
-        }
-    }
-
-    /// The retry options of the queue of this name; the defaults if there is none.
-    pub fn retry_options(&self, state: &State, tenant: Tenant, name: &str) -> RetryOptions {
-        let Some(view) = self.queue(state, tenant, name) else { return RetryOptions::default() };
-        let applied =
-            state.queue(tenant, name).filter(|_| !view.in_flight).map(|queue| queue.retry);
-        self.retry.get(&view.id).map(|tagged| tagged.value).or(applied).unwrap_or_default()
-    }
-
-    pub(crate) fn put_retry_options(&mut self, plan: u64, queue: Uuid, value: RetryOptions) {
-        self.retry.insert(queue, Tagged { plan, value });
+        self.options(state, tenant, name).map_or(self.default_preset, |options| options.preset)
     }
 
     /// The partition of this name in a queue.
@@ -473,7 +464,6 @@ impl Overlay {
     pub fn retire(&mut self, plan: u64) {
         self.queues.retain(|_, tagged| tagged.plan > plan);
         self.partitions.retain(|_, tagged| tagged.plan > plan);
-        self.retry.retain(|_, tagged| tagged.plan > plan);
         self.tips.retain(|_, tagged| tagged.plan > plan);
         self.groups.retain(|_, tagged| tagged.plan > plan);
         self.deleted_groups.retain(|_, deleted| *deleted > plan);

@@ -10,10 +10,7 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
-use queen_model::{
-    Append, AppendPayload, Effect, PartitionCreate, QueueOptions, Refusal, RetryOptions,
-    StoredOptions,
-};
+use queen_model::{Append, AppendPayload, Effect, PartitionCreate, QueueOptions, Refusal};
 use queen_record::frame;
 use queen_record::hash::{checksum, queue_id, tx_hash};
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant, TxHash, UUID_TEXT_LEN, Uuid};
@@ -599,19 +596,17 @@ pub(crate) fn create_queue(
     (tenant, name): (Tenant, &str),
     consumed_retention_s: i32,
 ) -> QueueView {
-    let implicit = StoredOptions::new(QueueOptions::implicit(name), RetryOptions::default());
-    let StoredOptions { base: options, mut retry, .. } =
-        implicit.with_preset(overlay.default_preset());
-    retry.cleanup.consumed_retention_seconds = consumed_retention_s;
-    retry.timeline = overlay.default_timeline();
+    let mut options = QueueOptions::implicit(name).with_preset(overlay.default_preset());
+    options.cleanup.consumed_retention_seconds = consumed_retention_s;
+    options.timeline = overlay.default_timeline();
     let (id, created) = (draft.mint(), draft.now());
     let view = QueueView::new(queue_id(tenant, name), id, created, &options, true);
-    overlay.put_queue(plan, tenant, name, Some((view, options.clone())));
-    let effect = Effect::QueueUpsert { tenant, queue: name.to_owned(), id, options, created };
+    let basic = options.basic().into();
+    let effect =
+        Effect::QueueUpsert { tenant, queue: name.to_owned(), id, options: basic, created };
     draft.add(effect, Route::Queue(view.route), 200 + name.len());
-    if retry != RetryOptions::default() {
-        crate::catalog::set_retry_options(overlay, plan, draft, (tenant, name, id), retry);
-    }
+    crate::catalog::store_extended(draft, tenant, name, &QueueOptions::default(), &options);
+    overlay.put_queue(plan, tenant, name, Some((view, options)));
     view
 }
 

@@ -8,10 +8,10 @@
 
 use std::ops::Range;
 
-use queen_model::{Compaction, CompactionMarks, Effect, ExtensionEffect, StoredOptions, Watermark};
+use queen_model::{Compaction, CompactionMarks, Effect, ExtensionEffect, QueueOptions, Watermark};
 use queen_planner_ingest::draft::{Draft, Route};
 use queen_record::ids::{Micros, Offset, PartitionId};
-use queen_state::{Partition, Queue, State};
+use queen_state::State;
 
 use crate::retention::RetentionContext;
 
@@ -39,7 +39,7 @@ pub struct CompactionStep {
     /// The partition.
     pub partition: PartitionId,
     /// The options that it follows.
-    pub options: StoredOptions,
+    pub options: QueueOptions,
     /// The time from which it computed ages.
     pub now: Micros,
     /// The marks that it starts from.
@@ -85,7 +85,7 @@ pub struct Trim {
     /// The result of [`Trim::basis`] before `freed` was measured.
     pub basis: (Offset, u64),
     /// For `retentionBytes`, the options that it follows; `None` for a client's request.
-    pub options: Option<StoredOptions>,
+    pub options: Option<QueueOptions>,
     /// Whether Kafka consumers continue behind it, as after a purge. Its offsets may then be empty.
     pub marks_purge: bool,
 }
@@ -98,12 +98,12 @@ impl Trim {
     }
 }
 
-impl<'a> RetentionContext<'a> {
+impl RetentionContext<'_> {
     /// Adds the effect of a step, without the messages that are in use. `None` if the step is out of date.
     pub fn compact(&mut self, draft: &mut Draft<'_>, step: &CompactionStep) -> Option<Compacted> {
         let (id, now) = (step.partition, draft.now());
-        let (queue, row, options) = self.with_options(id)?;
-        let is_current = (options.retry.cleanup.compaction || step.is_erasure)
+        let (queue, row, options) = self.live(id).ok()?;
+        let is_current = (options.cleanup.compaction || step.is_erasure)
             && options == step.options
             && step.now <= now
             && step.seen == self.state.compaction(id)
@@ -149,10 +149,10 @@ impl<'a> RetentionContext<'a> {
     /// Adds the watermark of a trim. `None` if the trim is out of date.
     pub fn trim(&mut self, draft: &mut Draft<'_>, trim: &Trim) -> Option<()> {
         let (id, log_start) = (trim.partition, trim.offsets.end);
-        let (queue, row, options) = self.with_options(id)?;
+        let (queue, row, options) = self.live(id).ok()?;
         let rest = row.retained_bytes.saturating_sub_unsigned(trim.freed);
-        let is_due = |seen: &StoredOptions| {
-            *seen == options && (1..=rest).contains(&options.retry.cleanup.retention_bytes)
+        let is_due = |seen: &QueueOptions| {
+            *seen == options && (1..=rest).contains(&options.cleanup.retention_bytes)
         };
         let tip = self.overlay.tip(self.state, id)?.last_offset;
         let is_current = trim.offsets.start == row.log_start()
@@ -174,11 +174,5 @@ impl<'a> RetentionContext<'a> {
         }
         self.overlay.note_retention(self.plan, id);
         Some(())
-    }
-
-    fn with_options(&self, id: PartitionId) -> Option<(&'a Queue, &'a Partition, StoredOptions)> {
-        let (queue, row, base) = self.live(id).ok()?;
-        let retry = self.overlay.retry_options(self.state, queue.tenant, &queue.name);
-        Some((queue, row, StoredOptions::new(base, retry)))
     }
 }

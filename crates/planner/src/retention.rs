@@ -12,7 +12,7 @@
 
 mod default;
 
-use queen_model::{CleanupOptions, Effect, QueueOptions, SINK_HOLD_MAX_SECONDS_DEFAULT, Watermark};
+use queen_model::{Effect, QueueOptions, SINK_HOLD_MAX_SECONDS_DEFAULT, Watermark};
 use queen_ops::kafka;
 use queen_planner_ingest::draft::{Draft, Route};
 use queen_planner_ingest::filter::window_s;
@@ -53,7 +53,8 @@ pub struct Cutoffs {
 }
 
 impl Cutoffs {
-    /// The cutoffs of a queue with these options.
+    /// The cutoffs of a queue with these options. `consumedRetentionSeconds` counts where no
+    /// completed retention applies.
     ///
     /// A sink that holds data back reports nothing to a broker: what it holds goes when it has been held for the longest
     /// that it may be.
@@ -62,21 +63,10 @@ impl Cutoffs {
         let hashes_s = window_s(options, terms.hash_window_min_s);
         Self {
             any: all.max(before(options.max_wait_time_seconds, now)),
-            completed: kept_since(options, options.completed_retention_seconds, now),
+            completed: kept_since(options, options.completed_retention_seconds, now)
+                .or_else(|| held_since(options, options.cleanup.consumed_retention_seconds, now)),
             rows: now.plus_seconds(-hashes_s),
         }
-    }
-
-    /// Like [`Cutoffs::of`], with `consumedRetentionSeconds` where no completed retention applies.
-    pub fn with_cleanup(
-        options: &QueueOptions,
-        cleanup: CleanupOptions,
-        now: Micros,
-        terms: &RetentionTerms,
-    ) -> Self {
-        let own = Self::of(options, now, terms);
-        let default = || held_since(options, cleanup.consumed_retention_seconds, now);
-        Self { completed: own.completed.or_else(default), ..own }
     }
 
     /// The same without expiry by age, while that is suspended for the queue.
@@ -278,8 +268,7 @@ impl<'a> RetentionContext<'a> {
     fn expire(&mut self, draft: &mut Draft<'_>, expiry: &Expiry) -> Result<Judged, Dropped> {
         let id = expiry.partition;
         let (queue, row, options) = self.live(id)?;
-        let cleanup = self.overlay.retry_options(self.state, queue.tenant, &queue.name).cleanup;
-        let cutoffs = Cutoffs::with_cleanup(&options, cleanup, draft.now(), self.terms)
+        let cutoffs = Cutoffs::of(&options, draft.now(), self.terms)
             .unless_suspended(self.state, queue)
             .to_timestamps(self.state);
         let is_held = || DefaultHold::of(self.state, (queue, id), &options, draft.now()).is_some();
@@ -416,7 +405,7 @@ impl<'a> RetentionContext<'a> {
             return Err(Dropped::InFlight);
         }
         let options = self.overlay.options(self.state, queue.tenant, &queue.name);
-        Ok((queue, row, options.ok_or(Dropped::Gone)?))
+        Ok((queue, row, options.ok_or(Dropped::Gone)?.clone()))
     }
 }
 
@@ -467,7 +456,7 @@ mod tests {
         completed: Option<i64>,
         rows: i64,
     ) {
-        let mut options = QueueOptions::configured();
+        let mut options = QueueOptions::default();
         change(&mut options);
         let before = |seconds: i64| NOW.plus_seconds(-seconds);
         let expected =

@@ -43,7 +43,7 @@ fn lifetime(state: &State, id: PartitionId) -> Option<Lifetime> {
     let queue = state.queue_by_number(row.queue)?;
     let terms = RetentionTerms { hash_window_min_s: 0, cleanup_s: None };
     // At time 0, a cutoff is the negative of its age.
-    let cutoffs = Cutoffs::with_cleanup(&queue.options, queue.retry.cleanup, Micros(0), &terms);
+    let cutoffs = Cutoffs::of(&queue.options, Micros(0), &terms);
     Some(Lifetime {
         payloads_start: row.txns_start(),
         any_us: cutoffs.any.map(|at| -at.0),

@@ -1,4 +1,4 @@
-//! What a write passes before the core gets it: the room on the disk, and the framing of its pushes.
+//! What a write passes before the core gets it: the check for disk space, and its framing.
 
 use queen_api::offload::offload;
 use queen_api::{CallError, Pushes, RequestId};

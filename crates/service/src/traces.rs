@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use queen_api::{CallError, NewMessage, Pushes, QueueChange, RequestId, Trace, TracesOf};
 use queen_cycle::{Command, PreparedTransaction, TransactionOutcome};
-use queen_model::{Refusal, StoredOptions};
+use queen_model::Refusal;
 use queen_ops::kv::{Expiry, KvAction, KvOp};
 use queen_record::hash::tx_hash;
 use queen_record::ids::{Tenant, Uuid};
@@ -102,8 +102,7 @@ impl<N: Node> Service<N> {
         let is_open = {
             let state = self.data.state.read();
             state.queue(keeper, QUEUE).is_some_and(|queue| {
-                let stored = StoredOptions::new(queue.options.clone(), queue.retry);
-                changes.apply(&stored, false, queen_model::KINDS_VERSION) == Ok(stored)
+                changes.apply(&queue.options, false).is_ok_and(|after| after == queue.options)
             })
         };
         (!is_open).then(|| QueueChange::new(keeper, QUEUE.to_owned(), changes))

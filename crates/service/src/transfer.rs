@@ -10,9 +10,7 @@ use queen_api::{
     CallError, ImportBatch, ImportReport, ImportStart, Imported, NewMessage, Pushes, QueueChange,
 };
 use queen_cycle::{Command, ImportStep};
-use queen_model::{
-    DlqInsert, INTERNAL_TENANT, Partitions, Patch, QUEUE_OPTIONS, Refusal, StoredOptions,
-};
+use queen_model::{DlqInsert, INTERNAL_TENANT, Partitions, Patch, QUEUE_OPTIONS, Refusal};
 use queen_planner_ingest::limits::cut_reason;
 use queen_record::ids::{Micros, PartitionId, Tenant, Uuid};
 use queen_state::{IMPORTS_NAMESPACE, import_row};
@@ -97,7 +95,7 @@ impl<N: Node> Service<N> {
             let is_unused =
                 |it: &queen_state::Queue| it.partition_count() == 0 && it.groups().next().is_none();
             (
-                queue.map(|it| StoredOptions::new(it.options.clone(), it.retry)),
+                queue.map(|it| it.options.clone()),
                 queue.is_none_or(is_unused),
                 row.map(|row| String::from_utf8_lossy(row.value()).into_owned()),
             )
@@ -109,7 +107,7 @@ impl<N: Node> Service<N> {
         (step.groups, step.hidden_groups) = (groups, hidden_groups);
         step.keeps_groups =
             options.is_none() || !(is_new || selection.partitions == Partitions::All);
-        let is_encrypted = stored.as_ref().map(|it| it.base.encryption_enabled);
+        let is_encrypted = stored.as_ref().map(|it| it.encryption_enabled);
         let is_same = options.as_ref().zip(stored).is_some_and(|(options, stored)| {
             QUEUE_OPTIONS.iter().all(|it| !matches!(options.get(it.name), Patch::Set(value) if value != it.value(&stored)))
         });

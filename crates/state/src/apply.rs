@@ -182,7 +182,7 @@ impl State {
         self.touch(&RowKey::Queue(number));
         if let Some(queue) = self.queue_mut(number) {
             queue.id = id;
-            queue.options = options.clone();
+            queue.options = options.clone().with_extended_of(&queue.options);
             queue.created = created;
         }
     }

@@ -1,6 +1,7 @@
 //! A stored row as names and values, for people who look into a checkpoint. Nothing in the program reads this form.
 
 use queen_model::{DlqInsert, EphemeralSet, KvPut};
+use queen_model::{OptionValue, QUEUE_OPTIONS, QueueOptions};
 use queen_record::ids::PartitionId;
 
 use crate::addressed::has_suffix;
@@ -236,8 +237,23 @@ fn queue(key: &[u8], row: &[u8]) -> Result<Vec<Field>, RowError> {
         ("createdUs", number(queue.created.0)),
         ("deleted", FieldValue::Flag(queue.deleted)),
         ("options", text(format_args!("{:?}", queue.options))),
-        crate::retry::field(&queue.retry),
     ])
+}
+
+/// The basic or the extended options, as an effect stores them.
+pub fn describe_options(options: &QueueOptions, are_extended: bool) -> Field {
+    let stored = QUEUE_OPTIONS.iter().filter(|option| option.is_extended == are_extended);
+    let mut values: Vec<_> = stored
+        .map(|option| match option.value(options) {
+            OptionValue::Boolean(value) => format!("{}={value}", option.name),
+            OptionValue::Number(value) => format!("{}={}", option.name, option.number_text(value)),
+            OptionValue::Text(value) => format!("{}={value:?}", option.name),
+        })
+        .collect();
+    if options.is_delay_explicit {
+        values.push("retryDelay is explicit".to_owned());
+    }
+    ("options", text(values.join(", ")))
 }
 
 fn group(key: &[u8], row: &[u8]) -> Result<Vec<Field>, RowError> {
@@ -310,8 +326,9 @@ fn cursor_fields(cursor: &Cursor, fields: &mut Vec<Field>) {
             ("leaseExpiresUs", number(lease.expires.0)),
         ]);
     }
-    fields
-        .extend(cursor.busy.as_ref().and_then(|busy| busy.retry.as_ref()).map(crate::retry::field));
+    fields.extend(
+        cursor.busy.as_ref().and_then(|busy| busy.retry.as_deref()).map(crate::retry::field),
+    );
     fields.extend(cursor.holder().map(|holder| ("holder", text(holder))));
     fields
         .extend(cursor.failures().map(|failures| ("failures", text(format_args!("{failures:?}")))));

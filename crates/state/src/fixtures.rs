@@ -10,7 +10,7 @@ pub fn first_entry(now: Micros, effects: Vec<Effect>) -> Entry {
 
 /// Creates the queue `q` of the default tenant, with default options.
 pub fn queue(id: Uuid, created: Micros) -> Effect {
-    let options = QueueOptions::configured();
+    let options = Box::new(QueueOptions::default());
     Effect::QueueUpsert { tenant: Tenant::DEFAULT, queue: "q".to_owned(), id, options, created }
 }
 

@@ -119,7 +119,7 @@ impl Intake {
     pub fn makes_trials(&self, queue: &Queue, features: Features) -> bool {
         // A failed trial must not be given up. It may have been delivered once in a batch.
         let survives =
-            queue.options.retry_limit > 0 && !matches!(queue.retry.max_deliveries, 1 | 2);
+            queue.options.retry_limit > 0 && !matches!(queue.options.max_deliveries, 1 | 2);
         survives
             && features.has(Feature::Trials)
             && self.spans < SPANS_MAX

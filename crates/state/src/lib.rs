@@ -71,7 +71,8 @@ pub use delivery_limits::{
     decode_limits, key_delay_row, limit_chunk_in, limit_chunk_of, limit_chunk_row, limits_row,
 };
 pub use describe::{
-    Field, FieldValue, describe_ephemeral, describe_kv, describe_letter, describe_row,
+    Field, FieldValue, describe_ephemeral, describe_kv, describe_letter, describe_options,
+    describe_row,
 };
 pub use digest::{DIGEST_FORMAT, Digest};
 pub use filters::GroupFilter;

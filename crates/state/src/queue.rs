@@ -70,8 +70,6 @@ pub struct Queue {
     pub id: Uuid,
     /// Its options.
     pub options: QueueOptions,
-    /// Its retry options.
-    pub retry: queen_model::RetryOptions,
     /// What is paused in it.
     pub pauses: crate::Pauses,
     /// When it was made.
@@ -111,8 +109,7 @@ impl Queue {
             name: name.into(),
             route: queue_id(tenant, name),
             id,
-            options: QueueOptions::configured(),
-            retry: queen_model::RetryOptions::default(),
+            options: QueueOptions::default(),
             pauses: crate::Pauses::default(),
             created: Micros(0),
             retained_bytes: 0,

@@ -1,14 +1,15 @@
-//! Retry options of queues and retry state of cursors: apply, stored form, and the index of stuck cursors.
+//! The extended options of queues and the retry state of cursors: apply, stored form, and the index
+//! of stuck cursors.
 //!
 //! Both are stored at the end of their row, and only when they differ from the default. Other rows keep the bytes that the first
 //! release wrote.
 
-use queen_model::{DeliveryEffect, RetryOptions, RetryState};
+use queen_model::{DeliveryEffect, QueueOptions, RetryState};
 use queen_record::ids::{Micros, Offset, PartitionId};
 
 use crate::cursor::{Cursor, GroupNumber};
 use crate::cut::RowKey;
-use crate::describe::{Field, number, text};
+use crate::describe::{Field, describe_options, number, text};
 use crate::partition::QueueNumber;
 use crate::queue::{Group, Queue};
 use crate::rows::{PutRow, RowError, TakeRow};
@@ -33,7 +34,8 @@ impl State {
             DeliveryEffect::QueueRetry { tenant, queue, options } => {
                 let number = self.queue(*tenant, queue).ok_or("the queue does not exist")?.number;
                 self.touch(&RowKey::Queue(number));
-                self.queue_mut(number).ok_or("the queue does not exist")?.retry = *options;
+                let queue = self.queue_mut(number).ok_or("the queue does not exist")?;
+                queue.options = queue.options.clone().with_extended_of(options);
                 Ok(())
             }
             DeliveryEffect::CursorRetry { id, group, state } => self
@@ -87,11 +89,15 @@ impl State {
 }
 
 /// With `is_followed`, all options are written, because the row continues after them.
-pub(crate) fn put_options(options: RetryOptions, is_followed: bool, row: &mut Vec<u8>) {
-    if is_followed || options != RetryOptions::default() {
+pub(crate) fn put_options(options: &QueueOptions, is_followed: bool, row: &mut Vec<u8>) {
+    if is_followed || options.extended() != QueueOptions::default() {
         row.push(options.is_delay_explicit.into());
-        for value in [options.backoff, options.delay_max_ms, options.jitter, options.max_deliveries]
-        {
+        for value in [
+            options.retry_backoff,
+            options.retry_delay_max_ms,
+            options.retry_jitter,
+            options.max_deliveries,
+        ] {
             row.put_number(value.into());
         }
     }
@@ -100,13 +106,16 @@ pub(crate) fn put_options(options: RetryOptions, is_followed: bool, row: &mut Ve
     }
 }
 
-pub(crate) fn take_options(take: &mut TakeRow<'_>) -> Result<RetryOptions, RowError> {
-    let mut options = RetryOptions::default();
+/// Adds what [`put_options`] wrote to the basic options.
+pub(crate) fn take_options(
+    mut options: QueueOptions,
+    take: &mut TakeRow<'_>,
+) -> Result<QueueOptions, RowError> {
     if !take.is_empty() {
         options.is_delay_explicit = take.byte()? != 0;
-        options.backoff = take.narrow("retryBackoff")?;
-        options.delay_max_ms = take.narrow("retryDelayMax")?;
-        options.jitter = take.narrow("retryJitter")?;
+        options.retry_backoff = take.narrow("retryBackoff")?;
+        options.retry_delay_max_ms = take.narrow("retryDelayMax")?;
+        options.retry_jitter = take.narrow("retryJitter")?;
         options.max_deliveries = take.narrow("maxDeliveries")?;
     }
     if take.is_empty() {
@@ -144,7 +153,7 @@ pub(crate) fn take_state(take: &mut TakeRow<'_>) -> Result<Option<Box<RetryState
 pub fn describe_delivery(effect: &DeliveryEffect) -> Vec<Field> {
     match effect {
         DeliveryEffect::QueueRetry { tenant, queue, options } => {
-            vec![("tenant", text(tenant)), ("queue", text(queue)), field(options)]
+            vec![("tenant", text(tenant)), ("queue", text(queue)), describe_options(options, true)]
         }
         DeliveryEffect::CursorRetry { id, group, state } => {
             vec![("partition", number(id.0)), ("group", text(group)), field(state)]
@@ -160,6 +169,6 @@ pub fn describe_delivery(effect: &DeliveryEffect) -> Vec<Field> {
     }
 }
 
-pub(crate) fn field(value: &impl std::fmt::Debug) -> Field {
+pub(crate) fn field(value: &RetryState) -> Field {
     ("retry", text(format_args!("{value:?}")))
 }

@@ -269,19 +269,19 @@ pub(crate) fn queue_row(queue: &Queue) -> Vec<u8> {
     row.push(u8::from(queue.deleted));
     encode_options(&queue.options, &mut row);
     // Each part is written if it or a later one has anything to say.
-    let consumed_s = queue.retry.cleanup.consumed_retention_seconds;
-    let switches = [queue.retry.timeline, queue.retry.declared_groups_only];
-    let has_switches = switches.contains(&true) || queue.retry.unordered_spread;
+    let consumed_s = queue.options.cleanup.consumed_retention_seconds;
+    let switches = [queue.options.timeline, queue.options.declared_groups_only];
+    let has_switches = switches.contains(&true) || queue.options.unordered_spread;
     let has_consumed = has_switches || consumed_s != 0;
     let has_prefixes = has_consumed || queue.pauses.has_prefixes();
-    let has_cleanup = has_prefixes || queue.retry.cleanup != queen_model::CleanupOptions::DEFAULT;
+    let has_cleanup = has_prefixes || queue.options.cleanup != queen_model::CleanupOptions::DEFAULT;
     let has_pauses = has_cleanup || !queue.pauses.is_empty();
-    crate::retry::put_options(queue.retry, has_pauses, &mut row);
+    crate::retry::put_options(&queue.options, has_pauses, &mut row);
     if has_pauses {
         queue.pauses.put(false, &mut row);
     }
     if has_cleanup {
-        crate::compaction::put_options(queue.retry.cleanup, &mut row);
+        crate::compaction::put_options(queue.options.cleanup, &mut row);
     }
     if has_prefixes {
         queue.pauses.put(true, &mut row);
@@ -292,7 +292,7 @@ pub(crate) fn queue_row(queue: &Queue) -> Vec<u8> {
     if has_switches {
         row.extend(switches.map(u8::from));
     }
-    row.extend(queue.retry.unordered_spread.then_some(1));
+    row.extend(queue.options.unordered_spread.then_some(1));
     row
 }
 
@@ -305,20 +305,20 @@ pub(crate) fn queue_from_row(number: NonZeroU32, row: &[u8]) -> Result<Queue, Ro
     queue.next_group = take.nonzero("next group")?.get();
     queue.deleted = take.byte()? != 0;
     let (options, used) = options_from_bytes(take.0)?;
-    queue.options = options;
     take.bytes(used)?;
-    queue.retry = crate::retry::take_options(&mut take)?;
+    queue.options = crate::retry::take_options(options, &mut take)?;
     queue.pauses.take(false, &mut take)?;
-    queue.retry.cleanup = crate::compaction::take_options(&mut take)?;
+    queue.options.cleanup = crate::compaction::take_options(&mut take)?;
     queue.pauses.take(true, &mut take)?;
     if !take.is_empty() {
-        queue.retry.cleanup.consumed_retention_seconds = take.narrow("consumedRetentionSeconds")?;
+        queue.options.cleanup.consumed_retention_seconds =
+            take.narrow("consumedRetentionSeconds")?;
     }
     if !take.is_empty() {
-        queue.retry.timeline = take.byte()? != 0;
-        queue.retry.declared_groups_only = take.byte()? != 0;
+        queue.options.timeline = take.byte()? != 0;
+        queue.options.declared_groups_only = take.byte()? != 0;
     }
-    queue.retry.unordered_spread = !take.is_empty() && take.byte()? != 0;
+    queue.options.unordered_spread = !take.is_empty() && take.byte()? != 0;
     take.end()?;
     Ok(queue)
 }

@@ -218,7 +218,7 @@ impl<'s> GroupLog<'s> {
         if first < terms.removing || self.selection.is_some_and(|it| it.result(first).is_none()) {
             return Next::Undecided;
         }
-        let is_last = (1..=progress.attempts.1).contains(&queue.retry.max_deliveries);
+        let is_last = (1..=progress.attempts.1).contains(&queue.options.max_deliveries);
         if is_last && progress.retry.final_delivery >= Some(first) {
             return Next::Exhausted;
         }

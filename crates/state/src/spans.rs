@@ -148,7 +148,7 @@ impl State {
     #[inline]
     pub fn is_unordered(&self, group: &str, row: &Partition) -> bool {
         self.queue_by_number(row.queue).is_some_and(|queue| {
-            queue.retry.unordered_spread
+            queue.options.unordered_spread
                 && spread_prefix(self.partition_name(row)).is_some()
                 && !queue.group(group).is_some_and(Group::conflates)
         })

@@ -2,7 +2,7 @@
 
 use queen_model::{
     OptionChanges, OptionKind, OptionValue, Partitions, Patch, QUEUE_OPTIONS, QueueOption,
-    StoredOptions,
+    QueueOptions,
 };
 use queen_record::ids::{Micros, Uuid};
 use serde::{Deserialize, Serialize};
@@ -80,12 +80,12 @@ impl Header {
     pub fn new(
         (id, now): (Uuid, Micros),
         (queue, partitions): (&str, &Partitions),
-        options: &StoredOptions,
+        options: &QueueOptions,
     ) -> Self {
         let (partition, prefix) = partitions.fields();
         // A node's default retention does not apply to imports, and earlier releases refuse it.
         let mut options = options.clone();
-        options.retry.cleanup.consumed_retention_seconds = 0;
+        options.cleanup.consumed_retention_seconds = 0;
         Self {
             kind: Kind::Export,
             version: VERSION,
@@ -132,8 +132,8 @@ impl Header {
 }
 
 /// The preset, and the options that differ from its defaults, as the API writes them.
-pub fn options_to_json(options: &StoredOptions) -> Map<String, Value> {
-    let defaults = options.retry.preset.defaults();
+pub fn options_to_json(options: &QueueOptions) -> Map<String, Value> {
+    let defaults = options.preset.defaults();
     let is_own =
         |it: &&QueueOption| it.name == "preset" || it.value(options) != it.value(&defaults);
     let field = |it: &QueueOption| (it.name.to_owned(), option_to_json(it, options));
@@ -156,7 +156,7 @@ pub fn options_from_json(options: &Map<String, Value>) -> Result<OptionChanges, 
 }
 
 /// One of the options, as the API writes it.
-pub fn option_to_json(option: &QueueOption, options: &StoredOptions) -> Value {
+pub fn option_to_json(option: &QueueOption, options: &QueueOptions) -> Value {
     match option.value(options) {
         OptionValue::Boolean(value) => value.into(),
         OptionValue::Text(text) => text.into(),
@@ -179,14 +179,13 @@ fn from_json(option: &QueueOption, value: &Value) -> Option<OptionValue> {
 
 #[cfg(test)]
 mod tests {
-    use queen_model::{KINDS_VERSION, Preset, QueueOptions, RetryOptions};
+    use queen_model::Preset;
 
     use super::*;
 
     #[test]
     fn each_option_is_read_back() {
-        let implicit =
-            StoredOptions::new(QueueOptions::implicit("shop.orders"), RetryOptions::default());
+        let implicit = QueueOptions::implicit("shop.orders");
         let mut all = vec![implicit, Preset::Recommended.defaults()];
         for option in QUEUE_OPTIONS {
             let values =
@@ -194,12 +193,12 @@ mod tests {
             for value in values {
                 let mut changes = OptionChanges::default();
                 if changes.set(option, Patch::Set(value)).is_ok() {
-                    all.extend(changes.apply(&StoredOptions::default(), false, KINDS_VERSION));
+                    all.extend(changes.apply(&QueueOptions::default(), false));
                 }
             }
         }
         assert!(all.len() > QUEUE_OPTIONS.len());
-        let values = |options: &StoredOptions| {
+        let values = |options: &QueueOptions| {
             QUEUE_OPTIONS.iter().map(|it| it.value(options)).collect::<Vec<_>>()
         };
         for mut options in all {
@@ -210,12 +209,8 @@ mod tests {
             ))
             .unwrap();
             let header: Header = serde_json::from_str(&line).unwrap();
-            let read = header
-                .options()
-                .unwrap()
-                .apply(&StoredOptions::default(), true, KINDS_VERSION)
-                .unwrap();
-            options.retry.cleanup.consumed_retention_seconds = 0;
+            let read = header.options().unwrap().apply(&QueueOptions::default(), true).unwrap();
+            options.cleanup.consumed_retention_seconds = 0;
             assert_eq!(values(&read), values(&options), "{line}");
         }
     }

@@ -35,7 +35,7 @@ pub fn cursor_status(views: &Views, name: &CursorName) -> Option<CursorStatus> {
     status.failing = failing.filter_map(|it| it.log.blocker(&it.progress, conflates)).collect();
     let could_be_unordered = parts.is_ordered()
         && spread_prefix(&name.partition).is_some()
-        && !(conflates || queue.retry.cleanup.compaction);
+        && !(conflates || queue.options.cleanup.compaction);
     status.blocks_spread = could_be_unordered
         && part.blocked_from(now).is_some_and(|from| log.first(from) < log.end());
     status.failure = progress.failure(first).cloned();
@@ -110,7 +110,7 @@ pub fn is_suspect(
         let progress =
             state.group_log(group, (id, partition)).progress(Some(cursor), cursor.committed);
         let counted = attempt.saturating_sub(progress.retry.delays_of(offset));
-        Some((progress.expired_leases(offset, now), counted, queue.retry.max_deliveries))
+        Some((progress.expired_leases(offset, now), counted, queue.options.max_deliveries))
     };
     attempt > 1
         && expired_leases().is_some_and(|(expired, counted, max)| {

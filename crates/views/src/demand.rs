@@ -333,8 +333,9 @@ pub fn demand(
     let (mut demand, state) = (sum.finish(&numbers), views.state.read());
     demand.is_new_group =
         target.queue(&state).and_then(|it| it.group(name)).is_none_or(|it| !it.is_consumer());
-    demand.is_recommended =
-        target.queue(&state).is_some_and(|it| it.retry.preset == queen_model::Preset::Recommended);
+    demand.is_recommended = target
+        .queue(&state)
+        .is_some_and(|it| it.options.preset == queen_model::Preset::Recommended);
     Ok(Some(demand))
 }
 

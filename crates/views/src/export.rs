@@ -6,7 +6,7 @@ mod letters;
 use std::collections::{BTreeMap, VecDeque};
 
 use queen_api::{CallError, ExportPage, Selection};
-use queen_model::{MessageMetadata, Refusal, StoredOptions};
+use queen_model::{MessageMetadata, Refusal};
 use queen_record::ids::{LogId, Micros, Offset, PartitionId, Uuid};
 use queen_state::{Queue, State};
 use queen_transfer::{End, Group, Header, Item, Kind};
@@ -159,7 +159,7 @@ fn not_json(error: &serde_json::Error) -> CallError {
 }
 
 fn header(queue: &Queue, selection: &Selection, stamp: (Uuid, Micros)) -> Header {
-    let options = StoredOptions::new(queue.options.clone(), queue.retry);
+    let options = queue.options.clone();
     let mut header = Header::new(stamp, (&queue.name, &selection.partitions), &options);
     header.groups.extend(queue.groups().filter(|group| group.subscription.is_some()).map(
         |group| {

@@ -374,7 +374,7 @@ mod tests {
         queue.extend([1, b'q']);
         queue.extend([2; 16]);
         queue.extend([signed(7), 1, 0]);
-        queen_model::encode_options(&queen_model::QueueOptions::configured(), &mut queue);
+        queen_model::encode_options(&queen_model::QueueOptions::default(), &mut queue);
         let mut row = vec![1, 1];
         row.extend([3; 16]);
         row.extend([1, b'p', signed(last_offset), signed(20), signed(50), signed(0)]);

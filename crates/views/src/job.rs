@@ -209,7 +209,7 @@ impl<'a> Step<'a> {
                 queue: target.name.to_string(),
                 partition: at.name().to_owned(),
                 partition_uuid: Some(at.row.uuid),
-                records_events: at.queue.retry.timeline,
+                records_events: at.queue.options.timeline,
                 retry_limit: u32::try_from(at.queue.options.retry_limit).unwrap_or(0),
                 ..JobMatch::default()
             },

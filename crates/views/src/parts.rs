@@ -101,7 +101,7 @@ impl<'s> CursorParts<'s> {
         let log = state.group_log(group, (id, row));
         let cursor = number.and_then(|number| state.cursor(id, number));
         let spans = number.and_then(|number| state.spans(id, number));
-        let is_unordered = queue.retry.unordered_spread && state.is_unordered(group, row);
+        let is_unordered = queue.options.unordered_spread && state.is_unordered(group, row);
         let mut progress = log.progress(cursor, done);
         progress.wanted = spans.map_or(progress.wanted, Spans::frontier);
         let mut head = CursorPart {

@@ -57,12 +57,13 @@ pub fn new_groups(views: &Views, request: &PopRequest) -> Vec<NewGroup> {
     let (pop, state) = (request, views.state.read());
     let new_on = |queue: &Queue, partition: Option<&str>| {
         if queue.group(&pop.group).is_some_and(Group::is_consumer)
-            || queue.retry.declared_groups_only
+            || queue.options.declared_groups_only
             || queue.groups().all(|other| other.cursor_count == 0)
         {
             return None;
         }
-        let is_preset_start = request.is_default_start && queue.retry.preset == Preset::Recommended;
+        let is_preset_start =
+            request.is_default_start && queue.options.preset == Preset::Recommended;
         let start = match pop.subscribe {
             _ if is_preset_start || pop.group == QUEUE_MODE => None,
             Subscribe::All => None,

@@ -265,7 +265,7 @@ fn add_partition(backlogs: Backlogs<'_>, now: Micros, holders: &mut BTreeMap<Hel
     ];
     let age_limit = ages.into_iter().filter(|seconds| *seconds > 0).min();
     let completed_s = options.completed_retention_seconds;
-    let default_s = queue.retry.cleanup.consumed_retention_seconds;
+    let default_s = queue.options.cleanup.consumed_retention_seconds;
     let hold = (default_s > 0).then(|| DefaultHold::of(state, (queue, id), options, now)).flatten();
     let holder = match slowest {
         _ if options.retention_enabled && !options.retention_sink_hold.is_empty() => {
@@ -276,8 +276,8 @@ fn add_partition(backlogs: Backlogs<'_>, now: Micros, holders: &mut BTreeMap<Hel
         }
         _ if let Some(DefaultHold::KafkaGroup(group)) = &hold => HeldBy::KafkaGroup(group.clone()),
         Some(_) if default_s > 0 && hold.is_none() => HeldBy::DefaultRetention(default_s),
-        _ if queue.retry.cleanup.retention_bytes > 0 => {
-            HeldBy::SizeLimit(queue.retry.cleanup.retention_bytes)
+        _ if queue.options.cleanup.retention_bytes > 0 => {
+            HeldBy::SizeLimit(queue.options.cleanup.retention_bytes)
         }
         _ if age_limit.is_some() && state.is_expiry_suspended(queue) => HeldBy::SuspendedExpiry,
         _ if let Some(seconds) = age_limit => HeldBy::Retention(seconds),

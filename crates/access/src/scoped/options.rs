@@ -21,12 +21,18 @@ impl<A: Api> Scoped<'_, A> {
             && self.api.queue_options(tenant, queue).is_some_and(|it| it.encryption_enabled)
     }
 
+    /// Whether the queue has `unorderedSpread`. False without a grant for some part of it.
+    pub fn has_unordered_spread(self, tenant: Tenant, queue: &str) -> bool {
+        self.uses(queue)
+            && self.api.queue_options(tenant, queue).is_some_and(|it| it.unordered_spread)
+    }
+
     /// Whether the partition's queue refuses an unknown ack status. False without a grant for some part of it.
     pub fn refuses_unknown_status(self, tenant: Tenant, partition: PartitionId) -> bool {
         let names = self.api.partition_names(tenant, partition);
         let queue = names.map(|(queue, _)| queue).filter(|queue| self.uses(queue));
-        let policy = queue.and_then(|queue| self.api.retry_policy(tenant, &queue));
-        policy.is_some_and(|policy| policy.options.preset == Preset::Recommended)
+        let options = queue.and_then(|queue| self.api.queue_options(tenant, &queue));
+        options.is_some_and(|options| options.preset == Preset::Recommended)
     }
 
     /// The partition's queue, if it retries at once because nobody has chosen a delay. `None`
@@ -45,7 +51,7 @@ impl<A: Api> Scoped<'_, A> {
         let stored = self.api.queue_definition(tenant, queue)?;
         let seconds = match stored.options.completed_retention_seconds {
             own @ 1.. if stored.options.retention_enabled => own,
-            _ => stored.retry.cleanup.consumed_retention_seconds,
+            _ => stored.options.cleanup.consumed_retention_seconds,
         };
         (seconds > 0 && !self.api.is_consumer(tenant, queue, group)).then_some(seconds)
     }

@@ -86,7 +86,7 @@ impl<A: Api> Scoped<'_, A> {
         if stored.is_none() {
             ops.push(op(KvAction::Delete { key: segments_key(queue), expect: None }, false));
             // A Kafka consumer may read without a group, so a topic has no default retention.
-            if definition.is_some_and(|it| it.retry.cleanup.consumed_retention_seconds > 0) {
+            if definition.is_some_and(|it| it.options.cleanup.consumed_retention_seconds > 0) {
                 let keep = OptionChanges::default().consumed_retention_seconds(0);
                 let change = QueueChange::new(tenant, queue.to_owned(), keep);
                 self.api.configure_queue(change, deadline).await?;

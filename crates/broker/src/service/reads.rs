@@ -348,7 +348,6 @@ impl Reads for Broker {
             id: queue.id,
             created: queue.created,
             options: queue.options.clone(),
-            retry: queue.retry,
         })
     }
 

@@ -33,9 +33,7 @@ impl Broker {
     pub(super) fn policy_of(&self, tenant: Tenant, queue: &str) -> Option<RetryPolicy> {
         let default = self.shared.defaults.lock().retry_delay_ms;
         let state = self.shared.data.state.read();
-        state
-            .queue(tenant, queue)
-            .map(|queue| RetryPolicy::new(&queue.options, queue.retry, default))
+        state.queue(tenant, queue).map(|queue| RetryPolicy::new(&queue.options, default))
     }
 
     pub(super) fn list_stuck(&self, tenant: Option<Tenant>, limit: usize) -> StuckPartitions {

@@ -286,7 +286,7 @@ fn jobs_preset() -> QueueChange {
 fn the_preset_jobs_stores_its_options_and_limits_in_one_entry() {
     let mut member = Member::new();
     member.run(Command::ConfigureQueue(jobs_preset(), channel().0));
-    assert!(member.state.queue(T, "q").unwrap().retry.unordered_spread);
+    assert!(member.state.queue(T, "q").unwrap().options.unordered_spread);
     assert_eq!(member.limits().unwrap(), jobs_preset().changes.preset_limits().unwrap());
 }
 
@@ -299,7 +299,7 @@ fn the_preset_jobs_keeps_limits_that_are_in_flight() {
     for entry in &entries {
         member.apply(entry, true);
     }
-    assert!(member.state.queue(T, "q").unwrap().retry.unordered_spread);
+    assert!(member.state.queue(T, "q").unwrap().options.unordered_spread);
     assert_eq!(member.limits(), Some(named(1)));
 }
 
@@ -314,6 +314,6 @@ fn the_preset_jobs_changes_nothing_if_the_queue_has_no_room_for_its_limits() {
     member.run(Command::ConfigureQueue(jobs_preset(), reply));
     let error = response.try_recv().unwrap().unwrap_err();
     assert!(error.to_string().contains("256 sets of limits"), "{error}");
-    assert!(!member.state.queue(T, "q").unwrap().retry.unordered_spread);
+    assert!(!member.state.queue(T, "q").unwrap().options.unordered_spread);
     assert_eq!(member.limits(), None);
 }

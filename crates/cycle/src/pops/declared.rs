@@ -17,7 +17,7 @@ pub(super) fn check(
     request: &PopRequest,
     queue: &str,
 ) -> Result<(), Refusal> {
-    if !cx.overlay.retry_options(state, request.tenant, queue).declared_groups_only {
+    if !cx.overlay.options(state, request.tenant, queue).is_some_and(|it| it.declared_groups_only) {
         return Ok(());
     }
     check_names(queue, &request.group)?;

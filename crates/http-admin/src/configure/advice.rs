@@ -2,15 +2,15 @@
 
 use queen_api::StoredLimits;
 use queen_http_core::warning::quoted;
-use queen_model::{DeliveryLimits, QueueOptions, RetryOptions, RetryPolicy};
+use queen_model::{DeliveryLimits, QueueOptions, RetryPolicy};
 
 pub(super) const BEYOND_DELIVERIES: &str =
     "is never reached, because maxDeliveries ends the retries first: set maxDeliveries above it";
 
 /// Whether `maxDeliveries` cuts short a `retryLimit` that somebody has chosen.
-pub(super) fn exceeds_deliveries(options: &QueueOptions, retry: RetryOptions) -> bool {
-    (1..=i64::from(options.retry_limit)).contains(&retry.max_deliveries.into())
-        && options.retry_limit != retry.preset.defaults().base.retry_limit
+pub(super) fn exceeds_deliveries(options: &QueueOptions) -> bool {
+    (1..=i64::from(options.retry_limit)).contains(&options.max_deliveries.into())
+        && options.retry_limit != options.preset.defaults().retry_limit
 }
 
 /// A warning for the queue's limits and one for those of its groups, if they differ from a preset's.
@@ -47,28 +47,27 @@ pub(crate) fn problems(
     const NO_DELAY: &str = "has no effect while retries are immediate: set retryDelay";
     const OTHER_SWITCH: &str =
         "has no effect unless deadLetterQueue and dlqAfterMaxRetries are both false";
-    let (retry, plain) =
-        (policy.map(|policy| policy.options).unwrap_or_default(), RetryOptions::default());
+    let plain = QueueOptions::default();
     let is_immediate = policy.is_some_and(|policy| policy.delay_ms == 0);
     let retains = options.retention_enabled;
     let has_age = options.retention_seconds > 0 || options.completed_retention_seconds > 0;
     let keeps_letters = options.files_dead_letters();
-    let holds = retry.on_retries_exhausted == queen_model::OnRetriesExhausted::Hold;
+    let holds = options.on_retries_exhausted == queen_model::OnRetriesExhausted::Hold;
     let removes_unconsumed = retains && options.retention_seconds > 0
         || options.max_wait_time_seconds > 0
-        || retry.cleanup.retention_bytes > 0;
-    let (cleanup, compacts) = (retry.cleanup, retry.cleanup.compaction);
-    let caps_first_delay =
-        retry.delay_max_ms > 0 && i64::from(retry.delay_max_ms) < options.retry_delay.into();
+        || options.cleanup.retention_bytes > 0;
+    let (cleanup, compacts) = (options.cleanup, options.cleanup.compaction);
+    let caps_first_delay = options.retry_delay_max_ms > 0
+        && i64::from(options.retry_delay_max_ms) < options.retry_delay.into();
     #[rustfmt::skip]
     let rules = [
-        ("ttl", ![0, QueueOptions::configured().ttl].contains(&options.ttl), "has no effect: to delete old messages, set retentionSeconds and retentionEnabled"),
+        ("ttl", ![0, plain.ttl].contains(&options.ttl), "has no effect: to delete old messages, set retentionSeconds and retentionEnabled"),
         ("maxSize", options.max_queue_size != 0, "has no effect: the size of a queue is not limited"),
         ("priority", options.priority != 0, "has no effect: queues are served round-robin"),
         ("minPopWaitTime", options.min_pop_wait_time != 0, "has no effect: to collect larger batches, set windowBuffer"),
         ("leaseTime", options.lease_time < 1, "is below 1 and is treated as 1 second"),
         ("retryLimit", options.retry_limit < 0, "is negative and is treated as 0: a failed message is not retried"),
-        ("retryLimit", exceeds_deliveries(options, retry), BEYOND_DELIVERIES),
+        ("retryLimit", exceeds_deliveries(options), BEYOND_DELIVERIES),
         ("retryDelay", options.retry_delay < 0, NEGATIVE),
         ("delayedProcessing", options.delayed_processing < 0, NEGATIVE),
         ("windowBuffer", options.window_buffer < 0, NEGATIVE),
@@ -86,9 +85,9 @@ pub(crate) fn problems(
         ("deadLetterQueue", !options.dead_letter_queue && keeps_letters, OTHER_SWITCH),
         ("dlqAfterMaxRetries", !options.dlq_after_max_retries && keeps_letters, OTHER_SWITCH),
         ("onRetriesExhausted", holds && removes_unconsumed, "does not stop retention from deleting a held message, after which its partition continues"),
-        ("retryBackoff", retry.backoff != plain.backoff && is_immediate, NO_DELAY),
-        ("retryJitter", retry.jitter != 0 && is_immediate, NO_DELAY),
-        ("retryDelayMax", retry.delay_max_ms != 0 && is_immediate, NO_DELAY),
+        ("retryBackoff", options.retry_backoff != plain.retry_backoff && is_immediate, NO_DELAY),
+        ("retryJitter", options.retry_jitter != 0 && is_immediate, NO_DELAY),
+        ("retryDelayMax", options.retry_delay_max_ms != 0 && is_immediate, NO_DELAY),
         ("retryDelayMax", caps_first_delay && !is_immediate, "is below retryDelay and shortens it: both are in milliseconds"),
     ];
     rules.into_iter().filter(|(_, applies, _)| *applies).map(|(name, _, problem)| (name, problem))

@@ -17,7 +17,7 @@ use queen_api::{
     StoredMessage, StuckPartitions, TimerChange, TimerResult, Trace, Transaction,
     TransactionAnswer, WriteHold,
 };
-use queen_model::{KINDS_VERSION, RetryPolicy, StoredOptions};
+use queen_model::{QueueOptions, RetryPolicy};
 use queen_record::ids::{Micros, Offset, Tenant, Uuid};
 use tokio::sync::{mpsc, oneshot};
 
@@ -127,7 +127,7 @@ pub(crate) struct Fake {
     pub(crate) key_ends: Mutex<VecDeque<Result<KvOutcome, CallError>>>,
     pub(crate) configured: Mutex<Vec<QueueChange>>,
     /// The options of the queue that was configured last.
-    options: Mutex<StoredOptions>,
+    pub(crate) options: Mutex<QueueOptions>,
     pub(crate) deleted: Mutex<Vec<String>>,
     pub(crate) groups: Mutex<Vec<(String, Option<String>, bool)>>,
     pub(crate) reads: FakeReads,
@@ -401,14 +401,14 @@ impl Api for Fake {
 
     async fn configure_queue(&self, request: QueueChange, _: Duration) -> Called<Configured> {
         let mut options = self.options.lock().unwrap();
-        *options = request.changes.apply(&options, request.replace, KINDS_VERSION)?;
+        *options = request.changes.apply(&options, request.replace)?;
         self.configured.lock().unwrap().push(request);
-        Ok(Configured { queue_id: ID, options: options.base.clone() })
+        Ok(Configured { queue_id: ID, options: options.clone() })
     }
 
     fn retry_policy(&self, _: Tenant, _: &str) -> Option<RetryPolicy> {
         let options = self.options.lock().unwrap();
-        Some(RetryPolicy::new(&options.base, options.retry, 0))
+        Some(RetryPolicy::new(&options, 0))
     }
 
     async fn delete_queue(&self, _: Tenant, queue: String, _: Duration) -> Called<bool> {

@@ -103,6 +103,10 @@ impl Reads for Fake {
         Ok(queues)
     }
 
+    fn queue_options(&self, _: Tenant, _: &str) -> Option<QueueOptions> {
+        Some(self.options.lock().unwrap().clone())
+    }
+
     async fn liveness(&self, _: Tenant) -> Called<Vec<QueueLiveness>> {
         Ok(self.reads.liveness.lock().unwrap().clone())
     }
@@ -290,7 +294,6 @@ impl Reads for Fake {
         [async] locate_letter(Tenant, LetterRef) -> Called<Option<LetterOrigin>> = Ok(None);
         [] partition_names(Tenant, PartitionId) -> Option<(String, String)> = None;
         [] is_consumer(Tenant, &str, &str) -> bool = true;
-        [] queue_options(Tenant, &str) -> Option<QueueOptions> = None;
         [] queue_definition(Tenant, &str) -> Option<queen_api::QueueDefinition> = None;
         [] queue_names(Tenant, &std::collections::BTreeSet<queen_record::ids::Uuid>)
             -> std::collections::BTreeMap<queen_record::ids::Uuid, String> = std::collections::BTreeMap::new();

@@ -143,7 +143,7 @@ async fn a_message_with_its_groups() {
         partition_uuid: ID,
         partition: "p".into(),
         queue: "q".into(),
-        options: QueueOptions::configured(),
+        options: QueueOptions::default(),
         error: None,
         retries: 0,
         groups: vec![group],

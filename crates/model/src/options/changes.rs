@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use super::choices::JOBS;
 use super::table::RETENTION;
-use super::{OptionRange, OptionValue, Preset, QUEUE_OPTIONS, QueueOption, StoredOptions};
-use crate::{DeliveryLimits, Feature, Features, RETRY_DELAY_DEFAULT_MS, Refusal, Share};
+use super::{OptionRange, OptionValue, Preset, QUEUE_OPTIONS, QueueOption, QueueOptions};
+use crate::{DeliveryLimits, RETRY_DELAY_DEFAULT_MS, Refusal, Share};
 
 /// What a `configure` call says about one option.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -75,7 +75,7 @@ impl OptionChanges {
         if let Patch::Set(value) = &patch {
             option.check(value)?;
             let is_shorthand = option.name == "preset" && *value == JOBS.to_owned().into();
-            let fits = (option.set)(&mut StoredOptions::default(), value.clone()).is_some();
+            let fits = (option.set)(&mut QueueOptions::default(), value.clone()).is_some();
             if !(fits || is_shorthand) {
                 let problem = format!("{} cannot hold the value {value:?}", option.name);
                 return Err(Refusal::BadRequest(problem));
@@ -86,7 +86,7 @@ impl OptionChanges {
     }
 
     /// A value must have the type of the option's field.
-    pub(crate) fn put(&mut self, name: &'static str, patch: Patch<impl Into<OptionValue>>) {
+    fn put(&mut self, name: &'static str, patch: Patch<impl Into<OptionValue>>) {
         match patch {
             Patch::Absent => self.values.remove(name),
             Patch::Reset => self.values.insert(name, None),
@@ -97,38 +97,18 @@ impl OptionChanges {
     /// The options of a queue after these changes. With `replace`, options that are not named go back to their defaults.
     ///
     /// # Errors
-    /// An option is out of range, or its change needs a newer cluster version.
-    pub fn apply(
-        &self,
-        stored: &StoredOptions,
-        replace: bool,
-        cluster_version: u32,
-    ) -> Result<StoredOptions, Refusal> {
-        if self.names_jobs() {
-            for feature in [Feature::UnorderedSpread, Feature::TimeShare] {
-                Features::of(cluster_version).require(feature, "the preset jobs")?;
-            }
-        }
-        let mut start = if replace { StoredOptions::default() } else { stored.clone() };
+    /// An option is out of range, or two options exclude each other.
+    pub fn apply(&self, stored: &QueueOptions, replace: bool) -> Result<QueueOptions, Refusal> {
+        let mut start = if replace { QueueOptions::default() } else { stored.clone() };
         // The node's default lasts until the queue has a retention of its own. Otherwise it would
         // delete what a client that does not know this option has asked to keep.
-        start.retry.cleanup.consumed_retention_seconds = if self.names_retention() {
-            0
-        } else {
-            stored.retry.cleanup.consumed_retention_seconds
-        };
-        let mut options = self.merge(start);
-        // Old clients send `retryDelay: 1000`, and must keep working during an upgrade.
-        options.retry.is_delay_explicit &= Features::of(cluster_version).has(Feature::Retries);
+        start.cleanup.consumed_retention_seconds =
+            if self.names_retention() { 0 } else { stored.cleanup.consumed_retention_seconds };
+        let options = self.merge(start);
         for option in QUEUE_OPTIONS {
             option.check_stored(&options)?;
-            if option.cluster_version > cluster_version
-                && option.value(&options) != option.value(stored)
-            {
-                return Err(needs_version(option.cluster_version));
-            }
         }
-        if options.retry.unordered_spread && options.retry.cleanup.compaction {
+        if options.unordered_spread && options.cleanup.compaction {
             let problem = if self.names_jobs() {
                 "the preset jobs sets unorderedSpread, which cannot be combined with compaction: \
                  use the preset recommended"
@@ -141,7 +121,7 @@ impl OptionChanges {
     }
 
     /// Applies the changes without checking the result.
-    pub(crate) fn merge(&self, mut options: StoredOptions) -> StoredOptions {
+    fn merge(&self, mut options: QueueOptions) -> QueueOptions {
         if self.names_jobs() {
             return self.with_jobs_expanded().merge(options);
         }
@@ -149,7 +129,7 @@ impl OptionChanges {
             let preset = preset.clone().and_then(|name| Preset::try_from(name).ok());
             options = options.with_preset(preset.unwrap_or_default());
         }
-        let defaults = options.retry.preset.defaults();
+        let defaults = options.preset.defaults();
         for option in QUEUE_OPTIONS {
             let Some(value) = self.values.get(option.name) else { continue };
             let mut value = value.clone().unwrap_or_else(|| (option.get)(&defaults));
@@ -162,29 +142,18 @@ impl OptionChanges {
             debug_assert!(fits, "the value of {} was checked when it was set", option.name);
         }
         if let Some(delay) = self.values.get("retryDelay") {
-            options.retry.is_delay_explicit = *delay == Some(RETRY_DELAY_DEFAULT_MS.into());
+            options.is_delay_explicit = *delay == Some(RETRY_DELAY_DEFAULT_MS.into());
         }
         options
     }
 }
 
-fn needs_version(version: u32) -> Refusal {
-    let options = QUEUE_OPTIONS.iter().filter(|option| option.cluster_version == version);
-    let names = options.map(|option| option.name).collect::<Vec<_>>().join(", ");
-    let subject = match names.rsplit_once(", ") {
-        Some((others, last)) => format!("{others} and {last} need"),
-        None => format!("{names} needs"),
-    };
-    Refusal::BadRequest(format!("{subject} cluster version {version}: upgrade every node first"))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::KINDS_VERSION;
 
-    fn applied(changes: &OptionChanges, stored: &StoredOptions) -> StoredOptions {
-        changes.apply(stored, false, KINDS_VERSION).unwrap()
+    fn applied(changes: &OptionChanges, stored: &QueueOptions) -> QueueOptions {
+        changes.apply(stored, false).unwrap()
     }
 
     fn reset(name: &str) -> OptionChanges {
@@ -196,33 +165,22 @@ mod tests {
     #[test]
     fn merge_keeps_replace_resets_and_null_restores() {
         let changes = OptionChanges::default().lease_time(30).retry_limit(9);
-        let stored = applied(&changes, &StoredOptions::default());
+        let stored = applied(&changes, &QueueOptions::default());
         for (replace, lease_time) in [(false, 30), (true, 300)] {
             let changes = reset("retryLimit").ttl(7).dedup_window_seconds(-4);
-            let base = changes.apply(&stored, replace, KINDS_VERSION).unwrap().base;
-            assert_eq!((base.lease_time, base.retry_limit, base.ttl), (lease_time, 3, 7));
-            assert_eq!(base.dedup_window_seconds, 0);
+            let options = changes.apply(&stored, replace).unwrap();
+            assert_eq!((options.lease_time, options.retry_limit, options.ttl), (lease_time, 3, 7));
+            assert_eq!(options.dedup_window_seconds, 0);
         }
     }
 
     #[test]
     fn the_default_retry_delay_is_explicit_until_it_is_reset() {
-        let plain = StoredOptions::default();
+        let plain = QueueOptions::default();
         let named = applied(&OptionChanges::default().retry_delay(1000), &plain);
-        assert!(named.retry.is_delay_explicit);
+        assert!(named.is_delay_explicit);
         assert_eq!(applied(&OptionChanges::default(), &named), named);
         assert_eq!(applied(&reset("retryDelay"), &named), plain);
-    }
-
-    #[test]
-    fn an_old_cluster_refuses_newer_options() {
-        let plain = StoredOptions::default();
-        let changes = OptionChanges::default().retry_delay(1000);
-        assert_eq!(changes.apply(&plain, false, 6), Ok(plain.clone()));
-        assert_eq!(
-            changes.max_deliveries(1).apply(&plain, false, 6).unwrap_err().to_string(),
-            "retryBackoff, retryDelayMax, retryJitter and maxDeliveries need cluster version 7: upgrade every node first"
-        );
     }
 
     fn with_jobs(mut changes: OptionChanges) -> OptionChanges {
@@ -233,7 +191,7 @@ mod tests {
 
     #[test]
     fn jobs_is_recommended_with_unordered_spread_unless_the_call_says_otherwise() {
-        let (plain, changes) = (StoredOptions::default(), OptionChanges::default);
+        let (plain, changes) = (QueueOptions::default(), OptionChanges::default);
         let recommended = || changes().preset(Preset::Recommended);
         let jobs = applied(&with_jobs(changes()), &plain);
         assert_eq!(jobs, applied(&recommended().unordered_spread(true), &plain));

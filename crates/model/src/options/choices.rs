@@ -1,6 +1,6 @@
 //! The options whose value is one of a few names.
 
-use super::{LEASE_TIME_DEFAULT, LEASE_TIME_IMPLICIT, OptionValue, QUEUE_OPTIONS, StoredOptions};
+use super::{LEASE_TIME_DEFAULT, LEASE_TIME_IMPLICIT, OptionValue, QUEUE_OPTIONS, QueueOptions};
 
 /// Declares an enum with its names in the API and its stored numbers, which are the positions. The first variant is the default.
 macro_rules! choice {
@@ -75,38 +75,37 @@ impl Preset {
     pub(super) const REQUEST_NAMES: &[&str] = &["none", "recommended", JOBS];
 
     /// The options of a queue that names only this preset.
-    pub fn defaults(self) -> StoredOptions {
-        let mut options = StoredOptions::default();
+    pub fn defaults(self) -> QueueOptions {
+        let mut options = QueueOptions::default();
         if self == Self::Recommended {
-            options.base.retry_limit = 10;
-            let retry = &mut options.retry;
-            (retry.backoff, retry.delay_max_ms, retry.jitter) = (2000, 300_000, 200);
-            (retry.max_deliveries, retry.preset) = (20, self);
+            options.preset = self;
+            options.retry_limit = 10;
+            options.retry_backoff = 2000;
+            options.retry_delay_max_ms = 300_000;
+            options.retry_jitter = 200;
+            options.max_deliveries = 20;
         }
         options
     }
 }
 
-impl StoredOptions {
+impl QueueOptions {
     /// Changes the preset. Options that have the old preset's default get the new one's, and the others keep their values.
     #[must_use]
     pub fn with_preset(mut self, preset: Preset) -> Self {
-        if preset == self.retry.preset {
+        if preset == self.preset {
             return self;
         }
-        let (old, new) = (self.retry.preset.defaults(), preset.defaults());
+        let (old, new) = (self.preset.defaults(), preset.defaults());
         for option in QUEUE_OPTIONS {
             if (option.get)(&self) == (option.get)(&old) {
                 (option.set)(&mut self, (option.get)(&new));
             }
         }
         // Only a queue that was created by its first use stores no hold period.
-        let is_implicit = self.base.retention_sink_hold_max_seconds == 0;
-        if preset == Preset::Recommended
-            && is_implicit
-            && self.base.lease_time == LEASE_TIME_IMPLICIT
-        {
-            self.base.lease_time = LEASE_TIME_DEFAULT;
+        let is_implicit = self.retention_sink_hold_max_seconds == 0;
+        if preset == Preset::Recommended && is_implicit && self.lease_time == LEASE_TIME_IMPLICIT {
+            self.lease_time = LEASE_TIME_DEFAULT;
         }
         self
     }
@@ -115,24 +114,24 @@ impl StoredOptions {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{KINDS_VERSION, OptionChanges, Patch, QueueOption, QueueOptions, RetryOptions};
+    use crate::{OptionChanges, Patch, QueueOption};
 
-    fn applied(changes: &OptionChanges, stored: &StoredOptions) -> StoredOptions {
-        changes.apply(stored, false, KINDS_VERSION).unwrap()
+    fn applied(changes: &OptionChanges, stored: &QueueOptions) -> QueueOptions {
+        changes.apply(stored, false).unwrap()
     }
 
     #[test]
     fn a_preset_changes_only_defaults() {
-        let (plain, changes) = (StoredOptions::default(), OptionChanges::default);
+        let (plain, changes) = (QueueOptions::default(), OptionChanges::default);
         let own = applied(&changes().retry_limit(5).lease_time(60), &plain);
         let on = applied(&changes().preset(Preset::Recommended).max_deliveries(0), &own);
-        assert_eq!((on.base.retry_limit, on.base.lease_time), (5, 60));
-        assert_eq!((on.retry.backoff, on.retry.max_deliveries), (2000, 0));
+        assert_eq!((on.retry_limit, on.lease_time), (5, 60));
+        assert_eq!((on.retry_backoff, on.max_deliveries), (2000, 0));
         assert_eq!(applied(&changes().preset(Preset::Recommended), &on), on);
         assert_eq!(applied(&changes().preset(Preset::None), &on), own);
         let mut reset = changes();
         reset.set(QueueOption::named("retryLimit").unwrap(), Patch::Reset).unwrap();
-        assert_eq!(applied(&reset, &on).base.retry_limit, 10);
+        assert_eq!(applied(&reset, &on).retry_limit, 10);
     }
 
     #[test]
@@ -142,7 +141,7 @@ mod tests {
 
     #[test]
     fn a_queue_from_a_first_use_gets_the_lease_time_of_a_configured_one() {
-        let implicit = StoredOptions::new(QueueOptions::implicit("q"), RetryOptions::default());
-        assert_eq!(implicit.with_preset(Preset::Recommended).base.lease_time, LEASE_TIME_DEFAULT);
+        let implicit = QueueOptions::implicit("q");
+        assert_eq!(implicit.with_preset(Preset::Recommended).lease_time, LEASE_TIME_DEFAULT);
     }
 }

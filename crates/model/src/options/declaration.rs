@@ -1,6 +1,6 @@
 //! What the table says about one queue option, and how a value is checked against it.
 
-use super::StoredOptions;
+use super::QueueOptions;
 use crate::Refusal;
 
 /// The declaration of a queue option.
@@ -24,12 +24,13 @@ pub struct QueueOption {
     pub range: OptionRange,
     /// Whether the default is a placeholder, so that the effective value depends on the queue or the node.
     pub is_unset_by_default: bool,
-    /// The cluster version that is needed to change it; 0 for any.
-    pub cluster_version: u32,
+    /// Whether it is one of the [extended](QueueOptions::extended) options. Responses that only
+    /// summarize a queue omit those.
+    pub is_extended: bool,
     pub(super) description: &'static str,
-    pub(super) get: fn(&StoredOptions) -> OptionValue,
+    pub(super) get: fn(&QueueOptions) -> OptionValue,
     /// `None` if the value does not fit the field.
-    pub(super) set: fn(&mut StoredOptions, OptionValue) -> Option<()>,
+    pub(super) set: fn(&mut QueueOptions, OptionValue) -> Option<()>,
 }
 
 /// The type of an option.
@@ -122,7 +123,7 @@ impl QueueOption {
         unit: None,
         range: OptionRange::Any,
         is_unset_by_default: false,
-        cluster_version: 0,
+        is_extended: false,
         description: "",
         get: |_| OptionValue::Boolean(false),
         set: |_, _| None,
@@ -150,11 +151,11 @@ impl QueueOption {
 
     /// The value in a queue that `configure` creates.
     pub fn default_value(&self) -> OptionValue {
-        (self.get)(&StoredOptions::default())
+        (self.get)(&QueueOptions::default())
     }
 
     /// The value in `options`. A queue that was created by its first use may store 0 for the default of a positive number.
-    pub fn value(&self, options: &StoredOptions) -> OptionValue {
+    pub fn value(&self, options: &QueueOptions) -> OptionValue {
         match ((self.get)(options), self.kind, self.range) {
             (OptionValue::Number(0), OptionKind::Integer, OptionRange::Between(1.., _)) => {
                 self.default_value()
@@ -199,7 +200,7 @@ impl QueueOption {
     }
 
     /// Refuses options in which this one is out of range.
-    pub(super) fn check_stored(&self, options: &StoredOptions) -> Result<(), Refusal> {
+    pub(super) fn check_stored(&self, options: &QueueOptions) -> Result<(), Refusal> {
         let value = self.value(options);
         self.check(&value).map_err(|refusal| match (self.kind, self.range, value) {
             (OptionKind::Integer, OptionRange::Between(min, max), OptionValue::Number(number)) => {

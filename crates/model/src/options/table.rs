@@ -8,9 +8,9 @@ use super::OptionRange::{Between, Clamped, Floor, Identifier, Label, OneOf};
 use super::OptionUnit::{Milliseconds, Seconds};
 use super::{
     LEASE_TIME_DEFAULT, OnRetriesExhausted, OptionChanges, OptionKind, Preset, QueueOption,
-    SINK_HOLD_MAX_SECONDS_DEFAULT, StoredOptions,
+    QueueOptions, SINK_HOLD_MAX_SECONDS_DEFAULT,
 };
-use crate::{CleanupOptions, DELIVERY_VERSION, EXTENSION_VERSION, Feature, RETRY_DELAY_DEFAULT_MS};
+use crate::{CleanupOptions, RETRY_DELAY_DEFAULT_MS};
 
 const DELIVERY: &str = "Delivery";
 pub(super) const RETENTION: &str = "Retention";
@@ -63,7 +63,7 @@ macro_rules! queue_options {
         #[expect(non_camel_case_types, reason = "named like the setters")]
         enum Row { $($setter),+ }
 
-        impl Default for StoredOptions {
+        impl Default for QueueOptions {
             fn default() -> Self {
                 let mut options = Self::ZERO;
                 $(options$(.$field)+ = $default;)+
@@ -86,181 +86,181 @@ queue_options! {
     /// dead letters to the failed group only, and refuses unknown ack words. `jobs` is stored as `recommended` with
     /// `unorderedSpread`, and gives a queue without limits the separator `/` and a share of time.
     /// If it is not set, the node's default applies.
-    preset: Text as Preset = Preset::None => retry.preset {
+    preset: Text as Preset = Preset::None => preset {
         name: "preset", title: "Preset", section: Some(DELIVERY),
-        flag: Some("preset"), range: OneOf(Preset::REQUEST_NAMES), cluster_version: EXTENSION_VERSION,
+        flag: Some("preset"), range: OneOf(Preset::REQUEST_NAMES), is_extended: true,
     }
     /// How long a consumer has to ack a message before it is redelivered. A queue that is created by its first use starts with
     /// one minute.
-    lease_time: Integer = LEASE_TIME_DEFAULT => base.lease_time {
+    lease_time: Integer = LEASE_TIME_DEFAULT => lease_time {
         name: "leaseTime", title: "Lease time", section: Some(DELIVERY),
         flag: Some("lease-time"), unit: Some(Seconds), range: Floor(1),
     }
     /// Retries of each message after `failed` acks. Its next failure exhausts the message.
-    retry_limit: Integer = 3 => base.retry_limit {
+    retry_limit: Integer = 3 => retry_limit {
         name: "retryLimit", title: "Retry limit", section: Some(DELIVERY),
         flag: Some("retry-limit"), range: Floor(0),
     }
     /// Delay before the first retry; 0 retries at once. If it is not set, the node's default applies.
-    retry_delay: Integer = RETRY_DELAY_DEFAULT_MS => base.retry_delay {
+    retry_delay: Integer = RETRY_DELAY_DEFAULT_MS => retry_delay {
         name: "retryDelay", title: "Retry delay", section: Some(DELIVERY),
         flag: Some("retry-delay"), unit: Some(Milliseconds), range: Floor(0), is_unset_by_default: true,
     }
     /// Multiplier for the delay of each further retry.
-    retry_backoff: Decimal = 1000 => retry.backoff {
+    retry_backoff: Decimal = 1000 => retry_backoff {
         name: "retryBackoff", title: "Backoff multiplier", section: Some(DELIVERY),
-        flag: Some("retry-backoff"), range: Between(1000, 100_000), cluster_version: DELIVERY_VERSION,
+        flag: Some("retry-backoff"), range: Between(1000, 100_000), is_extended: true,
     }
     /// Longest delay between retries; 0 means one hour, or the first delay if that is longer.
-    retry_delay_max: Unsigned = 0 => retry.delay_max_ms {
+    retry_delay_max: Unsigned = 0 => retry_delay_max_ms {
         name: "retryDelayMax", title: "Maximum retry delay", section: Some(DELIVERY),
-        flag: Some("retry-delay-max"), unit: Some(Milliseconds), cluster_version: DELIVERY_VERSION,
+        flag: Some("retry-delay-max"), unit: Some(Milliseconds), is_extended: true,
     }
     /// Each retry delay is shortened at random by up to this fraction.
-    retry_jitter: Decimal = 0 => retry.jitter {
+    retry_jitter: Decimal = 0 => retry_jitter {
         name: "retryJitter", title: "Jitter", section: Some(DELIVERY),
-        range: Between(0, 1000), cluster_version: DELIVERY_VERSION,
+        range: Between(0, 1000), is_extended: true,
     }
     /// Deliveries, including expired leases, before a message becomes a dead letter; 0 is no limit.
-    max_deliveries: Unsigned = 0 => retry.max_deliveries {
+    max_deliveries: Unsigned = 0 => max_deliveries {
         name: "maxDeliveries", title: "Delivery limit", section: Some(DELIVERY),
-        flag: Some("max-deliveries"), cluster_version: DELIVERY_VERSION,
+        flag: Some("max-deliveries"), is_extended: true,
     }
     /// What happens to a message that runs out of retries or deliveries. With `dlq` it becomes a dead letter, and later messages
     /// overtake it. With `hold` its partition stops for that group until it is unblocked.
-    on_retries_exhausted: Text as OnRetriesExhausted = OnRetriesExhausted::DeadLetter => retry.on_retries_exhausted {
+    on_retries_exhausted: Text as OnRetriesExhausted = OnRetriesExhausted::DeadLetter => on_retries_exhausted {
         name: "onRetriesExhausted", title: "After the last retry", section: Some(DELIVERY),
-        flag: Some("on-retries-exhausted"), range: OneOf(OnRetriesExhausted::NAMES), cluster_version: EXTENSION_VERSION,
+        flag: Some("on-retries-exhausted"), range: OneOf(OnRetriesExhausted::NAMES), is_extended: true,
     }
     /// Keep a message that runs out of retries as a dead letter. It is dropped if this option and the next are both off.
-    dead_letter_queue: Boolean = true => base.dead_letter_queue {
+    dead_letter_queue: Boolean = true => dead_letter_queue {
         name: "deadLetterQueue", title: "Dead-letter queue", section: Some(DELIVERY),
     }
     /// Has the same effect as the previous option.
-    dlq_after_max_retries: Boolean = true => base.dlq_after_max_retries {
+    dlq_after_max_retries: Boolean = true => dlq_after_max_retries {
         name: "dlqAfterMaxRetries", title: "Dead-letter after the last retry", section: Some(DELIVERY),
     }
     /// How long a `transactionId` is remembered for deduplication; 0 disables it.
-    dedup_window_seconds: Integer = 3600 => base.dedup_window_seconds {
+    dedup_window_seconds: Integer = 3600 => dedup_window_seconds {
         name: "dedupWindowSeconds", title: "Deduplication window", section: Some(DELIVERY),
         flag: Some("dedup-window"), unit: Some(Seconds), range: Clamped(0, i32::MAX as i64),
     }
     /// Delay between the push of a message and its first delivery.
-    delayed_processing: Integer = 0 => base.delayed_processing {
+    delayed_processing: Integer = 0 => delayed_processing {
         name: "delayedProcessing", title: "Delivery delay", section: Some(DELIVERY),
         flag: Some("delivery-delay"), unit: Some(Seconds), range: Floor(0),
     }
     /// How long a partition accumulates messages, counted from its oldest undelivered message.
-    window_buffer: Integer = 0 => base.window_buffer {
+    window_buffer: Integer = 0 => window_buffer {
         name: "windowBuffer", title: "Batching window", section: Some(DELIVERY),
         unit: Some(Seconds), range: Floor(0),
     }
     /// Record the failed attempts, expired leases, dead letters and replays of each job, and the
     /// completion that follows them. If it is not set, the node's default applies.
-    timeline: Boolean = false => retry.timeline {
+    timeline: Boolean = false => timeline {
         name: "timeline", title: "Record job timelines", section: Some(DELIVERY),
-        flag: Some("timeline"), cluster_version: Feature::Timeline.version(),
+        flag: Some("timeline"), is_extended: true,
     }
     /// Refuse a new consumer group unless it has been declared.
-    declared_groups_only: Boolean = false => retry.declared_groups_only {
+    declared_groups_only: Boolean = false => declared_groups_only {
         name: "declaredGroupsOnly", title: "Declared groups only", section: Some(DELIVERY),
-        flag: Some("declared-groups-only"), cluster_version: Feature::DeclaredGroups.version(),
+        flag: Some("declared-groups-only"), is_extended: true,
     }
     /// Lease, retry and settle the jobs of the partitions `spread-N` and `KEY/spread-N`
     /// independently of each other. Not with `compaction`.
-    unordered_spread: Boolean = false => retry.unordered_spread {
+    unordered_spread: Boolean = false => unordered_spread {
         name: "unorderedSpread", title: "Unordered spread jobs", section: Some(DELIVERY),
-        flag: Some("unordered-spread"), cluster_version: Feature::UnorderedSpread.version(),
+        flag: Some("unordered-spread"), is_extended: true,
     }
     /// Enables the next two options.
-    retention_enabled: Boolean = false => base.retention_enabled {
+    retention_enabled: Boolean = false => retention_enabled {
         name: "retentionEnabled", title: "Enable retention", section: Some(RETENTION),
     }
     /// Delete messages older than this, consumed or not; 0 disables it.
-    retention_seconds: Integer = 0 => base.retention_seconds {
+    retention_seconds: Integer = 0 => retention_seconds {
         name: "retentionSeconds", title: "Delete all messages after", section: Some(RETENTION),
         flag: Some("retention"), unit: Some(Seconds), range: Floor(0),
     }
     /// Delete messages older than this once every group has consumed them; 0 disables it. A subscribed group that has not read
     /// a partition blocks deletion there. Without any group, nothing is deleted.
-    completed_retention_seconds: Integer = 0 => base.completed_retention_seconds {
+    completed_retention_seconds: Integer = 0 => completed_retention_seconds {
         name: "completedRetentionSeconds", title: "Delete completed messages after", section: Some(RETENTION),
         flag: Some("completed-retention"), unit: Some(Seconds), range: Floor(0),
     }
     /// Delete messages older than this, consumed or not, even if retention is disabled; 0 disables it.
-    max_wait_time_seconds: Integer = 0 => base.max_wait_time_seconds {
+    max_wait_time_seconds: Integer = 0 => max_wait_time_seconds {
         name: "maxWaitTimeSeconds", title: "Maximum message age", section: Some(RETENTION),
         unit: Some(Seconds), range: Floor(0),
     }
     /// Delete the oldest messages of a partition, consumed or not, as long as this many bytes remain, even if retention is
     /// disabled; 0 disables it.
-    retention_bytes: Size = 0 => retry.cleanup.retention_bytes {
+    retention_bytes: Size = 0 => cleanup.retention_bytes {
         name: "retentionBytes", title: "Partition size limit in bytes", section: Some(RETENTION),
-        flag: Some("retention-bytes"), range: Between(0, SIZE_MAX), cluster_version: EXTENSION_VERSION,
+        flag: Some("retention-bytes"), range: Between(0, SIZE_MAX), is_extended: true,
     }
     /// Delete a Kafka record, consumed or not, once its partition has a newer one with the same key. Other messages have no
     /// key, and are kept.
-    compaction: Boolean = false => retry.cleanup.compaction {
+    compaction: Boolean = false => cleanup.compaction {
         name: "compaction", title: "Compact by key", section: Some(RETENTION),
-        flag: Some("compaction"), cluster_version: EXTENSION_VERSION,
+        flag: Some("compaction"), is_extended: true,
     }
     /// Compaction ignores messages that are younger than this.
-    compaction_lag_seconds: Unsigned = 0 => retry.cleanup.compaction_lag_seconds {
+    compaction_lag_seconds: Unsigned = 0 => cleanup.compaction_lag_seconds {
         name: "compactionLagSeconds", title: "Compaction lag", section: Some(RETENTION),
-        unit: Some(Seconds), cluster_version: EXTENSION_VERSION,
+        unit: Some(Seconds), is_extended: true,
     }
     /// The least time for which compaction keeps a record without a value, once the older records of its key are deleted.
-    tombstone_retention_seconds: Unsigned = CleanupOptions::DEFAULT.tombstone_retention_seconds => retry.cleanup.tombstone_retention_seconds {
+    tombstone_retention_seconds: Unsigned = CleanupOptions::DEFAULT.tombstone_retention_seconds => cleanup.tombstone_retention_seconds {
         name: "tombstoneRetentionSeconds", title: "Keep tombstones for", section: Some(RETENTION),
-        unit: Some(Seconds), cluster_version: EXTENSION_VERSION,
+        unit: Some(Seconds), is_extended: true,
     }
     /// While this name is set, retention deletes no message that is younger than the hold period.
-    retention_sink_hold: Text = String::new() => base.retention_sink_hold {
+    retention_sink_hold: Text = String::new() => retention_sink_hold {
         name: "retentionSinkHold", title: "Retention hold", section: Some(RETENTION),
         range: Identifier(64),
     }
     /// The hold period. It does not override `maxWaitTimeSeconds`.
-    retention_sink_hold_max_seconds: Integer = SINK_HOLD_MAX_SECONDS_DEFAULT => base.retention_sink_hold_max_seconds {
+    retention_sink_hold_max_seconds: Integer = SINK_HOLD_MAX_SECONDS_DEFAULT => retention_sink_hold_max_seconds {
         name: "retentionSinkHoldMaxSeconds", title: "Retention hold period", section: Some(RETENTION),
         unit: Some(Seconds), range: Between(60, 31_536_000),
     }
     /// Like `completedRetentionSeconds`, which overrides it, but independent of `retentionEnabled`.
     /// A new queue that names no retention option gets the node's default. A request that names
     /// only other retention options sets it to 0, which disables it.
-    consumed_retention_seconds: Integer = 0 => retry.cleanup.consumed_retention_seconds {
+    consumed_retention_seconds: Integer = 0 => cleanup.consumed_retention_seconds {
         name: "consumedRetentionSeconds", title: "Default retention of completed messages",
         section: Some(RETENTION), unit: Some(Seconds), range: Between(0, i32::MAX as i64),
-        cluster_version: Feature::ConsumedRetention.version(),
+        is_extended: true,
     }
     /// A label by which a pop can select queues. A queue that is created by its first use takes the first dot-separated part
     /// of its name.
-    namespace: Text = String::new() => base.namespace {
+    namespace: Text = String::new() => namespace {
         name: "namespace", title: "Namespace", section: Some(LABELS),
         range: Label(LABEL_BYTES_MAX), is_unset_by_default: true,
     }
     /// A second label. A queue that is created by its first use takes the second part of its name.
-    task: Text = String::new() => base.task {
+    task: Text = String::new() => task {
         name: "task", title: "Task", section: Some(LABELS),
         range: Label(LABEL_BYTES_MAX), is_unset_by_default: true,
     }
     /// Encrypt payloads at rest, if the node has a key.
-    encryption_enabled: Boolean = false => base.encryption_enabled {
+    encryption_enabled: Boolean = false => encryption_enabled {
         name: "encryptionEnabled", title: "Encrypt payloads at rest", section: Some(LABELS),
     }
     /// Stored and returned, but has no effect.
-    priority: Integer = 0 => base.priority {
+    priority: Integer = 0 => priority {
         name: "priority",
     }
     /// Stored and returned, but has no effect.
-    ttl: Integer = 3600 => base.ttl {
+    ttl: Integer = 3600 => ttl {
         name: "ttl", unit: Some(Seconds),
     }
     /// Stored and returned, but has no effect.
-    max_queue_size: Integer = 0 => base.max_queue_size {
+    max_queue_size: Integer = 0 => max_queue_size {
         name: "maxSize", alias: Some("maxQueueSize"),
     }
     /// Stored and returned, but has no effect.
-    min_pop_wait_time: Integer = 0 => base.min_pop_wait_time {
+    min_pop_wait_time: Integer = 0 => min_pop_wait_time {
         name: "minPopWaitTime", unit: Some(Milliseconds), range: Clamped(0, 60_000),
     }
 }

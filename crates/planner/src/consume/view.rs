@@ -172,16 +172,16 @@ impl<'s> View<'s> {
 
     /// `maxDeliveries`, if the queue has it.
     pub(super) fn max_deliveries(&self) -> Option<u32> {
-        self.queue().map(|queue| queue.retry.max_deliveries).filter(|max| *max > 0)
+        self.queue().map(|queue| queue.options.max_deliveries).filter(|max| *max > 0)
     }
 
     /// Whether a message that is out of retries holds its partition.
     pub(super) fn holds_exhausted(&self) -> bool {
-        self.queue().is_some_and(|it| it.retry.on_retries_exhausted == OnRetriesExhausted::Hold)
+        self.queue().is_some_and(|it| it.options.on_retries_exhausted == OnRetriesExhausted::Hold)
     }
 
     pub(super) fn has_timeline(&self) -> bool {
-        self.queue().is_some_and(|queue| queue.retry.timeline)
+        self.queue().is_some_and(|queue| queue.options.timeline)
     }
 
     pub(super) fn is_paused(&self) -> bool {

@@ -83,7 +83,7 @@ fn options() -> impl Strategy<Value = QueueOptions> {
         dedup_window_seconds: dedup,
         retention_sink_hold: if hold == 0 { "sink".to_owned() } else { String::new() },
         retention_sink_hold_max_seconds: 20,
-        ..QueueOptions::configured()
+        ..QueueOptions::default()
     })
 }
 
@@ -207,7 +207,7 @@ impl World {
             drawn: 0,
             tokens: 0,
         };
-        world.plan(&[], &QueueOptions::configured(), true);
+        world.plan(&[], &QueueOptions::default(), true);
         world
     }
 
@@ -264,7 +264,7 @@ impl World {
             tenant: T,
             queue: QUEUE.to_owned(),
             id: Uuid([1; 16]),
-            options: options.clone(),
+            options: options.clone().into(),
             created: self.now,
         };
         draft.add(queue, Route::Queue(view.route), 0);

@@ -7,7 +7,6 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
 
-use queen_model::StoredOptions;
 use queen_ops::kafka::Segments;
 use queen_planner::cleanup::{Compacted, CompactionStep};
 use queen_planner::retention::{Cutoffs, RetentionTerms};
@@ -181,16 +180,15 @@ impl Compactor {
         let queue = state.queue_by_number(row.queue).ok_or(CleanupError::Overtaken)?;
         let mut step = CompactionStep::default();
         (step.partition, step.now, step.from) = (id, now, row.log_start());
-        step.options = StoredOptions::new(queue.options.clone(), queue.retry);
+        step.options = queue.options.clone();
         (step.seen, step.marks) = (state.compaction(id), state.compaction(id));
-        let lag_s = held_seconds(queue).max(queue.retry.cleanup.compaction_lag_seconds.into());
+        let lag_s = held_seconds(queue).max(queue.options.cleanup.compaction_lag_seconds.into());
         let mut dirty = step.seen.clean.max(step.from)..state.stable_end(id, row);
         let (expired, mut gaps) = (expired(&state, queue, id, now), unreleased(&state, id));
         let has_gaps = state.gap_count(id, gaps.clone()) > 0;
         let tail = Segments::of(&state, queue).map(|it| Tail::new(it, &state, (id, row)));
         let recorded = state.recorded_time(now);
-        let cutoff =
-            state.timestamp_at(Cutoffs::of(&step.options.base, recorded, &self.terms).rows);
+        let cutoff = state.timestamp_at(Cutoffs::of(&step.options, recorded, &self.terms).rows);
         let lag_start = state.timestamp_at(recorded.plus_seconds(-lag_s));
         drop(state);
 
@@ -231,7 +229,7 @@ impl Compactor {
 
 /// The tombstone mark, if its retention has passed.
 fn expired(state: &State, queue: &Queue, id: PartitionId, now: Micros) -> Option<(Offset, Micros)> {
-    let kept_s = held_seconds(queue).max(queue.retry.cleanup.tombstone_retention_seconds.into());
+    let kept_s = held_seconds(queue).max(queue.options.cleanup.tombstone_retention_seconds.into());
     let cutoff = || state.timestamp_at(state.recorded_time(now).plus_seconds(-kept_s));
     state.compaction(id).tombstones.filter(|(_, since)| *since <= cutoff())
 }

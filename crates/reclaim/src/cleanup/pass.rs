@@ -8,7 +8,7 @@ use std::ops::ControlFlow;
 
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
-use queen_model::StoredOptions;
+use queen_model::QueueOptions;
 use queen_planner::cleanup::{Compacted, CompactionStep, Removal};
 use queen_record::ids::{Micros, Offset, PartitionId};
 
@@ -20,7 +20,7 @@ const READS_MAX: usize = 8;
 
 pub(super) struct Pass {
     pub(super) id: PartitionId,
-    options: StoredOptions,
+    options: QueueOptions,
     /// The time from which ages were computed.
     began: Micros,
     newest: HashMap<[u8; 16], Offset, FixedState>,
@@ -42,7 +42,7 @@ pub(super) struct Pass {
 impl Pass {
     pub(super) fn new(
         id: PartitionId,
-        (options, began): (StoredOptions, Micros),
+        (options, began): (QueueOptions, Micros),
         dirty: std::ops::Range<Offset>,
         expired: Option<(Offset, Micros)>,
     ) -> Self {
@@ -74,9 +74,8 @@ impl Pass {
         {
             let state = source.state.read();
             let Some(row) = state.partition(self.id) else { return Ok(ControlFlow::Break(())) };
-            let is_same = state.queue_by_number(row.queue).is_some_and(|queue| {
-                queue.options == self.options.base && queue.retry == self.options.retry
-            });
+            let is_same =
+                state.queue_by_number(row.queue).is_some_and(|queue| queue.options == self.options);
             step.seen = state.compaction(self.id);
             let is_expired = self.expired.is_none() || self.expired == step.seen.tombstones;
             if !is_same || !is_expired || now < self.began {

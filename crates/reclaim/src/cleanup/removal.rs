@@ -2,7 +2,7 @@
 
 use std::ops::ControlFlow;
 
-use queen_model::{Removed, StoredOptions};
+use queen_model::Removed;
 use queen_planner::cleanup::{CompactionStep, Removal, Trim};
 use queen_record::frame::Frame;
 use queen_record::ids::{Micros, Offset, PartitionId};
@@ -77,7 +77,7 @@ impl Source<'_> {
             let state = self.state.read();
             let row = state.partition(id).ok_or(CleanupError::Overtaken)?;
             let queue = state.queue_by_number(row.queue).ok_or(CleanupError::Overtaken)?;
-            step.options = StoredOptions::new(queue.options.clone(), queue.retry);
+            step.options = queue.options.clone();
             (step.partition, step.seen, step.is_erasure) = (id, state.compaction(id), true);
             step.from = from.max(row.log_start());
             row.next_offset()

@@ -1,6 +1,5 @@
 //! Prepares the removal of a partition's first messages: up to an offset, or down to `retentionBytes`.
 
-use queen_model::StoredOptions;
 use queen_planner::cleanup::Trim;
 use queen_record::ids::{Micros, Offset, PartitionId};
 use queen_state::{Partition, Queue};
@@ -47,7 +46,7 @@ pub(super) fn oversized(
     now: Micros,
 ) -> Result<Vec<Trim>, CleanupError> {
     let is_due = |queue: &Queue, _, row: &Partition| {
-        row.retained_bytes > queue.retry.cleanup.retention_bytes
+        row.retained_bytes > queue.options.cleanup.retention_bytes
     };
     let due = walk.next(
         &source.state.read(),
@@ -82,8 +81,8 @@ fn down_to_limit(
         let state = source.state.read();
         let row = state.partition(id).ok_or(CleanupError::Overtaken)?;
         let queue = state.queue_by_number(row.queue).ok_or(CleanupError::Overtaken)?;
-        let excess = row.retained_bytes - queue.retry.cleanup.retention_bytes;
-        let options = StoredOptions::new(queue.options.clone(), queue.retry);
+        let excess = row.retained_bytes - queue.options.cleanup.retention_bytes;
+        let options = queue.options.clone();
         let excess = u64::try_from(excess).unwrap_or(0);
         (options, row.log_start(), state.stable_end(id, row), excess, held_seconds(queue))
     };

@@ -54,7 +54,7 @@ impl Walk {
         is_due: impl Fn(&Queue, PartitionId, &Partition) -> bool,
     ) -> Vec<PartitionId> {
         if self.is_between_rounds() && self.next_due() <= now {
-            let queues = state.all_queues().filter(|queue| applies(&queue.retry.cleanup));
+            let queues = state.all_queues().filter(|queue| applies(&queue.options.cleanup));
             self.queues = queues.map(|queue| queue.number).collect();
             self.round_began = now;
         }
@@ -63,7 +63,7 @@ impl Walk {
             let Some(id) = (due.len() < max).then(|| self.advance(state)).flatten() else { break };
             if let Some(row) = state.partition(id)
                 && let Some(queue) = state.queue_by_number(row.queue)
-                && applies(&queue.retry.cleanup)
+                && applies(&queue.options.cleanup)
                 && is_due(queue, id, row)
             {
                 due.push(id);

@@ -146,7 +146,7 @@ impl Scanner {
                 cutoffs
                     .insert((
                         row.queue,
-                        Cutoffs::with_cleanup(&queue.options, queue.retry.cleanup, now, terms)
+                        Cutoffs::of(&queue.options, now, terms)
                             .unless_suspended(state, queue)
                             .to_timestamps(state),
                     ))

@@ -90,7 +90,7 @@ fn effect(state: &State, op: &Op, now: Micros) -> Option<Effect> {
             tenant: T,
             queue: queue_name(*q),
             id: uuid,
-            options: QueueOptions::implicit("a.b"),
+            options: QueueOptions::implicit("a.b").into(),
             created: now,
         },
         Op::DeleteQueue(q) => {

@@ -108,7 +108,7 @@ impl Step<'_> {
                 || QueueOptions::implicit(queue).dedup_window_seconds,
                 |stored| stored.options.dedup_window_seconds,
             );
-            job.records_events = stored.is_some_and(|stored| stored.retry.timeline);
+            job.records_events = stored.is_some_and(|stored| stored.options.timeline);
             let id = stored.and_then(|stored| state.partition_named(stored, &job.partition));
             drop(state);
             let partition = id.and_then(|id| {

@@ -162,7 +162,7 @@ impl Part {
     /// Whether its next delivery is of one message, alone in its pop (D1).
     pub(crate) fn is_isolated(&self, state: &State, id: PartitionId) -> bool {
         self.retry.redeliver_until.is_some()
-            && queue_of(state, id).is_some_and(|queue| queue.retry.max_deliveries > 0)
+            && queue_of(state, id).is_some_and(|queue| queue.options.max_deliveries > 0)
     }
 
     /// The lease, unless it is over.

@@ -166,7 +166,7 @@ impl Engine {
         token: u64,
     ) -> bool {
         let part = || self.cursors.of(key)?.reserved_by(token);
-        queue_of(state, key.0).is_some_and(|queue| queue.retry.max_deliveries > 0)
+        queue_of(state, key.0).is_some_and(|queue| queue.options.max_deliveries > 0)
             && part().is_some_and(|part| part.is_isolated(state, key.0))
     }
 

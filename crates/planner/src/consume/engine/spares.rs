@@ -14,7 +14,7 @@ impl Engine {
     /// Whether the workers of a group that has just claimed may lease jobs before they have a slot.
     pub fn allows_spare_leases(&self, state: &State, group: EngineGroup) -> bool {
         let queue = self.groups.get(group).queue_in(state);
-        queue.is_some_and(|it| !(1..DELIVERIES_MIN).contains(&it.retry.max_deliveries))
+        queue.is_some_and(|it| !(1..DELIVERIES_MIN).contains(&it.options.max_deliveries))
             && !self.throttles.is_strict(group)
     }
 

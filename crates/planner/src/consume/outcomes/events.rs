@@ -443,7 +443,7 @@ impl Events {
 
     pub(crate) fn take(&mut self, state: &State) -> (Vec<DeliveryEvent>, u64) {
         for (partition, group, part) in std::mem::take(&mut self.expired) {
-            if queue_of(state, partition).is_some_and(|queue| queue.retry.timeline) {
+            if queue_of(state, partition).is_some_and(|queue| queue.options.timeline) {
                 self.note_expiry(state, partition, &group, &part);
             }
         }

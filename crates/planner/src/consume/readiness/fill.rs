@@ -80,7 +80,7 @@ impl Readiness {
         let Some(queue) = walk.name.queue_in(state) else { return };
         let subscription = overlay.subscription(state, queue.tenant, &queue.name, name);
         let number = queue.group(name).map(|group| group.number);
-        self.lists.get_mut(group).is_unordered = queue.retry.unordered_spread;
+        self.lists.get_mut(group).is_unordered = queue.options.unordered_spread;
         let task = pace.walk(queue.partition_count(), is_limited);
         for id in queue.partitions_from(from) {
             if !pace.spend(task) {

@@ -45,8 +45,7 @@ impl Backoff<'_> {
     /// The queue's delay before retry number `retry`.
     fn policy_delay_us(&self, draft: &mut Draft<'_>, retry: u32) -> i64 {
         let Some(queue) = self.view.queue() else { return 0 };
-        RetryPolicy::new(&queue.options, queue.retry, self.default_delay_ms)
-            .delay_us(retry, || draft.random())
+        RetryPolicy::new(&queue.options, self.default_delay_ms).delay_us(retry, || draft.random())
     }
 }
 

@@ -25,7 +25,7 @@ impl World {
         let replace = words.flag("replace");
         let changes = changes(&mut words);
         words.end();
-        let before = self.overlay.options(&self.state, TENANT, &queue);
+        let before = self.overlay.options(&self.state, TENANT, &queue).cloned();
         let done = self.catalog().configure_queue(draft, (TENANT, &queue), &changes, replace);
         if done.is_ok() {
             self.engine.release_held(TENANT, &queue);

@@ -159,12 +159,12 @@ impl World {
 
 /// The options that are not what a queue is made with.
 pub(crate) fn changed_options(options: &QueueOptions) -> String {
-    let default = QueueOptions::configured();
+    let default = QueueOptions::default();
     let mut changed = Vec::new();
     macro_rules! compare {
         ($($field:ident $name:literal),+ $(,)?) => {
-            // Every field: a new option does not compile until it is named.
-            let QueueOptions { $($field),+ } = options;
+            // Only the basic options are shown.
+            let QueueOptions { $($field,)+ .. } = options;
             $(if *$field != default.$field {
                 let value = format!("{:?}", $field);
                 changed.push(format!("{} {}", $name, short(&value)));

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
-use queen_model::{OptionValue, QUEUE_OPTIONS, StoredOptions};
+use queen_model::{OptionValue, QUEUE_OPTIONS, QueueOptions};
 use queen_testkit::ports::Ports;
 use queen_testkit::rng::Rng;
 use serde_json::{Value, json};
@@ -75,7 +75,7 @@ impl Broker {
         }
         for _ in 0..rng.below(10) {
             let option = &QUEUE_OPTIONS[rng.index(QUEUE_OPTIONS.len())];
-            let value = match option.value(&StoredOptions::default()) {
+            let value = match option.value(&QueueOptions::default()) {
                 OptionValue::Boolean(_) => json!(rng.chance(50)),
                 OptionValue::Number(_) => json!(pick(rng, &[0, 1, 3, 60, 1000])),
                 _ if option.name == "preset" => json!("recommended"),
