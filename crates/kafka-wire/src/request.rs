@@ -31,7 +31,7 @@ pub struct Api {
     pub versions: RangeInclusive<i16>,
     /// The first version with the flexible encoding.
     flexible: i16,
-    decode: fn(&mut Reader) -> Read<Incoming>,
+    decode: fn(&mut Reader) -> Read<Request>,
 }
 
 pub const PRODUCE: i16 = 0;
@@ -55,7 +55,7 @@ const fn api(
     name: &'static str,
     versions: RangeInclusive<i16>,
     flexible: i16,
-    decode: fn(&mut Reader) -> Read<Incoming>,
+    decode: fn(&mut Reader) -> Read<Request>,
 ) -> Api {
     Api { key, name, versions, flexible, decode }
 }
@@ -76,9 +76,9 @@ pub const SERVED: &[Api] = &[
     api(15, "DescribeGroups", 0..=6, 5, admin::describe_groups),
     api(16, "ListGroups", 0..=5, 3, admin::list_groups),
     api(SASL_HANDSHAKE, "SaslHandshake", 0..=1, NEVER, |from| {
-        from.string().map(Incoming::SaslHandshake)
+        from.string().map(Request::SaslHandshake)
     }),
-    api(API_VERSIONS, "ApiVersions", 0..=4, 3, |_| Ok(Incoming::ApiVersions)),
+    api(API_VERSIONS, "ApiVersions", 0..=4, 3, |_| Ok(Request::ApiVersions)),
     api(19, "CreateTopics", 0..=7, 5, admin::create_topics),
     api(20, "DeleteTopics", 0..=6, 4, admin::delete_topics),
     api(22, "InitProducerId", 0..=4, 2, transactions::init),
@@ -87,30 +87,30 @@ pub const SERVED: &[Api] = &[
     api(26, "EndTxn", 0..=5, 3, transactions::end),
     api(28, "TxnOffsetCommit", 0..=5, 3, transactions::commit),
     api(32, "DescribeConfigs", 0..=4, 4, admin::describe_configs),
-    api(36, "SaslAuthenticate", 0..=2, 2, |from| from.slice().map(Incoming::SaslAuthenticate)),
+    api(36, "SaslAuthenticate", 0..=2, 2, |from| from.slice().map(Request::SaslAuthenticate)),
     api(37, "CreatePartitions", 0..=3, 2, admin::create_partitions),
     api(42, "DeleteGroups", 0..=2, 2, admin::delete_groups),
     api(44, "IncrementalAlterConfigs", 0..=1, 1, admin::alter_configs),
     api(47, "OffsetDelete", 0..=0, NEVER, groups::offset_delete),
     api(61, "DescribeProducers", 0..=0, 0, |from| {
-        from.structs(numbered_topic).map(Incoming::DescribeProducers)
+        from.structs(numbered_topic).map(Request::DescribeProducers)
     }),
     api(65, "DescribeTransactions", 0..=0, 0, |from| {
-        from.array(Reader::string).map(Incoming::DescribeTransactions)
+        from.array(Reader::string).map(Request::DescribeTransactions)
     }),
     api(66, "ListTransactions", 0..=1, 0, transactions::list),
     api(23, "OffsetForLeaderEpoch", 2..=4, 4, data::offset_for_leader_epoch),
-    api(29, "DescribeAcls", 0..=3, 2, |_| Ok(Incoming::DescribeAcls)),
+    api(29, "DescribeAcls", 0..=3, 2, |_| Ok(Request::DescribeAcls)),
     api(33, "AlterConfigs", 0..=2, 2, admin::replace_configs),
     api(35, "DescribeLogDirs", 0..=4, 2, |from| {
-        from.nullable_structs(numbered_topic).map(Incoming::DescribeLogDirs)
+        from.nullable_structs(numbered_topic).map(Request::DescribeLogDirs)
     }),
-    api(46, "ListPartitionReassignments", 0..=0, 0, |_| Ok(Incoming::ListPartitionReassignments)),
+    api(46, "ListPartitionReassignments", 0..=0, 0, |_| Ok(Request::ListPartitionReassignments)),
     api(60, "DescribeCluster", 0..=2, 0, admin::describe_cluster),
     api(21, "DeleteRecords", 0..=2, 2, |from| {
         let topics = topics(from, |from| Ok((from.i32()?, from.i64()?)))?;
         // The timeout.
-        from.i32().map(|_| Incoming::DeleteRecords(topics))
+        from.i32().map(|_| Request::DeleteRecords(topics))
     }),
 ];
 
@@ -137,7 +137,7 @@ fn numbered_topic(from: &mut Reader) -> Read<Topic<i32>> {
 
 /// The fields of a request that the broker uses.
 #[derive(Debug)]
-pub enum Incoming {
+pub enum Request {
     Produce(Produce),
     Fetch(FetchTopics),
     ListOffsets(ListOffsets),
@@ -232,7 +232,7 @@ impl Header {
 ///
 /// # Errors
 /// [`Malformed`].
-pub fn read(frame: Bytes) -> Result<(Header, Incoming, Vec<i32>), Malformed> {
+pub fn read(frame: Bytes) -> Result<(Header, Request, Vec<i32>), Malformed> {
     let mut from = Reader::new(frame);
     let (key, version, correlation_id) = (from.i16()?, from.i16()?, from.i32()?);
     let unsupported = Malformed::Unsupported { key, version };
@@ -240,7 +240,7 @@ pub fn read(frame: Bytes) -> Result<(Header, Incoming, Vec<i32>), Malformed> {
     if key == API_VERSIONS && version > *api.versions.end() {
         let header =
             Header { api, version: 0, correlation_id, client_id: String::new(), memory: 0 };
-        return Ok((header, Incoming::NewerApiVersions, Vec::new()));
+        return Ok((header, Request::NewerApiVersions, Vec::new()));
     }
     if !api.versions.contains(&version) {
         return Err(unsupported);
@@ -273,7 +273,7 @@ mod tests {
         let classic = frame(3, 4, &[0, 0, 0, 1, 0, 1, b't', 0]);
         let flexible = frame(3, 9, &[1, 5, 2, 9, 9, 2, 2, b't', 0, 0]);
         for whole in [classic, flexible] {
-            let (header, Incoming::Metadata(request, _), _) = read(whole.clone()).unwrap() else {
+            let (header, Request::Metadata(request, _), _) = read(whole.clone()).unwrap() else {
                 panic!()
             };
             assert_eq!((header.correlation_id, &*header.client_id), (7, "c"));
@@ -301,7 +301,7 @@ mod tests {
     #[test]
     fn only_api_versions_may_be_newer() {
         let (header, request, _) = read(frame(API_VERSIONS, 99, &[])).unwrap();
-        assert!(matches!(request, Incoming::NewerApiVersions) && header.version == 0);
+        assert!(matches!(request, Request::NewerApiVersions) && header.version == 0);
         for (key, version) in [(PRODUCE, 2), (PRODUCE, 13), (21, 3), (-1, 0)] {
             let error = read(frame(key, version, &[])).unwrap_err();
             assert_eq!(error, Malformed::Unsupported { key, version });

@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::net::SocketAddr;
 
-use queen_kafka_wire::request::Incoming;
+use queen_kafka_wire::request::Request;
 use tokio::io::{AsyncBufRead, AsyncRead, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc, watch};
 use tokio::time::{sleep_until, timeout};
@@ -125,7 +125,7 @@ impl Connection<'_> {
                     .await?;
             let (response, must_close) = if let Some(response) = redirect {
                 (response, false)
-            } else if let Incoming::Produce(request) = request {
+            } else if let Request::Produce(request) = request {
                 let pending = self.merge(Pending { header, request, size, _share: share });
                 let call = Call::new(server, &self.caller, self.peer)?;
                 produce::handle(&call, &mut holds, &pending).await?
@@ -133,9 +133,9 @@ impl Connection<'_> {
                 let call = Call::new(server, &self.caller, self.peer)?;
                 let waits = matches!(
                     request,
-                    Incoming::Fetch(_) | Incoming::JoinGroup(_) | Incoming::SyncGroup(..)
+                    Request::Fetch(_) | Request::JoinGroup(_) | Request::SyncGroup(..)
                 );
-                self.fetches += usize::from(matches!(request, Incoming::Fetch(_)));
+                self.fetches += usize::from(matches!(request, Request::Fetch(_)));
                 let mut has_ended = self.has_ended.clone();
                 let has_ended = async { drop(has_ended.wait_for(|has_ended| *has_ended).await) };
                 // Only requests that wait are cancelled. The others may be in the middle of a write.
@@ -172,7 +172,7 @@ impl Connection<'_> {
         let (mut total, mut pending) = (first.size, vec![first]);
         while let Ok((received, _)) = self.received.try_recv() {
             match received {
-                Ok(Frame { header, request: Incoming::Produce(request), size, share, .. })
+                Ok(Frame { header, request: Request::Produce(request), size, share, .. })
                     if total + size <= MERGED_BYTES_MAX =>
                 {
                     self.server.metrics.count(header.api);

@@ -4,7 +4,7 @@ use kafka_protocol::messages::api_versions_response::{
     ApiVersion, FinalizedFeatureKey, SupportedFeatureKey,
 };
 use kafka_protocol::messages::{ApiVersionsResponse, SaslHandshakeResponse};
-use queen_kafka_wire::request::{Header, Incoming, SERVED};
+use queen_kafka_wire::request::{Header, Request, SERVED};
 
 use crate::budget::Share;
 use crate::call::Call;
@@ -19,12 +19,12 @@ use crate::{
 /// must report the same.
 const FEATURES_EPOCH: i64 = 9;
 
-pub(crate) fn api_versions(version: i16, request: &Incoming) -> ApiVersionsResponse {
+pub(crate) fn api_versions(version: i16, request: &Request) -> ApiVersionsResponse {
     let versions = SERVED.iter().map(|api| {
         let (min, max) = api.advertised().into_inner();
         ApiVersion::default().with_api_key(api.key).with_min_version(min).with_max_version(max)
     });
-    let code = if matches!(request, Incoming::NewerApiVersions) {
+    let code = if matches!(request, Request::NewerApiVersions) {
         Code::UnsupportedVersion.code()
     } else {
         0
@@ -56,7 +56,7 @@ pub(crate) fn api_versions(version: i16, request: &Incoming) -> ApiVersionsRespo
 pub(crate) async fn handle(
     call: &Call<'_>,
     header: &Header,
-    (request, epochs): (Incoming, &[i32]),
+    (request, epochs): (Request, &[i32]),
     fetches: usize,
     mut held: [Share; 2],
 ) -> Result<Response, Closed> {
@@ -69,14 +69,14 @@ pub(crate) async fn handle(
     // For responses whose version 0 has the layout of version 1.
     let since_one = || Header { version: version.max(1), ..header.clone() };
     match request {
-        Incoming::ApiVersions | Incoming::NewerApiVersions => {
+        Request::ApiVersions | Request::NewerApiVersions => {
             respond!(api_versions(version, &request))
         }
-        Incoming::Fetch(request) => {
+        Request::Fetch(request) => {
             let (body, share) = fetch::handle(call, request, fetches, &mut held).await;
             Response::within(header, &body, share)
         }
-        Incoming::ListOffsets(request) => {
+        Request::ListOffsets(request) => {
             let body = list_offsets::handle(call, request, version).await;
             if version < 1 {
                 old_versions::list_offsets(header, &body, budget)
@@ -84,49 +84,49 @@ pub(crate) async fn handle(
                 respond!(body)
             }
         }
-        Incoming::OffsetForLeaderEpoch(topics) => {
+        Request::OffsetForLeaderEpoch(topics) => {
             respond!(list_offsets::for_leader_epoch(call, topics).await)
         }
-        Incoming::Metadata(request, ids) => respond!(metadata::handle(call, request, &ids).await?),
-        Incoming::FindCoordinator { key, key_type } => {
+        Request::Metadata(request, ids) => respond!(metadata::handle(call, request, &ids).await?),
+        Request::FindCoordinator { key, key_type } => {
             respond!(find_coordinator::one(call, &key, key_type))
         }
-        Incoming::FindCoordinators { keys, key_type } => {
+        Request::FindCoordinators { keys, key_type } => {
             respond!(find_coordinator::batch(call, &keys, key_type))
         }
         // The library cannot encode the oldest versions of these two, whose responses are the same.
-        Incoming::OffsetCommit(request) => {
+        Request::OffsetCommit(request) => {
             let header = Header { version: version.max(2), ..header.clone() };
             let body = offsets::commit(call, request, epochs).await;
             Response::new(&header, &body, &call.server.budgets.responses)
         }
-        Incoming::OffsetFetch(request) => {
+        Request::OffsetFetch(request) => {
             let header = Header { version: version.max(1), ..header.clone() };
             let body = offsets::fetch(call, request).await;
             Response::new(&header, &body, &call.server.budgets.responses)
         }
-        Incoming::OffsetFetches(requests) => respond!(offsets::fetch_batch(call, requests).await),
-        Incoming::OffsetDelete { group, topics } => {
+        Request::OffsetFetches(requests) => respond!(offsets::fetch_batch(call, requests).await),
+        Request::OffsetDelete { group, topics } => {
             respond!(offsets::delete(call, &group, topics).await)
         }
-        Incoming::JoinGroup(request) => {
+        Request::JoinGroup(request) => {
             respond!(membership::join(call, &header.client_id, request).await)
         }
-        Incoming::SyncGroup(request, protocol) => {
+        Request::SyncGroup(request, protocol) => {
             respond!(membership::sync(call, request, protocol).await)
         }
-        Incoming::Heartbeat(member) => respond!(membership::heartbeat(call, &member).await),
-        Incoming::LeaveGroup { group, members } => {
+        Request::Heartbeat(member) => respond!(membership::heartbeat(call, &member).await),
+        Request::LeaveGroup { group, members } => {
             respond!(membership::leave(call, &group, members, version).await)
         }
-        Incoming::DescribeGroups(names) => {
+        Request::DescribeGroups(names) => {
             respond!(group_admin::describe(call, names, version).await)
         }
-        Incoming::ListGroups { states, types } => {
+        Request::ListGroups { states, types } => {
             respond!(group_admin::list(call, &states, &types).await)
         }
-        Incoming::DeleteGroups(names) => respond!(group_admin::delete(call, names).await),
-        Incoming::CreateTopics(request) => {
+        Request::DeleteGroups(names) => respond!(group_admin::delete(call, names).await),
+        Request::CreateTopics(request) => {
             let body = topic_admin::create(call, request, version).await;
             if version < 2 {
                 old_versions::create_topics(header, &body, budget)
@@ -134,7 +134,7 @@ pub(crate) async fn handle(
                 respond!(body)
             }
         }
-        Incoming::DeleteTopics(names, ids) => {
+        Request::DeleteTopics(names, ids) => {
             let body = topic_admin::delete(call, names, &ids).await;
             if version < 1 {
                 old_versions::delete_topics(header, &body, budget)
@@ -142,11 +142,11 @@ pub(crate) async fn handle(
                 respond!(body)
             }
         }
-        Incoming::DeleteRecords(topics) => {
+        Request::DeleteRecords(topics) => {
             respond!(crate::delete_records::handle(call, topics).await)
         }
-        Incoming::CreatePartitions(request) => respond!(topic_admin::grow(call, request).await),
-        Incoming::DescribeConfigs(request) => {
+        Request::CreatePartitions(request) => respond!(topic_admin::grow(call, request).await),
+        Request::DescribeConfigs(request) => {
             let body = configs::describe(call, request).await;
             if version < 1 {
                 old_versions::describe_configs(header, &body, budget)
@@ -154,41 +154,41 @@ pub(crate) async fn handle(
                 respond!(body)
             }
         }
-        Incoming::ReplaceConfigs(request) => respond!(configs::replace(call, request).await),
-        Incoming::DescribeCluster { endpoint_type } => {
+        Request::ReplaceConfigs(request) => respond!(configs::replace(call, request).await),
+        Request::DescribeCluster { endpoint_type } => {
             respond!(cluster_admin::describe(call, endpoint_type))
         }
-        Incoming::DescribeAcls => Response::new(&since_one(), &cluster_admin::acls(), budget),
-        Incoming::DescribeLogDirs(topics) => {
+        Request::DescribeAcls => Response::new(&since_one(), &cluster_admin::acls(), budget),
+        Request::DescribeLogDirs(topics) => {
             Response::new(&since_one(), &cluster_admin::log_dirs(call, topics).await, budget)
         }
-        Incoming::ListPartitionReassignments => respond!(cluster_admin::reassignments()),
-        Incoming::AlterConfigs(request) => respond!(configs::alter(call, request).await),
-        Incoming::InitProducerId(request) => {
+        Request::ListPartitionReassignments => respond!(cluster_admin::reassignments()),
+        Request::AlterConfigs(request) => respond!(configs::alter(call, request).await),
+        Request::InitProducerId(request) => {
             respond!(transactions::init(call, request, version).await)
         }
-        Incoming::AddPartitionsToTxn(producer, topics) => {
+        Request::AddPartitionsToTxn(producer, topics) => {
             respond!(transactions::add_partitions(call, &producer, topics, version).await)
         }
-        Incoming::AddOffsetsToTxn(producer, group) => {
+        Request::AddOffsetsToTxn(producer, group) => {
             respond!(transactions::add_offsets(call, &producer, &group, version).await)
         }
-        Incoming::TxnOffsetCommit(producer, commit) => {
+        Request::TxnOffsetCommit(producer, commit) => {
             respond!(transactions::commit_offsets(call, &producer, (commit, epochs), version).await)
         }
-        Incoming::EndTxn(producer, commits) => {
+        Request::EndTxn(producer, commits) => {
             respond!(transactions::end(call, &producer, commits, version).await)
         }
-        Incoming::ListTransactions(request) => {
+        Request::ListTransactions(request) => {
             respond!(transaction_admin::list(call, &request).await)
         }
-        Incoming::DescribeTransactions(ids) => {
+        Request::DescribeTransactions(ids) => {
             respond!(transaction_admin::describe(call, ids).await)
         }
-        Incoming::DescribeProducers(topics) => {
+        Request::DescribeProducers(topics) => {
             respond!(transaction_admin::producers(call, topics).await)
         }
-        Incoming::SaslHandshake(_) if call.server.security.authenticator.is_none() => {
+        Request::SaslHandshake(_) if call.server.security.authenticator.is_none() => {
             tracing::warn!(peer = %call.peer, "a Kafka client tries to log in, but JWT_ENABLED is false");
             respond!(
                 SaslHandshakeResponse::default()

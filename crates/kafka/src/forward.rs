@@ -23,7 +23,7 @@ use crate::standby::{self, Visit};
 const VISIT_WAIT: Duration = Duration::from_secs(1);
 
 #[derive(Serialize, Deserialize)]
-struct Request {
+struct TenantTask {
     tenant: [u8; 16],
     #[serde(flatten)]
     task: Task,
@@ -55,7 +55,7 @@ pub(crate) async fn send_visit(call: &Call<'_>, visit: Visit) -> Result<(), Fail
 }
 
 async fn ask(call: &Call<'_>, task: Task, limit: Duration) -> Result<(), Failure> {
-    let request = Request { tenant: call.tenant.0.0, task };
+    let request = TenantTask { tenant: call.tenant.0.0, task };
     let request = serde_json::to_vec(&request).map_err(unreadable)?;
     let response = call.api.forward_kafka(request, limit).await?;
     let Response { code, message } = serde_json::from_slice(&response).map_err(unreadable)?;
@@ -69,7 +69,7 @@ pub(crate) async fn respond(
     reply: oneshot::Sender<Vec<u8>>,
 ) {
     let result = async {
-        let Request { tenant, task } = serde_json::from_slice(&request).map_err(unreadable)?;
+        let TenantTask { tenant, task } = serde_json::from_slice(&request).map_err(unreadable)?;
         let caller = Caller::unlimited(Tenant(Uuid(tenant)));
         let call = Call::new(&server, &caller, SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)));
         let call = call.map_err(|_| Code::NotLeaderOrFollower)?;

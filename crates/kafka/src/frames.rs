@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use queen_kafka_wire::request::{self, Header, Incoming};
+use queen_kafka_wire::request::{self, Header, Request};
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::{Instant, timeout};
 
@@ -26,7 +26,7 @@ const LINGER_BYTES: u64 = 64 << 20;
 /// A decoded request, and its share of the memory.
 pub(crate) struct Frame {
     pub(crate) header: Header,
-    pub(crate) request: Incoming,
+    pub(crate) request: Request,
     /// The leader epochs of the offsets that it commits.
     pub(crate) epochs: Vec<i32>,
     pub(crate) size: usize,

@@ -6,7 +6,7 @@ use std::time::SystemTime;
 use kafka_protocol::messages::{SaslAuthenticateResponse, SaslHandshakeResponse};
 use queen_access::Permissions;
 use queen_auth::{Authenticator, Principal, Rejected};
-use queen_kafka_wire::request::{Incoming, SASL_HANDSHAKE};
+use queen_kafka_wire::request::{Request, SASL_HANDSHAKE};
 use queen_record::ids::Tenant;
 use tokio::io::{AsyncBufRead, AsyncWrite};
 use tokio::time::timeout;
@@ -89,11 +89,11 @@ pub(crate) async fn run(
         let Frame { header, request, .. } = frame.map_err(late)??;
         server.metrics.count(header.api);
         let (response, mut outcome) = match request {
-            Incoming::ApiVersions | Incoming::NewerApiVersions => (
+            Request::ApiVersions | Request::NewerApiVersions => (
                 Response::new(&header, &dispatch::api_versions(header.version, &request), budget),
                 None,
             ),
-            Incoming::SaslHandshake(mechanism) => {
+            Request::SaslHandshake(mechanism) => {
                 has_mechanism = mechanism == MECHANISM;
                 let code = has_mechanism.then_some(()).ok_or(Code::UnsupportedSaslMechanism);
                 let body = SaslHandshakeResponse::default()
@@ -104,7 +104,7 @@ pub(crate) async fn run(
                 });
                 (Response::new(&header, &body, budget), refused)
             }
-            Incoming::SaslAuthenticate(bytes) if has_mechanism => {
+            Request::SaslAuthenticate(bytes) if has_mechanism => {
                 let caller = authenticate(server, authenticator, &bytes).await?;
                 let body = SaslAuthenticateResponse::default()
                     .with_error_code(caller.as_ref().err().map_or(0, |failure| failure.code.code()))

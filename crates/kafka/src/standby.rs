@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use kafka_protocol::messages::MetadataResponse;
 use parking_lot::Mutex;
 use queen_api::Reads;
-use queen_kafka_wire::request::{Header, Incoming, InitProducerId, Metadata};
+use queen_kafka_wire::request::{Header, InitProducerId, Metadata, Request};
 use queen_record::hash::tx_hash;
 use serde::{Deserialize, Serialize};
 
@@ -74,19 +74,19 @@ pub(crate) async fn judge(
 pub(crate) async fn redirect(
     call: &Call<'_>,
     header: &Header,
-    request: &Incoming,
+    request: &Request,
 ) -> Result<Option<Response>, Closed> {
     let purpose = match request {
-        Incoming::Produce(_)
-        | Incoming::InitProducerId(InitProducerId { transactional_id: None, .. }) => Purpose::Write,
+        Request::Produce(_)
+        | Request::InitProducerId(InitProducerId { transactional_id: None, .. }) => Purpose::Write,
         // This one goes to the group's coordinator, so the producer would never look for its own.
-        Incoming::TxnOffsetCommit(..)
-        | Incoming::FindCoordinator { key_type: 1, .. }
-        | Incoming::FindCoordinators { key_type: 1, .. } => Purpose::FindCoordinator,
-        Incoming::Metadata(Metadata { topics: Some(_), allow_creation: true }, _) => {
+        Request::TxnOffsetCommit(..)
+        | Request::FindCoordinator { key_type: 1, .. }
+        | Request::FindCoordinators { key_type: 1, .. } => Purpose::FindCoordinator,
+        Request::Metadata(Metadata { topics: Some(_), allow_creation: true }, _) => {
             Purpose::UseTopics
         }
-        Incoming::Metadata(Metadata { topics: Some(names), .. }, ids)
+        Request::Metadata(Metadata { topics: Some(names), .. }, ids)
             if names.is_empty() && ids.is_empty() =>
         {
             Purpose::ListBrokers

@@ -150,22 +150,11 @@ impl LetterEntry {
         self.stored_hash.map(|_| RowKey::Dead(self.header().partition, self.header().id).stored().1)
     }
 
-    /// The whole dead letter from its stored row.
+    /// The whole dead letter from its stored row, with the optional fields of the message.
     ///
     /// # Errors
     /// The row is not the one that was written.
-    pub fn load(&self, row: &[u8]) -> Result<DlqInsert, RowError> {
-        Ok(self.load_with_metadata(row)?.0)
-    }
-
-    /// The same with the optional fields of the message.
-    ///
-    /// # Errors
-    /// As [`LetterEntry::load`].
-    pub fn load_with_metadata(
-        &self,
-        row: &[u8],
-    ) -> Result<(DlqInsert, Option<MessageMetadata>), RowError> {
+    pub fn load(&self, row: &[u8]) -> Result<(DlqInsert, Option<MessageMetadata>), RowError> {
         if self.stored_key().map(|key| row_hash(&key, row)) != self.stored_hash {
             return Err(RowError("the row differs from the one that was written".to_owned()));
         }
@@ -293,9 +282,9 @@ mod tests {
                 (entry.header().payload.len(), entry.header().transaction_id.capacity()),
                 (0, 0)
             );
-            assert_eq!((state.digest(), entry.load(&row)), (digest, Ok(letter.clone())));
+            assert_eq!((state.digest(), entry.load(&row).unwrap().0), (digest, letter.clone()));
             assert_eq!((entry.header().error.capacity(), entry.metadata()), (0, None));
-            assert_eq!(entry.load_with_metadata(&row).unwrap().1.as_ref(), Some(&metadata));
+            assert_eq!(entry.load(&row).unwrap().1.as_ref(), Some(&metadata));
             row[50_000] ^= 1;
             assert!(entry.load(&row).is_err());
         }

@@ -148,7 +148,7 @@ fn load_rows_from(
         };
         let (letter, metadata) = match stored {
             None => (entry.header().clone(), entry.metadata().cloned()),
-            Some(Some(row)) => entry.load_with_metadata(&row).map_err(|error| damaged(&error))?,
+            Some(Some(row)) => entry.load(&row).map_err(|error| damaged(&error))?,
             Some(None) => return Err(damaged(&format_args!("{} has no row", entry.header().id))),
         };
         loaded.push((LoadedLetter { letter, partition }, metadata));

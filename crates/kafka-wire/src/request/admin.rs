@@ -1,6 +1,6 @@
 //! Requests that manage topics and groups.
 
-use super::Incoming;
+use super::Request;
 use crate::reader::{Malformed, Read, Reader};
 
 /// The most topics, groups or resources in one of these requests. Each has a much larger response, or is a write of its own.
@@ -14,31 +14,31 @@ fn names(from: &mut Reader) -> Read<Vec<String>> {
     limited(from.array(Reader::string)?)
 }
 
-pub(super) fn describe_groups(from: &mut Reader) -> Read<Incoming> {
-    names(from).map(Incoming::DescribeGroups)
+pub(super) fn describe_groups(from: &mut Reader) -> Read<Request> {
+    names(from).map(Request::DescribeGroups)
 }
 
-pub(super) fn delete_groups(from: &mut Reader) -> Read<Incoming> {
-    names(from).map(Incoming::DeleteGroups)
+pub(super) fn delete_groups(from: &mut Reader) -> Read<Request> {
+    names(from).map(Request::DeleteGroups)
 }
 
-pub(super) fn list_groups(from: &mut Reader) -> Read<Incoming> {
+pub(super) fn list_groups(from: &mut Reader) -> Read<Request> {
     let states = from.since(4, names)?.unwrap_or_default();
-    Ok(Incoming::ListGroups { states, types: from.since(5, names)?.unwrap_or_default() })
+    Ok(Request::ListGroups { states, types: from.since(5, names)?.unwrap_or_default() })
 }
 
-pub(super) fn delete_topics(from: &mut Reader) -> Read<Incoming> {
+pub(super) fn delete_topics(from: &mut Reader) -> Read<Request> {
     if from.version < 6 {
-        return Ok(Incoming::DeleteTopics(names(from)?, Vec::new()));
+        return Ok(Request::DeleteTopics(names(from)?, Vec::new()));
     }
     let topics = limited(from.structs(|from| Ok((from.nullable_string()?, from.uuid()?)))?)?;
     let (names, ids) = super::data::names_and_ids(topics);
-    Ok(Incoming::DeleteTopics(names, ids))
+    Ok(Request::DeleteTopics(names, ids))
 }
 
-pub(super) fn describe_cluster(from: &mut Reader) -> Read<Incoming> {
+pub(super) fn describe_cluster(from: &mut Reader) -> Read<Request> {
     let _include_operations = from.bool()?;
-    Ok(Incoming::DescribeCluster { endpoint_type: from.since(1, Reader::i8)?.unwrap_or(1) })
+    Ok(Request::DescribeCluster { endpoint_type: from.since(1, Reader::i8)?.unwrap_or(1) })
 }
 
 #[derive(Debug)]
@@ -70,7 +70,7 @@ fn config(from: &mut Reader) -> Read<ConfigChange> {
     Ok(ConfigChange { name: from.string()?, operation: 0, value: from.nullable_string()? })
 }
 
-pub(super) fn create_topics(from: &mut Reader) -> Read<Incoming> {
+pub(super) fn create_topics(from: &mut Reader) -> Read<Request> {
     let topics = limited(from.structs(|from| {
         Ok(NewTopic {
             name: from.string()?,
@@ -82,7 +82,7 @@ pub(super) fn create_topics(from: &mut Reader) -> Read<Incoming> {
     })?)?;
     let _timeout = from.i32()?;
     let validate_only = from.since(1, Reader::bool)?.unwrap_or(false);
-    Ok(Incoming::CreateTopics(CreateTopics { topics, validate_only }))
+    Ok(Request::CreateTopics(CreateTopics { topics, validate_only }))
 }
 
 #[derive(Debug)]
@@ -92,14 +92,14 @@ pub struct CreatePartitions {
     pub validate_only: bool,
 }
 
-pub(super) fn create_partitions(from: &mut Reader) -> Read<Incoming> {
+pub(super) fn create_partitions(from: &mut Reader) -> Read<Request> {
     let topics = limited(from.structs(|from| {
         let topic = (from.string()?, from.i32()?);
         let _replicas = from.nullable_structs(|from| from.array(Reader::i32))?;
         Ok(topic)
     })?)?;
     let _timeout = from.i32()?;
-    Ok(Incoming::CreatePartitions(CreatePartitions { topics, validate_only: from.bool()? }))
+    Ok(Request::CreatePartitions(CreatePartitions { topics, validate_only: from.bool()? }))
 }
 
 #[derive(Debug)]
@@ -116,10 +116,10 @@ fn resource(from: &mut Reader) -> Read<Resource> {
 /// Each resource with the names of the wanted configs, or `None` for all.
 pub type DescribeConfigs = Vec<(Resource, Option<Vec<String>>)>;
 
-pub(super) fn describe_configs(from: &mut Reader) -> Read<Incoming> {
+pub(super) fn describe_configs(from: &mut Reader) -> Read<Request> {
     let resources =
         from.structs(|from| Ok((resource(from)?, from.nullable_array(Reader::string)?)));
-    limited(resources?).map(Incoming::DescribeConfigs)
+    limited(resources?).map(Request::DescribeConfigs)
 }
 
 #[derive(Debug)]
@@ -128,16 +128,16 @@ pub struct AlterConfigs {
     pub validate_only: bool,
 }
 
-pub(super) fn alter_configs(from: &mut Reader) -> Read<Incoming> {
+pub(super) fn alter_configs(from: &mut Reader) -> Read<Request> {
     let change = |from: &mut Reader| {
         let (name, operation) = (from.string()?, from.i8()?);
         Ok(ConfigChange { name, operation, value: from.nullable_string()? })
     };
     let resources = limited(from.structs(|from| Ok((resource(from)?, from.structs(change)?)))?)?;
-    Ok(Incoming::AlterConfigs(AlterConfigs { resources, validate_only: from.bool()? }))
+    Ok(Request::AlterConfigs(AlterConfigs { resources, validate_only: from.bool()? }))
 }
 
-pub(super) fn replace_configs(from: &mut Reader) -> Read<Incoming> {
+pub(super) fn replace_configs(from: &mut Reader) -> Read<Request> {
     let resources = limited(from.structs(|from| Ok((resource(from)?, from.structs(config)?)))?)?;
-    Ok(Incoming::ReplaceConfigs(AlterConfigs { resources, validate_only: from.bool()? }))
+    Ok(Request::ReplaceConfigs(AlterConfigs { resources, validate_only: from.bool()? }))
 }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::{Incoming, Topic, topics};
+use super::{Request, Topic, topics};
 use crate::reader::{Read, Reader};
 
 #[derive(Debug)]
@@ -13,10 +13,10 @@ pub struct Produce {
     pub topics: Vec<Topic<(i32, Bytes)>>,
 }
 
-pub(super) fn produce(from: &mut Reader) -> Read<Incoming> {
+pub(super) fn produce(from: &mut Reader) -> Read<Request> {
     let (transactional_id, acks, _timeout) = (from.nullable_string()?, from.i16()?, from.i32()?);
     let topics = topics(from, |from| Ok((from.i32()?, from.slice()?)))?;
-    Ok(Incoming::Produce(Produce { transactional_id, acks, topics }))
+    Ok(Request::Produce(Produce { transactional_id, acks, topics }))
 }
 
 #[derive(Debug)]
@@ -49,7 +49,7 @@ pub struct FetchTopics {
     pub is_incremental: bool,
 }
 
-pub(super) fn fetch(from: &mut Reader) -> Read<Incoming> {
+pub(super) fn fetch(from: &mut Reader) -> Read<Request> {
     if from.version < 15 {
         let _replica = from.i32()?;
     }
@@ -71,7 +71,7 @@ pub(super) fn fetch(from: &mut Reader) -> Read<Incoming> {
         Ok(Topic { name, partitions })
     })?;
     let fetch = Fetch { max_wait_ms, min_bytes, max_bytes, session_id, topics };
-    Ok(Incoming::Fetch(FetchTopics { fetch, ids, leader_epochs, is_incremental }))
+    Ok(Request::Fetch(FetchTopics { fetch, ids, leader_epochs, is_incremental }))
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -83,12 +83,12 @@ pub struct EpochQuery {
     pub epoch: i32,
 }
 
-pub(super) fn offset_for_leader_epoch(from: &mut Reader) -> Read<Incoming> {
+pub(super) fn offset_for_leader_epoch(from: &mut Reader) -> Read<Request> {
     let _replica = from.since(3, Reader::i32)?;
     let partition = |from: &mut Reader| {
         Ok(EpochQuery { index: from.i32()?, current_epoch: from.i32()?, epoch: from.i32()? })
     };
-    topics(from, partition).map(Incoming::OffsetForLeaderEpoch)
+    topics(from, partition).map(Request::OffsetForLeaderEpoch)
 }
 
 #[derive(Debug)]
@@ -99,7 +99,7 @@ pub struct ListOffsets {
     pub topics: Vec<Topic<(i32, i64)>>,
 }
 
-pub(super) fn list_offsets(from: &mut Reader) -> Read<Incoming> {
+pub(super) fn list_offsets(from: &mut Reader) -> Read<Request> {
     let (_replica, reads_committed) = (from.i32()?, from.since(2, Reader::i8)? == Some(1));
     let partition = |from: &mut Reader| {
         let (index, _leader_epoch) = (from.i32()?, from.since(4, Reader::i32)?);
@@ -109,7 +109,7 @@ pub(super) fn list_offsets(from: &mut Reader) -> Read<Incoming> {
         }
         Ok((index, time))
     };
-    Ok(Incoming::ListOffsets(ListOffsets { reads_committed, topics: topics(from, partition)? }))
+    Ok(Request::ListOffsets(ListOffsets { reads_committed, topics: topics(from, partition)? }))
 }
 
 #[derive(Debug)]
@@ -131,7 +131,7 @@ pub(super) fn names_and_ids(topics: Vec<(Option<String>, TopicId)>) -> (Vec<Stri
     (names, ids)
 }
 
-pub(super) fn metadata(from: &mut Reader) -> Read<Incoming> {
+pub(super) fn metadata(from: &mut Reader) -> Read<Request> {
     let topics = from.nullable_structs(|from| match from.since(10, Reader::uuid)? {
         Some(id) => Ok((from.nullable_string()?, id)),
         None => Ok((Some(from.string()?), TopicId::default())),
@@ -140,5 +140,5 @@ pub(super) fn metadata(from: &mut Reader) -> Read<Incoming> {
     let topics = topics.filter(|names| from.version > 0 || !names.is_empty());
     let (topics, ids) = topics.map(names_and_ids).unzip();
     let allow_creation = from.since(4, Reader::bool)?.unwrap_or(true);
-    Ok(Incoming::Metadata(Metadata { topics, allow_creation }, ids.unwrap_or_default()))
+    Ok(Request::Metadata(Metadata { topics, allow_creation }, ids.unwrap_or_default()))
 }

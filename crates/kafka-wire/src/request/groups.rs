@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use super::admin::limited;
-use super::{Incoming, Topic, numbered_topic, topics};
+use super::{Request, Topic, numbered_topic, topics};
 use crate::reader::{Read, Reader};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -51,9 +51,9 @@ pub struct Join {
     pub retries_with_id: bool,
 }
 
-pub(super) fn join(from: &mut Reader) -> Read<Incoming> {
+pub(super) fn join(from: &mut Reader) -> Read<Request> {
     let (group, session_timeout_ms) = (from.string()?, from.i32()?);
-    Ok(Incoming::JoinGroup(Join {
+    Ok(Request::JoinGroup(Join {
         group,
         session_timeout_ms,
         rebalance_timeout_ms: from.since(1, Reader::i32)?.unwrap_or(session_timeout_ms),
@@ -78,19 +78,19 @@ pub struct Sync {
     pub assignments: Vec<(String, Bytes)>,
 }
 
-pub(super) fn sync(from: &mut Reader) -> Read<Incoming> {
+pub(super) fn sync(from: &mut Reader) -> Read<Request> {
     let member = member(from, 3)?;
     let mut name = || from.since(5, Reader::nullable_string).map(Option::flatten);
     let protocol = [name()?, name()?];
     let assignments = from.structs(|from| Ok((from.string()?, from.copy()?)))?;
-    Ok(Incoming::SyncGroup(Sync { member, assignments }, protocol))
+    Ok(Request::SyncGroup(Sync { member, assignments }, protocol))
 }
 
-pub(super) fn heartbeat(from: &mut Reader) -> Read<Incoming> {
-    member(from, 3).map(Incoming::Heartbeat)
+pub(super) fn heartbeat(from: &mut Reader) -> Read<Request> {
+    member(from, 3).map(Request::Heartbeat)
 }
 
-pub(super) fn leave(from: &mut Reader) -> Read<Incoming> {
+pub(super) fn leave(from: &mut Reader) -> Read<Request> {
     let group = from.string()?;
     let members = if from.version >= 3 {
         from.structs(|from| {
@@ -100,19 +100,19 @@ pub(super) fn leave(from: &mut Reader) -> Read<Incoming> {
     } else {
         vec![identity(from, 3)?]
     };
-    Ok(Incoming::LeaveGroup { group, members })
+    Ok(Request::LeaveGroup { group, members })
 }
 
-pub(super) fn find_coordinator(from: &mut Reader) -> Read<Incoming> {
+pub(super) fn find_coordinator(from: &mut Reader) -> Read<Request> {
     if from.version >= 4 {
         let key_type = from.i8()?;
-        return Ok(Incoming::FindCoordinators {
+        return Ok(Request::FindCoordinators {
             keys: limited(from.array(Reader::string)?)?,
             key_type,
         });
     }
     let key = from.string()?;
-    Ok(Incoming::FindCoordinator { key, key_type: from.since(1, Reader::i8)?.unwrap_or(0) })
+    Ok(Request::FindCoordinator { key, key_type: from.since(1, Reader::i8)?.unwrap_or(0) })
 }
 
 #[derive(Debug)]
@@ -137,7 +137,7 @@ pub(super) fn offsets(from: &mut Reader, version: i16) -> Read<Vec<Topic<Committ
     })
 }
 
-pub(super) fn commit(from: &mut Reader) -> Read<Incoming> {
+pub(super) fn commit(from: &mut Reader) -> Read<Request> {
     let member = if from.version == 0 {
         Member { group: from.string()?, generation: -1, identity: Identity::default() }
     } else {
@@ -155,7 +155,7 @@ pub(super) fn commit(from: &mut Reader) -> Read<Incoming> {
     } else {
         offsets(from, 6)?
     };
-    Ok(Incoming::OffsetCommit(Commit { member, topics }))
+    Ok(Request::OffsetCommit(Commit { member, topics }))
 }
 
 #[derive(Debug)]
@@ -166,7 +166,7 @@ pub struct OffsetFetch {
     pub require_stable: bool,
 }
 
-pub(super) fn offset_fetch(from: &mut Reader) -> Read<Incoming> {
+pub(super) fn offset_fetch(from: &mut Reader) -> Read<Request> {
     if from.version >= 8 {
         let groups = limited(from.structs(|from| {
             let group = from.string()?;
@@ -177,15 +177,15 @@ pub(super) fn offset_fetch(from: &mut Reader) -> Read<Incoming> {
         })?)?;
         let require_stable = from.bool()?;
         let fetch = |(group, topics)| OffsetFetch { group, topics, require_stable };
-        return Ok(Incoming::OffsetFetches(groups.into_iter().map(fetch).collect()));
+        return Ok(Request::OffsetFetches(groups.into_iter().map(fetch).collect()));
     }
-    Ok(Incoming::OffsetFetch(OffsetFetch {
+    Ok(Request::OffsetFetch(OffsetFetch {
         group: from.string()?,
         topics: from.nullable_structs(numbered_topic)?,
         require_stable: from.since(7, Reader::bool)?.unwrap_or(false),
     }))
 }
 
-pub(super) fn offset_delete(from: &mut Reader) -> Read<Incoming> {
-    Ok(Incoming::OffsetDelete { group: from.string()?, topics: topics(from, Reader::i32)? })
+pub(super) fn offset_delete(from: &mut Reader) -> Read<Request> {
+    Ok(Request::OffsetDelete { group: from.string()?, topics: topics(from, Reader::i32)? })
 }

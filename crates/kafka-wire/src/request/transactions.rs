@@ -1,7 +1,7 @@
 //! Requests of idempotent and transactional producers.
 
 use super::groups::{identity, offsets};
-use super::{Commit, Incoming, Member, numbered_topic};
+use super::{Commit, Member, Request, numbered_topic};
 use crate::reader::{Read, Reader};
 
 #[derive(Clone, Debug)]
@@ -23,31 +23,31 @@ pub struct InitProducerId {
     pub current: Option<(i64, i16)>,
 }
 
-pub(super) fn init(from: &mut Reader) -> Read<Incoming> {
+pub(super) fn init(from: &mut Reader) -> Read<Request> {
     let (transactional_id, timeout_ms) = (from.nullable_string()?, from.i32()?);
     let current = from.since(3, |from| Ok((from.i64()?, from.i16()?)))?.filter(|(id, _)| *id >= 0);
-    Ok(Incoming::InitProducerId(InitProducerId { transactional_id, timeout_ms, current }))
+    Ok(Request::InitProducerId(InitProducerId { transactional_id, timeout_ms, current }))
 }
 
-pub(super) fn add_partitions(from: &mut Reader) -> Read<Incoming> {
-    Ok(Incoming::AddPartitionsToTxn(producer(from)?, from.structs(numbered_topic)?))
+pub(super) fn add_partitions(from: &mut Reader) -> Read<Request> {
+    Ok(Request::AddPartitionsToTxn(producer(from)?, from.structs(numbered_topic)?))
 }
 
-pub(super) fn add_offsets(from: &mut Reader) -> Read<Incoming> {
-    Ok(Incoming::AddOffsetsToTxn(producer(from)?, from.string()?))
+pub(super) fn add_offsets(from: &mut Reader) -> Read<Request> {
+    Ok(Request::AddOffsetsToTxn(producer(from)?, from.string()?))
 }
 
-pub(super) fn end(from: &mut Reader) -> Read<Incoming> {
-    Ok(Incoming::EndTxn(producer(from)?, from.bool()?))
+pub(super) fn end(from: &mut Reader) -> Read<Request> {
+    Ok(Request::EndTxn(producer(from)?, from.bool()?))
 }
 
-pub(super) fn commit(from: &mut Reader) -> Read<Incoming> {
+pub(super) fn commit(from: &mut Reader) -> Read<Request> {
     let (transactional_id, group) = (from.string()?, from.string()?);
     let producer = Producer { transactional_id, id: from.i64()?, epoch: from.i16()? };
     let generation = from.since(3, Reader::i32)?.unwrap_or(-1);
     let identity = from.since(3, |from| identity(from, 3))?.unwrap_or_default();
     let member = Member { group, generation, identity };
-    Ok(Incoming::TxnOffsetCommit(producer, Commit { member, topics: offsets(from, 2)? }))
+    Ok(Request::TxnOffsetCommit(producer, Commit { member, topics: offsets(from, 2)? }))
 }
 
 /// Each filter that is empty selects everything.
@@ -59,8 +59,8 @@ pub struct ListTransactions {
     pub duration_ms: Option<i64>,
 }
 
-pub(super) fn list(from: &mut Reader) -> Read<Incoming> {
+pub(super) fn list(from: &mut Reader) -> Read<Request> {
     let (states, producers) = (from.array(Reader::string)?, from.array(Reader::i64)?);
     let duration_ms = from.since(1, Reader::i64)?.filter(|millis| *millis >= 0);
-    Ok(Incoming::ListTransactions(ListTransactions { states, producers, duration_ms }))
+    Ok(Request::ListTransactions(ListTransactions { states, producers, duration_ms }))
 }
