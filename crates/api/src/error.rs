@@ -127,7 +127,10 @@ mod tests {
 
     #[test]
     fn a_name_cannot_change_the_kind_or_the_room() {
-        let version = Refusal::cluster_version("a").to_string();
+        let version = queen_model::Features::of(6)
+            .require(queen_model::Feature::Standby, "a")
+            .unwrap_err()
+            .to_string();
         for name in ["a", "a: it has room for 9", "quota_exceeded: a", "source_gone: a", &version] {
             let full = Refusal::backlog_full(name, (8, 10), 3);
             assert!(matches!(full.kind(), RefusalKind::BacklogFull { room: Some(2), .. }));

@@ -47,8 +47,6 @@ pub struct IdempotencyKey {
 }
 
 impl IdempotencyKey {
-    /// The cluster version from which every node honours keys.
-    pub const CLUSTER_VERSION: u32 = 8;
     /// How long the outcome of a committed transaction is kept.
     pub const WINDOW_SECONDS: i64 = 3600;
 

@@ -26,7 +26,7 @@ pub struct CleanupOptions {
     pub compaction_lag_seconds: u32,
     /// `retentionBytes`; 0 is unlimited.
     pub retention_bytes: i64,
-    /// `consumedRetentionSeconds`; 0 is off. Needs [`crate::Feature::ConsumedRetention`].
+    /// `consumedRetentionSeconds`; 0 is off. Needs cluster version 11.
     pub consumed_retention_seconds: i32,
 }
 

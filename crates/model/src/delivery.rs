@@ -20,9 +20,6 @@ use crate::extension::ExtensionEffect;
 use crate::options::QueueOptions;
 use crate::retry::RetryState;
 
-/// The cluster version from which entries may hold a [`DeliveryEffect`].
-pub const DELIVERY_VERSION: u32 = 7;
-
 pub(crate) const QUEUE_RETRY: u16 = 0x8001;
 const CURSOR_RETRY: u16 = 0x8002;
 const ADDRESS: u16 = 0x8003;

@@ -75,7 +75,7 @@ pub struct Erasure {
     pub counts: Removed,
     /// When that was.
     pub requested: Micros,
-    /// Whether the limits of erased keys stay. Needs [`crate::Feature::KeptLimits`].
+    /// Whether the limits of erased keys stay. Needs cluster version 10.
     pub keeps_limits: bool,
 }
 

@@ -1,5 +1,4 @@
-//! Effects that were added from cluster version 8 on, and their encoding. Unlike
-//! [`crate::Effect`], this enum can grow.
+//! Effects that were added from cluster version 8 on, and their encoding.
 //!
 //! | kind | body |
 //! | --- | --- |
@@ -34,9 +33,6 @@ use crate::timer::{self, TimerEffect};
 use crate::{Ahead, DeliveryEffect, Effect, Failure, Failures};
 use crate::{MessageMetadata, PassReason, PassedRange, PauseScope, SharedCopy, SpanChanges};
 
-/// The cluster version from which entries may hold an [`ExtensionEffect`].
-pub const EXTENSION_VERSION: u32 = 8;
-
 /// The tenant under which the broker stores its own keys. Clients cannot use it, and the `kv` switch does not apply to it.
 pub const INTERNAL_TENANT: Tenant = Tenant(Uuid(*b"queen placement\0"));
 
@@ -62,7 +58,7 @@ const RANGE_LEN: usize = 20;
 /// The same of a [`PassedRange`].
 const PASSED_LEN: usize = 17;
 
-/// An effect that needs cluster version 8, or the [`crate::Feature`] that it names.
+/// An effect that needs cluster version 8, or the later one that it names.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ExtensionEffect {
     /// Sets the failures of a cursor. It follows the cursor's `CursorSet`, which clears them.
@@ -140,7 +136,7 @@ pub enum ExtensionEffect {
         /// The change.
         effect: Box<TimerEffect>,
     },
-    /// Replaces what a cursor knows about the messages ahead of it. Needs [`crate::Feature::Lookahead`].
+    /// Replaces what a cursor knows about the messages ahead of it. Needs cluster version 9.
     CursorAhead {
         /// The partition.
         id: PartitionId,
@@ -149,14 +145,14 @@ pub enum ExtensionEffect {
         /// The new state. A `CursorSet` does not clear it.
         ahead: Arc<Ahead>,
     },
-    /// Marks the replayed copy of a message that a newer one had replaced. Needs [`crate::Feature::SupersededCopies`].
+    /// Marks the replayed copy of a message that a newer one had replaced. Needs cluster version 9.
     Superseded {
         /// The partition.
         id: PartitionId,
         /// The copy, which an earlier effect of the entry has appended.
         offset: Offset,
     },
-    /// Forgets the results of a group's filter from an offset on. Needs [`crate::Feature::Refiltering`].
+    /// Forgets the results of a group's filter from an offset on. Needs cluster version 9.
     MatchesDropped {
         /// The partition.
         id: PartitionId,
@@ -165,7 +161,7 @@ pub enum ExtensionEffect {
         /// The first message to be evaluated again.
         from: Offset,
     },
-    /// Makes a message a gap, and records that it was cancelled. Needs [`crate::Feature::Removal`].
+    /// Makes a message a gap, and records that it was cancelled. Needs cluster version 9.
     Cancelled {
         /// The partition.
         id: PartitionId,
@@ -175,13 +171,13 @@ pub enum ExtensionEffect {
         settled_by: Vec<Arc<str>>,
     },
     /// Records that a purge has covered every offset below the log start. Needs
-    /// [`crate::Feature::PurgedOffsets`].
+    /// cluster version 10.
     Purged {
         /// The partition.
         id: PartitionId,
     },
     /// Begins, changes or ends a period in which entry time may be behind the real time. Needs
-    /// [`crate::Feature::ClockSteps`].
+    /// cluster version 12.
     ClockDoubt {
         /// The time of its entry.
         now: Micros,
@@ -191,7 +187,7 @@ pub enum ExtensionEffect {
         lead_us: i64,
     },
     /// Changes the spans of a cursor. The cursor's `CursorSet` follows it, and has the last offset
-    /// before the frontier as its position. Needs [`crate::Feature::UnorderedSpread`].
+    /// before the frontier as its position. Needs cluster version 12.
     CursorSpans {
         /// The partition.
         id: PartitionId,

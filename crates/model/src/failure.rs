@@ -55,10 +55,10 @@ pub struct Failure {
     /// Whether the partition delivers nothing to the group until it is unblocked.
     pub is_held: bool,
     /// Whether a cap or quota refused the job's writes. Never set with `is_held`. Needs
-    /// [`crate::Feature::RoomWaits`].
+    /// cluster version 10.
     pub waits_for_room: bool,
     /// Whether the message is retried only because a full disk has kept it from being given up.
-    /// Never set with the other two flags. Needs [`crate::Feature::DiskRetries`].
+    /// Never set with the other two flags. Needs cluster version 12.
     pub waits_for_disk: bool,
 }
 

@@ -1,201 +1,43 @@
-//! What each cluster version adds. A cluster uses a feature only once every member can read what it writes.
+//! The features that decoding, applying, reclaiming or mirroring asks for, each with the cluster
+//! version that adds it. A cluster uses a feature only once every member can read what it writes.
+//!
+//! Those four also work on data below [`crate::FLOOR_VERSION`], so their features stay. A leader
+//! plans only at the floor or above, and may use everything up to it without asking.
+//!
+//! Add a feature of the next cluster version, 14, here. Planning asks for it with
+//! [`Features::has`], or refuses a request with [`Features::require`]. Delete that branch when the
+//! floor reaches the version, and the variant too unless one of the four asks for it.
 
 use crate::Refusal;
 
 /// Something that members of earlier releases cannot read, or would not obey.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Feature {
-    /// Retry options of queues, retry state of cursors, and messages for one group.
-    Retries,
-    /// Tokens with grants.
-    Grants,
-    /// Standby clusters, and skipped key versions.
+    /// Standby clusters.
     Standby,
-    /// Locks that outlast a step of the clock.
-    LockExtension,
-    /// Several entries in flight between members.
-    RaftPipeline,
-    /// Proofs in place of the Raft token.
-    TokenProofs,
-    /// Snapshots without the records that a member has.
-    DeltaSnapshots,
-
-    /// The failures, lease holder and passed ranges of a cursor, and the metadata and copies of dead letters.
-    DeliveryDetails,
-    /// Pauses.
-    Pauses,
-    /// Delivery limits and the delays of keys.
-    Limits,
-    /// Filtered groups.
-    Filters,
-    /// Message headers.
-    Headers,
-    /// Queue presets.
-    Presets,
-    /// Compaction, size limits and the deletion of records.
-    Cleanup,
-    /// Transactions that stay open over several entries.
-    OpenTransactions,
-    /// Timers with a schedule or headers.
-    TimerOptions,
-    /// The `idempotencyKey` of a transaction.
-    IdempotencyKeys,
-    /// The results of acks in entries.
-    AckOutcomes,
-    /// Effects that are stored in runs.
-    EffectRuns,
     /// Notes about the standby link in entries.
     LinkNotes,
-    /// The rows that remember deleted encrypted queues.
-    EncryptionMarks,
-    /// The fields of HTTP requests that earlier leaders would ignore.
-    RequestFields,
-    /// Kafka's stored groups, leader epochs and forwarded requests.
-    KafkaState,
-
-    /// What a cursor knows about the messages ahead of it.
-    Lookahead,
-    /// Replayed copies that conflating groups skip.
-    SupersededCopies,
-    /// A seek that evaluates messages again, with the group's current filter.
-    Refiltering,
-    /// Cron expressions with a step after a single number.
-    OpenSteps,
     /// Payloads that leave before their hashes, and merged log files.
     StrippedRecords,
-    /// Cancelling, purging, erasing and importing messages.
-    Removal,
-    /// `maxBacklog`, and the quotas of tenants.
-    Caps,
     /// The rows that record where confirmed writes may have been lost.
     Truncations,
-    /// An epoch for each Kafka transaction, and the forwarded reports of producers on a standby.
-    KafkaProducers,
-    /// Kafka topics whose open segment is not compacted.
-    KafkaSegments,
-
-    /// Kafka producer IDs whose records have the topic and partition in their `transactionId`.
-    KafkaRecordIds,
-    /// The rows that record that a partition was purged up to its log start.
-    PurgedOffsets,
-    /// Deliveries that a key delay has ended.
-    DelayedAttempts,
     /// The rows of cancelled messages that stay while a purged message can be acknowledged.
     LeasedCancels,
-    /// An operator's `x-queen-tenant` on every route, also without a proxy.
-    NamedTenants,
-    /// Failures that record that a job waits for room.
-    RoomWaits,
-    /// Erasures that remove no limits.
-    KeptLimits,
     /// The rows that list the clusters with a copy of the data.
     LinkedClusters,
-    /// Requests that select a key or a prefix, and the pauses and erasures that store one.
-    KeyScopes,
-    /// The row with the time of the last verified backup.
-    BackupTime,
-
-    /// The reports of members about their disks, clocks and snapshots.
-    MemberReports,
-    /// The queue option `consumedRetentionSeconds`.
-    ConsumedRetention,
-    /// The rows with the history ID, and with the counts of foreign backups.
-    HistoryId,
-    /// The rows of copies that dead letters without an offset share.
-    CopiesWithoutOffset,
-    /// The queue option `timeline`, and the events in the trace queue.
-    Timeline,
-    /// The queue option `declaredGroupsOnly`.
-    DeclaredGroups,
-
-    /// Failures that record that a full disk has kept their message from being given up.
-    DiskRetries,
-    /// The rows that start a queue's default retention, and those that hold it for a Kafka group.
-    RetentionHolds,
-    /// The record of a doubted clock and of its steps, and the timers that move with them.
-    ClockSteps,
-    /// Limits whose keys share the workers' time.
-    TimeShare,
-    /// The queue option `unorderedSpread`, and the spans of cursors.
-    UnorderedSpread,
-    /// Limits whose named keys are stored in several rows.
-    LimitChunks,
     /// A cursor that moves back forgets that it had settled the cancelled messages above it.
     RewoundCancels,
-
-    /// The jobs that a stopped unordered partition tries.
-    Trials,
-    /// Jobs that workers lease ahead, and the time for which those wait.
-    SpareLeases,
-    /// The rows of queues that only filtered or late groups have consumed.
-    PartialConsumption,
-    /// The rows in which idempotency keys keep the IDs of cancelled timers.
-    CancelledTimers,
 }
 
 impl Feature {
     /// The first cluster version that has it.
     pub const fn version(self) -> u32 {
         match self {
-            Self::Retries
-            | Self::Grants
-            | Self::Standby
-            | Self::LockExtension
-            | Self::RaftPipeline
-            | Self::TokenProofs
-            | Self::DeltaSnapshots => 7,
-            Self::DeliveryDetails
-            | Self::Pauses
-            | Self::Limits
-            | Self::Filters
-            | Self::Headers
-            | Self::Presets
-            | Self::Cleanup
-            | Self::OpenTransactions
-            | Self::TimerOptions
-            | Self::IdempotencyKeys
-            | Self::AckOutcomes
-            | Self::EffectRuns
-            | Self::LinkNotes
-            | Self::EncryptionMarks
-            | Self::RequestFields
-            | Self::KafkaState => 8,
-            Self::Lookahead
-            | Self::SupersededCopies
-            | Self::Refiltering
-            | Self::OpenSteps
-            | Self::StrippedRecords
-            | Self::Removal
-            | Self::Caps
-            | Self::Truncations
-            | Self::KafkaProducers
-            | Self::KafkaSegments => 9,
-            Self::KafkaRecordIds
-            | Self::PurgedOffsets
-            | Self::DelayedAttempts
-            | Self::LeasedCancels
-            | Self::NamedTenants
-            | Self::RoomWaits
-            | Self::KeptLimits
-            | Self::LinkedClusters
-            | Self::KeyScopes
-            | Self::BackupTime => 10,
-            Self::MemberReports
-            | Self::ConsumedRetention
-            | Self::HistoryId
-            | Self::CopiesWithoutOffset
-            | Self::Timeline
-            | Self::DeclaredGroups => 11,
-            Self::DiskRetries
-            | Self::RetentionHolds
-            | Self::ClockSteps
-            | Self::TimeShare
-            | Self::LimitChunks
-            | Self::RewoundCancels
-            | Self::UnorderedSpread => 12,
-            Self::Trials | Self::SpareLeases | Self::PartialConsumption | Self::CancelledTimers => {
-                13
-            }
+            Self::Standby => 7,
+            Self::LinkNotes => 8,
+            Self::StrippedRecords | Self::Truncations => 9,
+            Self::LeasedCancels | Self::LinkedClusters => 10,
+            Self::RewoundCancels => 12,
         }
     }
 }
@@ -225,5 +67,18 @@ impl Features {
         } else {
             Err(Refusal::needs_version(what, feature.version()))
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_missing_feature_is_refused_with_its_own_code() {
+        assert_eq!(Features::of(7).require(Feature::Standby, "a link"), Ok(()));
+        let refusal = Features::of(6).require(Feature::Standby, "a link").unwrap_err();
+        assert_eq!(refusal.code(), "cluster_version");
+        assert_eq!(refusal.to_string(), "a link needs cluster version 7: upgrade every node first");
     }
 }

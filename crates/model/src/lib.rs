@@ -39,7 +39,7 @@ pub use ahead::Ahead;
 pub use cleanup::{CleanupOptions, Compaction, CompactionMarks};
 pub use clock_reading::ClockReading;
 pub use codec::DecodeError;
-pub use delivery::{DELIVERY_VERSION, DeliveryEffect};
+pub use delivery::DeliveryEffect;
 pub use delivery_limits::{DeliveryLimits, KeyLimits, Limit, Share};
 pub use effect::{
     Append, AppendPayload, CursorSet, DlqInsert, Effect, GroupUpsert, KvPut, Lease,
@@ -56,8 +56,7 @@ pub use ephemeral::{
 };
 pub use erasure::{Erasure, Removed};
 pub use extension::{
-    EXTENSION_VERSION, EffectOwner, ExtensionEffect, INTERNAL_TENANT, failures_from_bytes,
-    failures_to_bytes,
+    EffectOwner, ExtensionEffect, INTERNAL_TENANT, failures_from_bytes, failures_to_bytes,
 };
 pub use failure::{FailedRange, Failure, FailureCounts, Failures};
 pub use features::{Feature, Features};

@@ -72,8 +72,8 @@ const KEY_REUSED: &str = "this idempotencyKey was already used with a different 
                           same bytes again, or use a new key";
 
 impl RefusalKind {
-    /// Decodes the text of a [`Refusal::BadRequest`] or of a rollback. The released enums cannot
-    /// grow, so newer kinds travel between members as text. Call `kind()` instead of this.
+    /// Decodes the text of a [`Refusal::BadRequest`] or of a rollback. Call `kind()` instead of
+    /// this.
     pub fn of_text(text: &str) -> Self {
         // The start decides first, because the rest may quote a user's names.
         match text.split_once(": ").map(|(code, _)| code) {
@@ -92,12 +92,6 @@ impl RefusalKind {
             _ if is_about_version(text) => Self::ClusterVersion,
             _ => Self::BadRequest,
         }
-    }
-
-    /// Whether such a text asks for an upgrade. Unlike [`Self::ClusterVersion`], this includes the
-    /// features of version 7, which were released with the code `bad_request`.
-    pub fn asks_for_upgrade(text: &str) -> bool {
-        text.ends_with(NEEDS_UPGRADE)
     }
 
     /// Its stable code string.
@@ -128,11 +122,6 @@ impl RefusalKind {
 }
 
 impl Refusal {
-    /// The refusal of a feature below [`crate::EXTENSION_VERSION`]. Its code is `cluster_version`.
-    pub fn cluster_version(feature: &str) -> Self {
-        Self::needs_version(feature, crate::EXTENSION_VERSION)
-    }
-
     pub(crate) fn needs_version(what: &str, version: u32) -> Self {
         Self::BadRequest(format!("{what} needs cluster version {version}{NEEDS_UPGRADE}"))
     }
@@ -187,10 +176,9 @@ impl Refusal {
     }
 }
 
-/// Refusals for version 7 have always had the code `bad_request`.
 fn is_about_version(text: &str) -> bool {
     let parts = text.strip_suffix(NEEDS_UPGRADE).and_then(|it| it.rsplit_once("cluster version "));
-    parts.and_then(|(_, version)| version.parse().ok()) >= Some(crate::EXTENSION_VERSION)
+    parts.is_some_and(|(_, version)| version.parse::<u32>().is_ok())
 }
 
 /// Bytes that tenant, queue and the longer of partition and group may have together: a store key of 511 bytes

@@ -92,12 +92,12 @@ pub struct RetryState {
     /// Leases that have expired since the cursor last moved.
     pub expired_leases: u32,
     /// Deliveries that a key delay or a wait for room has ended. They raise the attempt, and do not
-    /// count towards `maxDeliveries`. Needs [`crate::Feature::DelayedAttempts`].
+    /// count towards `maxDeliveries`. Needs cluster version 10.
     pub delays: u32,
     /// The message that `delays` belongs to; 0 without any.
     pub delayed: Offset,
     /// Set if a stopped unordered partition has started the job of this span. Needs
-    /// [`crate::Feature::Trials`].
+    /// cluster version 13.
     pub trial: Option<Trial>,
 }
 

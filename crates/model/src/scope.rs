@@ -125,7 +125,7 @@ pub struct PauseScope {
     pub group: Option<String>,
     /// One partition. Without this and `prefix`, the pause covers all. Never empty.
     pub partition: Option<String>,
-    /// The partitions that start with this. Never empty. Needs [`crate::Feature::KeyScopes`].
+    /// The partitions that start with this. Never empty. Needs cluster version 10.
     pub prefix: Option<String>,
 }
 

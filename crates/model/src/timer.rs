@@ -103,7 +103,7 @@ pub enum TimerEffect {
         transaction_id: String,
     },
     /// Records that it was set with a delay while a clock was doubted. It follows the timer's
-    /// other effects, which clear that. Needs [`crate::Feature::ClockSteps`].
+    /// other effects, which clear that. Needs cluster version 12.
     Relative,
 }
 

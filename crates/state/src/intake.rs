@@ -2,7 +2,7 @@
 //!
 //! Pops ask it with the planned spans, and reads with the stored ones.
 
-use queen_model::{Breaker, Failure, Feature, Features, Trial};
+use queen_model::{Breaker, Failure, Trial};
 use queen_record::ids::{Micros, Offset};
 
 use crate::{Group, Progress, Queue};
@@ -116,14 +116,11 @@ impl Intake {
     }
 
     /// Whether an unordered partition tries new jobs while it is stopped as [`Stop::Failing`].
-    pub fn makes_trials(&self, queue: &Queue, features: Features) -> bool {
+    pub fn makes_trials(&self, queue: &Queue) -> bool {
         // A failed trial must not be given up. It may have been delivered once in a batch.
         let survives =
             queue.options.retry_limit > 0 && !matches!(queue.options.max_deliveries, 1 | 2);
-        survives
-            && features.has(Feature::Trials)
-            && self.spans < SPANS_MAX
-            && self.group_spans < TRIAL_GROUP_SPANS_MAX
+        survives && self.spans < SPANS_MAX && self.group_spans < TRIAL_GROUP_SPANS_MAX
     }
 
     /// Whether none of its own spans has to end before the next trial.

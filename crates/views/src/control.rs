@@ -28,8 +28,7 @@ pub fn cursor_status(views: &Views, name: &CursorName) -> Option<CursorStatus> {
     let conflates = group.conflates();
     status.unordered = (!parts.is_ordered()).then(|| parts.open_jobs());
     if let Some(jobs) = status.unordered.as_mut().filter(|it| it.stop == Some(Stop::Failing)) {
-        jobs.makes_trials =
-            parts.is_unordered && parts.intake().makes_trials(queue, state.features());
+        jobs.makes_trials = parts.is_unordered && parts.intake().makes_trials(queue);
     }
     let failing = parts.iter().filter(|part| part.progress.is_failing(part.first(), now));
     status.failing = failing.filter_map(|it| it.log.blocker(&it.progress, conflates)).collect();

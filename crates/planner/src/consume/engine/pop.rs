@@ -236,8 +236,7 @@ impl Engine {
             && intake.has_room_for_trial()
             && !self.readiness.awaits_recheck(key, now)
         {
-            is_trial =
-                view.queue().is_some_and(|it| intake.makes_trials(it, view.state.features()));
+            is_trial = view.queue().is_some_and(|it| intake.makes_trials(it));
             if !is_trial && has_new_jobs {
                 self.readiness.wait_for_trials(key, now);
             }
