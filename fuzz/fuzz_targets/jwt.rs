@@ -16,11 +16,11 @@ use queen_auth::{Accepted, AuthOptions, Authenticator};
 use ring::{hmac, signature};
 
 const SECRET: &str = "a secret that only this target has";
-const RSA_PUBLIC: &str = include_str!("../../crates/auth/tests/keys/rsa-a.pub.pem");
+const RSA_PUBLIC: &str = include_str!("../../crates/api/auth/tests/keys/rsa-a.pub.pem");
 
 /// The same key as PKCS #1 DER, the form that `ring` takes.
 static RSA_DER: LazyLock<Vec<u8>> = LazyLock::new(|| {
-    let pem = include_str!("../../crates/auth/tests/keys/rsa-a.pkcs1.pub.pem");
+    let pem = include_str!("../../crates/api/auth/tests/keys/rsa-a.pkcs1.pub.pem");
     let body: String = pem.lines().filter(|line| !line.starts_with('-')).collect();
     STANDARD.decode(body).expect("it is PEM")
 });

@@ -1,7 +1,7 @@
 import js from "@eslint/js";
 import globals from "globals";
 
-const dashboard = "crates/dash/page/**";
+const dashboard = "crates/dash/dash/page/**";
 
 export default [
   js.configs.recommended,

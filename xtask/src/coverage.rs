@@ -84,7 +84,7 @@ fn calls(lcov: &str) -> BTreeMap<(&str, usize), bool> {
 fn report(calls: &BTreeMap<(&str, usize), bool>) -> Result<()> {
     let mut sums = Vec::new();
     for name in CRATES {
-        let (root, mut all, mut ran) = (shell::root().join("crates"), 0, 0);
+        let (root, mut all, mut ran) = (shell::root().join("crates/node"), 0, 0);
         for ((file, line), has_run) in calls {
             let path = Path::new(file).strip_prefix(&root).ok();
             let Some(path) = path.filter(|path| path.starts_with(name)) else { continue };

@@ -34,7 +34,7 @@ const BESIDE: [&str; 14] = [
     "data",
     "tests/generated",
     "crates/client/README.md",
-    "crates/planner/tests/it/transcripts/README.md",
+    "crates/planner/planner/tests/it/transcripts/README.md",
 ];
 const SHELLS: [(&str, &str); 3] =
     [("bash", "queen.bash"), ("zsh", "_queen"), ("fish", "queen.fish")];

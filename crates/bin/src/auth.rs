@@ -123,8 +123,8 @@ mod tests {
     use super::*;
     use queen_config::Environment;
 
-    const RSA: &str = include_str!("../../auth/tests/keys/rsa-a.pub.pem");
-    const ED: &str = include_str!("../../auth/tests/keys/ed.pub.pem");
+    const RSA: &str = include_str!("../../api/auth/tests/keys/rsa-a.pub.pem");
+    const ED: &str = include_str!("../../api/auth/tests/keys/ed.pub.pem");
 
     fn read(pairs: &[(&str, &str)]) -> Result<Settings, String> {
         let all = pairs.iter().chain(&[("JWT_ENABLED", "true")]);

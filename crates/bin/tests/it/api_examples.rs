@@ -1,4 +1,4 @@
-//! Replays the examples of the API reference (`crates/http/src/openapi/examples/`) against a real node.
+//! Replays the examples of the API reference (`crates/http/http/src/openapi/examples/`) against a real node.
 //!
 //! A response must have the documented status, fields and values. Only generated IDs, times and [`VOLATILE`] values may differ.
 

@@ -111,7 +111,7 @@ fn the_operators_production_example_has_the_choices_of_init() {
         (name.to_owned(), value.trim_matches(['"', ' ', '}']).to_owned())
     });
     let mut settings: Vec<_> = pairs.collect();
-    let template = file("../crates/setup/templates/queen.toml");
+    let template = file("../crates/cli/setup/templates/queen.toml");
     // The operator provides the rest: files, addresses, the memory limit and restarts.
     let choices =
         template.lines().filter_map(|line| line.split_once(" = ")).filter(|(key, value)| {

@@ -9,8 +9,8 @@ use serde_json::json;
 use crate::program::Program;
 
 const ISSUER: &str = "http://issuer.test";
-const P256: &[u8] = include_bytes!("../../../auth/tests/keys/p256.pem");
-const P384: &[u8] = include_bytes!("../../../auth/tests/keys/p384.pem");
+const P256: &[u8] = include_bytes!("../../../api/auth/tests/keys/p256.pem");
+const P384: &[u8] = include_bytes!("../../../api/auth/tests/keys/p384.pem");
 
 /// The URL of a proxy that responds for the issuer.
 fn proxy() -> String {
@@ -55,7 +55,7 @@ fn the_issuer_is_enough_and_the_algorithm_narrows_it() {
 
 #[test]
 fn an_algorithm_without_a_matching_key_is_refused() {
-    let rsa = include_str!("../../../auth/tests/keys/rsa-a.pub.pem");
+    let rsa = include_str!("../../../api/auth/tests/keys/rsa-a.pub.pem");
     for (key, error) in [
         (("JWT_SECRET", "s3cr3t"), "JWT_ALGORITHM=ES256 has no key: set JWT_PUBLIC_KEY"),
         (("JWT_PUBLIC_KEY", rsa), "JWT_PUBLIC_KEY does not match JWT_ALGORITHM=ES256"),

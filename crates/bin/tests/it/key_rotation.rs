@@ -11,8 +11,8 @@ use serde_json::{Value, json};
 
 use crate::program::Program;
 
-const OLD: &[u8] = include_bytes!("../../../auth/tests/keys/rsa-a.pem");
-const NEW: &[u8] = include_bytes!("../../../auth/tests/keys/rsa-b.pem");
+const OLD: &[u8] = include_bytes!("../../../api/auth/tests/keys/rsa-a.pem");
+const NEW: &[u8] = include_bytes!("../../../api/auth/tests/keys/rsa-b.pem");
 
 struct Provider {
     /// `None` while it is down.

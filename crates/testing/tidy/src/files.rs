@@ -79,7 +79,7 @@ fn series(files: &[SourceFile], findings: &mut Vec<Finding>) {
         let has_none = [
             "crates/testing/bench/",
             "crates/testing/faults/",
-            "crates/config/",
+            "crates/server/config/",
             "crates/testing/tidy/",
         ]
         .iter()

@@ -1,6 +1,6 @@
 //! The layers: who may know whom, and that every dependency is declared once.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use anyhow::Context;
 use serde_json::Value;
@@ -148,9 +148,7 @@ fn package_edges(package: &Value, findings: &mut Vec<Finding>) -> anyhow::Result
     } else {
         let layer = LAYERS.iter().find(|(layer, _)| *layer == here);
         let path = text(package, "manifest_path").unwrap_or_default();
-        let testing = format!("crates/testing/{here}/Cargo.toml");
-        let manifest =
-            if path.ends_with(&testing) { testing } else { format!("crates/{here}/Cargo.toml") };
+        let manifest = format!("crates/{}", path.rsplit("/crates/").next().unwrap_or_default());
         (manifest, layer.map(|(_, allowed)| *allowed))
     };
     let Some(allowed) = allowed else {
@@ -202,16 +200,15 @@ fn declared_once(file: &SourceFile, findings: &mut Vec<Finding>) {
 }
 
 fn core_bans(files: &[SourceFile], findings: &mut Vec<Finding>) {
-    let by_name: BTreeMap<&str, &SourceFile> =
-        files.iter().map(|file| (&*file.name, file)).collect();
     for crate_name in CORE {
-        let name = format!("crates/{crate_name}/clippy.toml");
-        let Some(file) = by_name.get(&*name) else {
+        let name = format!("/{crate_name}/clippy.toml");
+        let Some(file) = files.iter().find(|file| file.name.ends_with(&name)) else {
+            let name = format!("crates/*{name}");
             findings.push(Finding::new(&name, 0, "a core crate without its own ban list"));
             continue;
         };
         for ban in CORE_BANS.iter().filter(|ban| !file.text.contains(&format!("\"{ban}\""))) {
-            findings.push(Finding::new(&name, 1, format!("{ban} is not banned")));
+            findings.push(Finding::new(&file.name, 1, format!("{ban} is not banned")));
         }
     }
 }
@@ -245,9 +242,7 @@ fn architecture(files: &[SourceFile], findings: &mut Vec<Finding>) {
 }
 
 fn crate_of(name: &str) -> Option<&str> {
-    let path = name.strip_prefix("crates/")?;
-    let (name, rest) = path.strip_prefix("testing/").unwrap_or(path).split_once('/')?;
-    (rest == "Cargo.toml").then_some(name)
+    name.strip_prefix("crates/")?.strip_suffix("/Cargo.toml")?.rsplit('/').next()
 }
 
 #[cfg(test)]

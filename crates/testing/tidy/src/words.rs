@@ -48,7 +48,7 @@ pub(super) fn check(files: &[SourceFile]) -> Vec<Finding> {
     for file in files {
         for (number, line) in file.text.lines().enumerate() {
             // The directory of this crate only looks like a path of a machine.
-            let line = line.replace("crates/work/", "");
+            let line = line.replace("crates/cli/work/", "");
             for (word, place, why) in WORDS {
                 if is_looked_at(file, *place) && holds(&line, word) {
                     findings.push(Finding::new(&file.name, number + 1, format!("{word}: {why}")));
@@ -95,7 +95,7 @@ mod tests {
     fn places_are_named_by_line() {
         let file = |name: &str| SourceFile {
             name: name.into(),
-            text: concat!("crates/work/src\n/ho", "me/somebody\n").into(),
+            text: concat!("crates/cli/work/src\n/ho", "me/somebody\n").into(),
         };
         let findings = check(&[file("a.md"), file("Cargo.lock")]);
         assert_eq!(findings.iter().map(|found| found.line).collect::<Vec<_>>(), [2]);

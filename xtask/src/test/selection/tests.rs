@@ -6,7 +6,7 @@ use crate::shell;
 use crate::test::{CI_SUITES, Tally, checks};
 
 const CRASHES: &str = "crash enumeration";
-const QLOG: &str = "crates/qlog/src/lib.rs";
+const QLOG: &str = "crates/qlog/qlog/src/lib.rs";
 const CORE: [&str; 4] = ["sim (it), delivery", "simulations", "fixtures", "request budget"];
 
 /// Its first commit is the base.
@@ -67,17 +67,17 @@ fn each_subject_selects_its_checks_and_no_unrelated_one() {
     let clients = ["conformance", "Celery"];
     #[rustfmt::skip]
     let cases: [(&str, &[&str], &[&str]); 16] = [
-        ("crates/qlog/src/x.rs", &[CRASHES, "cache flushes", "qlog (it), long"], &["dashboard", "Celery"]),
-        ("crates/broker/src/recover.rs", &[CRASHES, "small volumes"], &["operator"]),
-        ("crates/raft/src/x.rs", &["chaos, three nodes", "long, clusters", &upgrade], &[CRASHES]),
-        ("crates/planner/src/x.rs", &clients, &[CRASHES, "upgrade", "small volumes", "operator"]),
-        ("crates/cycle/src/x.rs", &clients, &[CRASHES]),
-        ("crates/http-state/src/x.rs", &clients, &[CRASHES]),
-        ("crates/model/src/x.rs", &[&upgrade], &["upgrade from cf84d292"]),
-        ("crates/kafka/src/x.rs", &["Kafka, one node", "Kafka, Java"], &["Celery"]),
-        ("crates/dash/page/x.js", &["dashboard, look", "scripts"], &["Kafka"]),
-        ("crates/cli/src/x.rs", &["procedures", "libraries, switchover"], &["chaos"]),
-        ("crates/setup/src/x.rs", &["long, commands", "tutorial"], &["chaos"]),
+        ("crates/qlog/qlog/src/x.rs", &[CRASHES, "cache flushes", "qlog (it), long"], &["dashboard", "Celery"]),
+        ("crates/node/broker/src/recover.rs", &[CRASHES, "small volumes"], &["operator"]),
+        ("crates/raft/raft/src/x.rs", &["chaos, three nodes", "long, clusters", &upgrade], &[CRASHES]),
+        ("crates/planner/planner/src/x.rs", &clients, &[CRASHES, "upgrade", "small volumes", "operator"]),
+        ("crates/node/cycle/src/x.rs", &clients, &[CRASHES]),
+        ("crates/http/http-state/src/x.rs", &clients, &[CRASHES]),
+        ("crates/base/model/src/x.rs", &[&upgrade], &["upgrade from cf84d292"]),
+        ("crates/kafka/kafka/src/x.rs", &["Kafka, one node", "Kafka, Java"], &["Celery"]),
+        ("crates/dash/dash/page/x.js", &["dashboard, look", "scripts"], &["Kafka"]),
+        ("crates/cli/cli/src/x.rs", &["procedures", "libraries, switchover"], &["chaos"]),
+        ("crates/cli/setup/src/x.rs", &["long, commands", "tutorial"], &["chaos"]),
         ("clients/python/src/x.py", &["libraries, Python", "Celery", "wheels"], &["libraries, Go"]),
         ("clients/typescript/src/x.ts", &["TypeScript", "conformance", "scripts"], &["Celery"]),
         ("clients/go/x.go", &["libraries, Go", "leader kill", "scripts"], &["Celery"]),
@@ -124,7 +124,7 @@ fn a_deletion_a_rename_and_a_new_mode_are_changes() {
 fn a_pass_holds_until_the_subject_changes_or_the_cache_is_lost() {
     let repository = Repository::new();
     repository.write(QLOG, "changed");
-    for change in ["echo > Cargo.lock", "echo > crates/qlog/x", "rm -r target"] {
+    for change in ["echo > Cargo.lock", "echo > crates/qlog/qlog/x", "rm -r target"] {
         repository.finish(CRASHES, true);
         repository.sh("echo more >> README.md");
         assert!(!repository.selected(false).contains(&CRASHES));

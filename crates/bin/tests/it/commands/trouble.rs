@@ -168,7 +168,7 @@ fn a_reader_that_goes_away_is_no_failure() {
 
 #[test]
 fn https_is_spoken_with_the_certificates_of_the_system() {
-    let keys = concat!(env!("CARGO_MANIFEST_DIR"), "/../auth/tests/keys");
+    let keys = concat!(env!("CARGO_MANIFEST_DIR"), "/../api/auth/tests/keys");
     let [certificate, key] = ["tls.crt.pem", "tls.pem"].map(|name| format!("{keys}/{name}"));
     let fresh = Fresh::new(&[("QUEEN_TLS_CERT_FILE", &certificate), ("QUEEN_TLS_KEY_FILE", &key)]);
     let url = fresh.url().replace("http://127.0.0.1", "https://localhost");

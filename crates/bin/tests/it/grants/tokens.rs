@@ -37,7 +37,7 @@ fn a_created_token_follows_the_settings_of_the_node() {
 
 #[test]
 fn a_private_key_signs_for_a_node_that_has_only_the_public_key() {
-    let key = |name| format!("{}/../auth/tests/keys/{name}", env!("CARGO_MANIFEST_DIR"));
+    let key = |name| format!("{}/../api/auth/tests/keys/{name}", env!("CARGO_MANIFEST_DIR"));
     let (dir, public) = (tempfile::tempdir().unwrap(), key("ed.pub.pem"));
     let settings = [AUTH[0], ("JWT_ALGORITHM", "auto"), ("JWT_PUBLIC_KEY_FILE", &public)];
     let node = Program::start(dir.path(), &settings).unwrap();

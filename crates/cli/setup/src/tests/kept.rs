@@ -92,7 +92,7 @@ fn edits_of_monitoring_and_of_the_service_stay() {
 #[test]
 fn an_upgrade_refreshes_the_unedited_files_of_0_5_0() {
     let out = TempDir::new().unwrap();
-    let archive = "../../tests/fixtures/cf84d292/installation.tar.gz";
+    let archive = "../../../tests/fixtures/cf84d292/installation.tar.gz";
     let mut tar = std::process::Command::new("tar");
     tar.args(["-xzf", archive, "--strip-components=2", "-C"]).arg(out.path()).arg("./prod");
     assert!(tar.status().unwrap().success());

@@ -5,7 +5,7 @@ use crate::plan::{Plan, Supervisor};
 macro_rules! deploy {
     ($name:literal) => {
         // Git may have checked the file out with CRLF.
-        include_str!(concat!("../../../deploy/", $name)).replace('\r', "")
+        include_str!(concat!("../../../../deploy/", $name)).replace('\r', "")
     };
 }
 

@@ -102,7 +102,7 @@ impl Installation {
                 self.directory.copy(&format!("{folder}/queen"), std::env::current_exe()?);
             }
         }
-        let rules = include_str!("../../../deploy/prometheus/queen.rules.yml");
+        let rules = include_str!("../../../../deploy/prometheus/queen.rules.yml");
         self.refresh("prometheus/queen.rules.yml", rules, checksum)
     }
 

@@ -110,7 +110,7 @@ pub fn headers_of(envelope: &[u8]) -> Vec<Header<'_>> {
 }
 
 /// Whether the base64 form of these bytes is more likely a word, a number or a hash that happens to be valid base64.
-/// `crates/dash/page/envelope.js` has the same rule.
+/// `crates/dash/dash/page/envelope.js` has the same rule.
 fn is_word(bytes: &[u8]) -> bool {
     if bytes.len() > 48 {
         return false;
