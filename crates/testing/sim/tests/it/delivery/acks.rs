@@ -155,8 +155,7 @@ impl Model {
     /// The `failed` acks after which a message is exhausted.
     fn limit_of(&self, key: Key) -> u32 {
         let last = self.reader(key).progress.last_chance;
-        let is_last =
-            last.is_some_and(|it| (1..=it.1).contains(&self.options.retry.max_deliveries));
+        let is_last = last.is_some_and(|it| (1..=it.1).contains(&self.options.max_deliveries));
         if is_last { 0 } else { self.retry_limit() }
     }
 
@@ -180,7 +179,7 @@ impl Model {
         use AckStatus::{Completed, DeadLetter, Failed};
         let (lease, conflates) = (self.progress(key).lease.clone(), GROUPS[key.0].conflates);
         let failures: Vec<_> = self.reader(key).slots.iter().map(|slot| slot.failures).collect();
-        let (holds, keeps) = (self.holds(), self.options.base.files_dead_letters());
+        let (holds, keeps) = (self.holds(), self.options.files_dead_letters());
         let is_given_up = |offset: &usize| match verdicts.get(offset).map(|item| item.status) {
             Some(Failed) => !holds && failures[*offset] >= limit,
             status => status == Some(DeadLetter),
@@ -281,7 +280,7 @@ impl Model {
         let is_held =
             self.holds() && item.status == AckStatus::Failed && slots[offset].failures > limit
                 || before.is_some_and(|(_, is_held)| is_held);
-        let policy = RetryPolicy::new(&self.options.base, self.options.retry, 0);
+        let policy = RetryPolicy::new(&self.options, 0);
         let failed = retained().find(|(_, item)| item.status == AckStatus::Failed);
         let asked = retained()
             .filter(|it| it.1.status != AckStatus::DeadLetter)

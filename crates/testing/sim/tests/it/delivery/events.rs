@@ -24,7 +24,7 @@ impl World {
         let mut events = self.node.take_events();
         let id = self.id_of(key.1);
         events.retain(|it| Some(it.partition) == id);
-        if !self.model.options.retry.timeline {
+        if !self.model.options.timeline {
             check!(events.is_empty(), "events without the option: {events:?}");
             return Ok(());
         }

@@ -98,7 +98,7 @@ impl World {
 
     fn has_waited_long(&self, key: Key, offset: usize) -> bool {
         let waits = self.model.reader(key).slots[offset].waits;
-        (1..waits).contains(&self.model.options.retry.max_deliveries)
+        (1..waits).contains(&self.model.options.max_deliveries)
     }
 
     /// `input` is the partition and the offset of the job's message.

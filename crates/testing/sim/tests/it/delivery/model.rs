@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use queen_model::{OnRetriesExhausted, StoredOptions};
+use queen_model::{OnRetriesExhausted, QueueOptions};
 use queen_record::ids::Uuid;
 use queen_state::{DeliveryStatus as Status, QUEUE_MODE, SkipReason};
 
@@ -208,7 +208,7 @@ pub(super) struct Model {
     pub(super) is_disk_full: bool,
     /// The cases that have occurred while the disk was full.
     pub(super) disk_cases: Vec<Case>,
-    pub(super) options: StoredOptions,
+    pub(super) options: QueueOptions,
     pub(super) partitions: [Partition; 3],
     pub(super) groups: [Group; GROUPS.len()],
     pub(super) letters: Vec<Letter>,
@@ -247,11 +247,11 @@ impl Model {
     }
 
     pub(super) fn holds(&self) -> bool {
-        self.options.retry.on_retries_exhausted == OnRetriesExhausted::Hold
+        self.options.on_retries_exhausted == OnRetriesExhausted::Hold
     }
 
     pub(super) fn retry_limit(&self) -> u32 {
-        self.options.base.retry_limit.cast_unsigned()
+        self.options.retry_limit.cast_unsigned()
     }
 
     pub(super) fn append(&mut self, partition: usize, message: Message) {
@@ -380,7 +380,7 @@ impl Model {
 
     pub(super) fn is_isolated(&self, key: Key) -> bool {
         let first = self.pending(key).first().copied();
-        self.options.retry.max_deliveries > 0 && first <= self.reader(key).progress.unfinished
+        self.options.max_deliveries > 0 && first <= self.reader(key).progress.unfinished
     }
 
     /// Settles the open messages before `end`.
@@ -436,7 +436,7 @@ impl Model {
 
     /// The message that has the key delays of a delivery, and their number.
     pub(super) fn delays(&self, key: Key, delivered: usize) -> (usize, u32) {
-        let counts_newest = GROUPS[key.0].conflates && self.options.retry.max_deliveries > 0;
+        let counts_newest = GROUPS[key.0].conflates && self.options.max_deliveries > 0;
         let first = self.pending(key).first().copied().filter(|_| !counts_newest);
         let (at, known) = (first.unwrap_or(delivered), self.reader(key).progress.delays);
         (at, known.filter(|it| it.0 == at).map_or(0, |it| it.1))
@@ -478,8 +478,7 @@ impl Model {
             let has_messages = self.end_lease(key).is_some_and(|lease| !lease.messages.is_empty());
             self.progress(key).has_expired |= has_messages;
         }
-        let (max, is_free) =
-            (self.options.retry.max_deliveries, self.progress(key).lease.is_none());
+        let (max, is_free) = (self.options.max_deliveries, self.progress(key).lease.is_none());
         if let Some((offset, attempt)) = self.progress(key).last_chance.take_if(|_| is_free)
             && (1..=attempt).contains(&max)
             && self.pending(key).contains(&offset)
@@ -488,15 +487,14 @@ impl Model {
                 self.progress(key).blocker = Some((offset, true));
             } else if self.is_disk_full {
                 self.disk_cases.push(Case::ExhaustedOnFullDisk);
-                let policy =
-                    queen_model::RetryPolicy::new(&self.options.base, self.options.retry, 0);
+                let policy = queen_model::RetryPolicy::new(&self.options, 0);
                 let delay = policy.delay_us(attempt, || 0).max(i64::from(attempt.min(30)) * SECOND);
                 let progress = self.progress(key);
                 progress.blocker = Some((offset, false));
                 (progress.waits_for_room, progress.is_requested) = (false, false);
                 progress.not_before = progress.not_before.max(now + delay);
             } else {
-                self.give_up(key, offset, self.options.base.files_dead_letters());
+                self.give_up(key, offset, self.options.files_dead_letters());
             }
         }
         let pending = self.pending(key);

@@ -307,7 +307,7 @@ impl World {
             return Ok(());
         };
         let (model, kind) = (&self.model, &GROUPS[key.0]);
-        if !model.is_consumer(key.0) || model.options.retry.cleanup.compaction && !is_group_only {
+        if !model.is_consumer(key.0) || model.options.cleanup.compaction && !is_group_only {
             return Ok(());
         }
         let original = model.partitions[key.1].messages[offset].clone();

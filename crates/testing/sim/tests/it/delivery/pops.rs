@@ -121,7 +121,7 @@ impl World {
     }
 
     fn is_undeclared(&self, group: usize) -> bool {
-        self.model.options.retry.declared_groups_only && !self.model.is_consumer(group)
+        self.model.options.declared_groups_only && !self.model.is_consumer(group)
     }
 
     pub(super) fn abandon(&mut self, is_selected: impl Fn(&Poll) -> bool) -> Result<(), String> {
@@ -224,7 +224,7 @@ impl World {
     fn without_repeated_ids(&self, partition: usize, batch: &[usize]) -> usize {
         let ids: Vec<_> =
             batch.iter().map(|at| &self.model.partitions[partition].messages[*at].id).collect();
-        let allows_runs = self.model.options.base.dedup_window_seconds == 0;
+        let allows_runs = self.model.options.dedup_window_seconds == 0;
         let repeats = |at: &usize| {
             ids[..*at].contains(&ids[*at]) && !(allows_runs && ids[*at - 1] == ids[*at])
         };
@@ -244,7 +244,7 @@ impl World {
             let model = &mut self.model;
             check!(granted.claims.len() == 1 || !model.is_isolated(key), "{key:?} was not alone");
             let (first, end) = (batch[0], model.partitions[key.1].messages.len());
-            let opens_window = model.options.base.window_buffer > 0
+            let opens_window = model.options.window_buffer > 0
                 && model.pending(key)[0] >= model.progress(key).window_end;
             if opens_window {
                 model.progress(key).window_end = end;
@@ -266,9 +266,8 @@ impl World {
             }
             let counted = claim.attempt.saturating_sub(model.delays(key, first).1);
             self.check_attempt(key, first, counted)?;
-            let seconds = pop.lease_seconds.unwrap_or(self.model.options.base.lease_time);
-            let is_last =
-                total == 1 && (1..=counted).contains(&self.model.options.retry.max_deliveries);
+            let seconds = pop.lease_seconds.unwrap_or(self.model.options.lease_time);
+            let is_last = total == 1 && (1..=counted).contains(&self.model.options.max_deliveries);
             let message = (claim.partition, claim.first);
             let is_suspect = queen_views::is_suspect(
                 &self.node.views,

@@ -84,7 +84,7 @@ impl World {
     /// For how long its next message has waited beyond the queue's delays.
     fn overdue_us(&self, row: &PartitionLag) -> i64 {
         let (model, key) = (&self.model, key_of(row));
-        let delay = model.options.base.delayed_processing.max(model.options.base.window_buffer);
+        let delay = model.options.delayed_processing.max(model.options.window_buffer);
         let message = &model.partitions[key.1].messages[model.pending(key)[0]];
         model.now - message.created - i64::from(delay) * SECOND
     }

@@ -5,9 +5,7 @@ use std::collections::BTreeMap;
 use queen_broker::api::{NewMessage, QueueChange, Registered, Registration};
 use queen_broker::cycle::{Command, DeleteQueueCommand, RegisterCommand};
 use queen_broker::prepare::Prepared;
-use queen_model::{
-    OpenTransactionId, OptionChanges, OptionValue, Patch, QueueOption, StoredOptions,
-};
+use queen_model::{OpenTransactionId, OptionChanges, OptionValue, Patch, QueueOption};
 use queen_record::headers::{HeaderLimits, Headers, HeadersBuilder};
 use queen_record::ids::{Offset, PartitionId, Tenant, Uuid};
 use queen_sim_node::node::EPOCH;
@@ -293,7 +291,7 @@ impl World {
         self.node.ask(|reply| Command::ConfigureQueue(change, reply))?;
         let state = self.node.state();
         let queue = state.queue(self.tenant, QUEUE).unwrap();
-        self.model.options = StoredOptions::new(queue.options.clone(), queue.retry);
+        self.model.options = queue.options.clone();
         Ok(())
     }
 
@@ -311,7 +309,7 @@ impl World {
         let payload =
             format!(r#"{{"h":[{{"k":"Color","v":"{header}"}}],"k":"{key}","v":{value}}}"#);
         let mut headers = HeadersBuilder::new(HeaderLimits::default());
-        if !self.model.options.base.encryption_enabled {
+        if !self.model.options.encryption_enabled {
             headers.add("color".to_owned(), color.to_string()).unwrap();
         }
         (payload, headers.finish())
@@ -395,11 +393,11 @@ impl World {
 
     /// Learns from the node what it has removed, and checks that an option allowed it.
     fn note_removals(&mut self) -> Result<(), String> {
-        let StoredOptions { base, retry, .. } = self.model.options.clone();
-        let ages =
-            base.retention_enabled && base.retention_seconds > 0 || base.max_wait_time_seconds > 0;
+        let options = self.model.options.clone();
+        let ages = options.retention_enabled && options.retention_seconds > 0
+            || options.max_wait_time_seconds > 0;
         let removes_pending =
-            ages && !self.model.is_expiry_suspended || retry.cleanup.retention_bytes > 0;
+            ages && !self.model.is_expiry_suspended || options.cleanup.retention_bytes > 0;
         for partition in 0..PARTITIONS.len() {
             let Some(id) = self.id_of(partition) else { continue };
             let state = self.node.state();
@@ -413,10 +411,10 @@ impl World {
             }
             self.model.trim(partition, start);
             let partition = &mut self.model.partitions[partition];
-            partition.may_be_compacted |= retry.cleanup.compaction;
+            partition.may_be_compacted |= options.cleanup.compaction;
             for (offset, message) in (0..).zip(&mut partition.messages) {
                 if message.presence != Presence::Gone && state.is_gap(id, Offset(offset)) {
-                    check!(retry.cleanup.compaction, "{offset} has vanished");
+                    check!(options.cleanup.compaction, "{offset} has vanished");
                     message.presence = Presence::Gone;
                 }
             }
