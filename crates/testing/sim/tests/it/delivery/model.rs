@@ -334,7 +334,7 @@ impl Model {
         }
         let mut pending = self.pending(key);
         let Some(&first) = pending.first() else { return Next::Nothing };
-        let options = &self.options.base;
+        let options = &self.options;
         let delay = i64::from(options.delayed_processing) * SECOND;
         let window =
             i64::from(options.window_buffer) * SECOND * i64::from(first >= progress.window_end);
