@@ -32,6 +32,8 @@ USER queen
 ENV QUEEN_RAFT_DIR=/var/lib/queen/raft
 # Exit with code 74 after a failed write or sync. Run the container with a restart policy.
 ENV QUEEN_EXIT_ON_STORAGE_FAILURE=true
+# Clients are outside the container, so refuse to start until the settings say who is served.
+ENV QUEEN_REQUIRE_ACCESS_CHOICE=true
 VOLUME /var/lib/queen/raft
 EXPOSE 6632 7400
 # Use this check to route traffic, not to restart the node: /health responds 503 during an election.

@@ -16,6 +16,8 @@ x-node: &node
     nofile: 1048576
 
 x-settings: &settings
+  # Clients need no token, because the ports below are published only on loopback.
+  JWT_ENABLED: "false"
   QUEEN_EXIT_ON_STORAGE_FAILURE: "true"
   # New queues get retries with backoff and a delivery limit; see docs/retries.md.
   QUEEN_DEFAULT_PRESET: recommended

@@ -448,20 +448,45 @@ apply() {
   say "done: the node has $result"
 }
 
-# Prints the node's responses, with the address and token in the file $1. The token reaches curl on
-# its input, and only with a verified certificate.
-ask_node() {
+# Runs the script $2 beside the node, with the address and token in the file $1, and the functions
+# `get` and `ask`. The token reaches curl on its input, and only with a verified certificate.
+with_node() {
   plain_text "$1" | beside_node sh -ec 'eval "$(cat)"
     get() {
       curl --disable --silent --show-error --noproxy "*" --globoff \
         ${QUEEN_CERT_FILE:+--cert "$QUEEN_CERT_FILE" --key "$QUEEN_KEY_FILE"} "$@" 2>&1 | head -n 1
     }
     url=${QUEEN_URL%%,*}
-    health=$(get --max-time 3 --insecure "${url%/}/health")
-    settings=$(echo "header = \"Authorization: Bearer $QUEEN_TOKEN\"" |
-      get --max-time 10 --config - ${QUEEN_CA_FILE:+--cacert "$QUEEN_CA_FILE"} "${url%/}/api/v1/system/settings")
+    ask() {
+      path=$1
+      shift
+      echo "header = \"Authorization: Bearer $QUEEN_TOKEN\"" |
+        get --max-time 10 --config - ${QUEEN_CA_FILE:+--cacert "$QUEEN_CA_FILE"} "$@" "${url%/}/api/v1/$path"
+    }
+    eval "$0"' "$2"
+}
+
+# Prints the node's responses.
+ask_node() {
+  with_node "$1" 'health=$(get --max-time 3 --insecure "${url%/}/health")
+    settings=$(ask system/settings)
     printf "health %s\nsettings %s\n" "$health" "$settings"
     case $settings in *\"members\"*) ;; *) exit 1 ;; esac'
+}
+
+# Releases before 0.8.0 stored plain text in an encrypted queue if the node had no key. Later ones
+# refuse its writes.
+check_encryption() {
+  if [ "$(setting QUEEN_ENCRYPTION_KEY)" != '<unset>' ] || ! is_running; then return; fi
+  if printf '%s\n' 'queen 0.8.0' "$(recorded .version)" | sort --version-sort --check=quiet; then return; fi
+  queues=$(with_node $etc/backup.env 'ask resources/queues
+    echo
+    for tenant in $(ask "resources/usage?limit=10000" | grep -o "\"tenant\":\"[0-9a-f-]*" | cut -c11- | sort -u); do
+      ask resources/queues --header "x-queen-tenant: $tenant"
+      echo
+    done' | sed 's/{"id":/\n/g' | sed -n '/"encryptionEnabled":true/s/.*,"queue":\(.*\),"namespace":.*"storage":.*/\1/p' | sort -u | tr '\n' ' ')
+  [ -z "$queues" ] ||
+    fail "these queues have encryptionEnabled, but the node has no key, so $version would refuse their writes: ${queues}Set encryption_key_file on every host, or turn the option off: see docs/upgrading.md"
 }
 
 print_status() {
@@ -514,6 +539,7 @@ check_folder() {
   merge_credentials
   set_modes
   check_settings
+  if [ "$version" != "$(recorded .version)" ]; then check_encryption; fi
   make_directories
 }
 

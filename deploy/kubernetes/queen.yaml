@@ -1,8 +1,11 @@
 # A three-node cluster on Kubernetes. Build the image, make it available to the cluster, and create the secret first:
 #
 #   docker build -f deploy/Dockerfile --build-arg PGO=false -t queen:0.8.0 .
-#   kubectl create secret generic queen --from-literal=token=$(openssl rand -hex 32)
+#   kubectl create secret generic queen --from-literal=token=$(openssl rand -hex 32) \
+#     --from-literal=JWT_ENABLED=true --from-literal=JWT_SECRET=$(openssl rand -hex 32)
 #   kubectl apply -f deploy/kubernetes/queen.yaml
+#
+# The pods do not start without JWT_ENABLED. With false, every client that can reach them has full access.
 #
 # A change to the pods, such as another image, takes effect when you run deploy/kubernetes/update.sh.
 #
@@ -55,8 +58,10 @@ spec:
       ports:
         - { port: 6632 }
         - { port: 7400 }
-    # This admits every source, even in a namespace that denies all ingress. Add `from` with your clients and Prometheus.
-    - ports:
+    # Pods of this namespace that have this label. Add your other clients and Prometheus.
+    - from:
+        - podSelector: { matchLabels: { queenmq.com/client: queen } }
+      ports:
         - { port: 6632 }
 ---
 apiVersion: apps/v1
@@ -118,6 +123,10 @@ spec:
             - { name: http, containerPort: 6632 }
             - { name: raft, containerPort: 7400 }
           env:
+            - name: JWT_ENABLED
+              valueFrom: { secretKeyRef: { name: queen, key: JWT_ENABLED } }
+            - name: JWT_SECRET
+              valueFrom: { secretKeyRef: { name: queen, key: JWT_SECRET, optional: true } }
             # After a failed write or sync the container exits with code 74, and is restarted.
             - { name: QUEEN_EXIT_ON_STORAGE_FAILURE, value: "true" }
             # New queues get retries with backoff and a delivery limit; see docs/retries.md.

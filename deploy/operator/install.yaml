@@ -122,7 +122,8 @@ spec:
                   clients:
                     description: >-
                       Who may reach the client ports, as `from` in a policy. Members and the operator
-                      always may. By default, every source.
+                      always may. By default, the pods of this namespace whose label
+                      queenmq.com/client is the name of the cluster.
                     items:
                       type: object
                       x-kubernetes-preserve-unknown-fields: true

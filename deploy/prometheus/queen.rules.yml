@@ -64,7 +64,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "Leases of {{ $labels.group }} keep expiring on {{ $labels.queue }}{{ with $labels.tenant }} of tenant {{ . }}{{ end }}, partition {{ $labels.partition }}"
+          summary: "Leases of {{ $labels.group }} keep expiring on {{ $labels.queue }}{{ with $labels.tenant }} of tenant {{ . }}{{ end }}{{ with $labels.partition }}, partition {{ . }}{{ end }}"
 
       - alert: QueenPartitionHeld
         expr: max without (instance, pod, container, endpoint) (queen_held_partitions) > 0

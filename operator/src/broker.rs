@@ -1,6 +1,6 @@
 //! HTTP requests to the nodes of one cluster: the membership, its changes, and the probe.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -9,6 +9,7 @@ use anyhow::{Context, anyhow, bail, ensure};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE};
+use hyper::http::request::Builder;
 use hyper::{Method, Request, StatusCode};
 use hyper_rustls::{FixedServerNameResolver, HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::Client;
@@ -28,7 +29,9 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long members get to reach a commit index, and how often they are checked.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 const CATCH_UP_INTERVAL: Duration = Duration::from_millis(100);
-const BODY_MAX: usize = 1 << 20;
+const LIST_TIMEOUT: Duration = Duration::from_secs(20);
+/// A list of queues takes about a kilobyte for each.
+const BODY_MAX: usize = 32 << 20;
 
 const RAFT: &str = "/api/v1/system/raft";
 
@@ -105,8 +108,8 @@ impl Nodes {
         Ok(())
     }
 
-    /// The scheme and connector for a node. A pod is called at its IP address, and verified by its host name.
-    fn connector(&self, node: Node) -> anyhow::Result<(&str, HttpsConnector<HttpConnector>)> {
+    /// The connector for a node. A pod is called at its IP address, and verified by its host name.
+    fn connector(&self, node: Node) -> anyhow::Result<HttpsConnector<HttpConnector>> {
         #[expect(deprecated, reason = "the broker and the Kubernetes client use ring too")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let config = ClientConfig::builder_with_provider(provider)
@@ -115,10 +118,10 @@ impl Nodes {
             .with_no_client_auth();
         let builder = HttpsConnectorBuilder::new().with_tls_config(config).https_or_http();
         let Some(name) = self.tls_names.get(&node) else {
-            return Ok(("http", builder.enable_http1().build()));
+            return Ok(builder.enable_http1().build());
         };
         let name = FixedServerNameResolver::new(name.clone().try_into()?);
-        Ok(("https", builder.with_server_name_resolver(name).enable_http1().build()))
+        Ok(builder.with_server_name_resolver(name).enable_http1().build())
     }
 
     /// The leaders' views of all groups, through the first of `order` that has them, and that node.
@@ -178,6 +181,26 @@ impl Nodes {
         found
     }
 
+    /// The queues of all tenants that have `encryptionEnabled`.
+    pub(crate) async fn encrypted_queues(&self, through: Node) -> anyhow::Result<Vec<String>> {
+        let list = async |path: &str, tenant: Option<&str>| -> anyhow::Result<Vec<Value>> {
+            let request =
+                self.request(through, Method::GET, &format!("/api/v1/resources/{path}"))?;
+            let request = tenant.iter().fold(request, |it, id| it.header("x-queen-tenant", *id));
+            let body = success(self.exchange(through, request, None, LIST_TIMEOUT).await?)?;
+            body.get("queues").and_then(Value::as_array).cloned().context("no list of queues")
+        };
+        let used = list("usage?limit=10000", None).await?;
+        let others = used.iter().map(|row| row.get("tenant").and_then(Value::as_str));
+        let mut found = Vec::new();
+        for tenant in others.chain([None]).collect::<BTreeSet<_>>() {
+            let mut queues = list("queues", tenant).await?;
+            queues.retain(|it| it.pointer("/options/encryptionEnabled") == Some(&true.into()));
+            found.extend(queues.iter().filter_map(|it| it.get("name")).map(Value::to_string));
+        }
+        Ok(found)
+    }
+
     /// Checks that a write commits. Where writes are refused by design, a read that needs a quorum takes its place.
     pub(crate) async fn probe(&self, through: Node) -> anyhow::Result<()> {
         let (path, value) =
@@ -199,13 +222,28 @@ impl Nodes {
         body: Option<Value>,
         timeout: Duration,
     ) -> anyhow::Result<(StatusCode, Value)> {
+        self.exchange(node, self.request(node, method, path)?, body, timeout).await
+    }
+
+    fn request(&self, node: Node, method: Method, path: &str) -> anyhow::Result<Builder> {
         let address = self.addresses.get(&node).context("the pod is not running")?;
-        let (scheme, connector) = self.connector(node)?;
+        let scheme = if self.tls_names.contains_key(&node) { "https" } else { "http" };
         let mut request =
             Request::builder().method(method).uri(format!("{scheme}://{address}{path}"));
         if let Some(token) = &self.token {
             request = request.header(AUTHORIZATION, format!("Bearer {token}"));
         }
+        Ok(request)
+    }
+
+    async fn exchange(
+        &self,
+        node: Node,
+        request: Builder,
+        body: Option<Value>,
+        timeout: Duration,
+    ) -> anyhow::Result<(StatusCode, Value)> {
+        let connector = self.connector(node)?;
         let body = body.map_or_else(Bytes::new, |body| body.to_string().into());
         let request = request.header(CONTENT_TYPE, "application/json").body(Full::new(body));
         let request = request.context("QUEEN_TOKEN in the Secret is not a valid header value")?;

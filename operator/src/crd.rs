@@ -229,7 +229,7 @@ pub(crate) struct NetworkPolicySpec {
     /// Whether the operator maintains a policy.
     #[serde(default = "defaults::yes")]
     pub(crate) enabled: bool,
-    /// Who may reach the client ports, as `from` in a policy. Members and the operator always may. By default, every source.
+    /// Who may reach the client ports, as `from` in a policy. Members and the operator always may. By default, the pods of this namespace whose label queenmq.com/client is the name of the cluster.
     pub(crate) clients: Option<Vec<Object>>,
 }
 

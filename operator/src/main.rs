@@ -10,6 +10,7 @@ mod manifests;
 mod metrics;
 mod observe;
 mod reconcile;
+mod refusals;
 mod report;
 mod run;
 mod steps;

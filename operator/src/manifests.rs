@@ -15,6 +15,8 @@ pub(crate) const MANAGER: &str = "queen-operator";
 pub(crate) const MANAGED_BY: &str = "app.kubernetes.io/managed-by";
 pub(crate) const INSTANCE: &str = "app.kubernetes.io/instance";
 pub(crate) const CONFIG_HASH: &str = "queenmq.com/config-hash";
+/// The label of the pods that a default policy admits. Its value is the name of the cluster.
+const CLIENT: &str = "queenmq.com/client";
 pub(crate) const CONTAINER: &str = "queen";
 pub(crate) const JOIN: &str = "QUEEN_RAFT_JOIN";
 pub(crate) const RAFT_TOKEN: &str = "QUEEN_RAFT_TOKEN";
@@ -131,7 +133,10 @@ impl Manifests<'_> {
     }
 
     /// Lets only members reach the Raft ports, unless the spec wants no policy. The operator runs in `own_namespace`.
-    pub(crate) fn network_policy(self, own_namespace: &str) -> Option<Value> {
+    ///
+    /// If the spec names no clients, pods with the [`CLIENT`] label are admitted. With `is_open`,
+    /// every source is, as the cluster's present policy says.
+    pub(crate) fn network_policy(self, own_namespace: &str, is_open: bool) -> Option<Value> {
         let wanted = self.cluster.spec.network_policy.as_ref();
         if wanted.is_some_and(|wanted| !wanted.enabled) {
             return None;
@@ -142,15 +147,18 @@ impl Manifests<'_> {
         };
         let ports = tcp(self.client_ports());
         let clients = match wanted.and_then(|wanted| wanted.clients.as_ref()) {
-            None => json!({"ports": ports}),
-            Some(clients) => {
+            None if is_open => json!({"ports": ports}),
+            clients => {
+                let labeled =
+                    json!({"podSelector": {"matchLabels": {CLIENT: self.cluster.name_any()}}});
+                let clients =
+                    clients.map_or(vec![labeled], |all| all.iter().map(|it| json!(it)).collect());
                 // With the operator, `from` is never empty, which would mean every source.
                 let operator = json!({
                     "namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": own_namespace}},
                     "podSelector": {"matchLabels": {"app.kubernetes.io/name": MANAGER}},
                 });
-                let from: Value =
-                    clients.iter().map(|peer| json!(peer)).chain([operator]).collect();
+                let from: Value = clients.into_iter().chain([operator]).collect();
                 json!({"from": from, "ports": ports})
             }
         };
@@ -436,7 +444,7 @@ mod tests {
         assert_eq!(env["QUEEN_KAFKA_ADVERTISED_ADDR"], advertised);
         assert_eq!(of(&cluster).service()["spec"]["ports"][1]["port"], 9093);
         assert_eq!(
-            of(&cluster).network_policy("own").unwrap()["spec"]["ingress"][1]["ports"][1]["port"],
+            of(&cluster).network_policy("own", false).unwrap()["spec"]["ingress"][1]["ports"][1]["port"],
             9093
         );
         assert_eq!(of(&cluster).conflict(), None);
@@ -474,9 +482,10 @@ mod tests {
         let policy = |spec| {
             let mut cluster = example();
             cluster.spec.network_policy = serde_json::from_value(spec).unwrap();
-            Some(of(&cluster).network_policy("own")?["spec"]["ingress"][1]["from"].clone())
+            Some(of(&cluster).network_policy("own", false)?["spec"]["ingress"][1]["from"].clone())
         };
-        assert_eq!(policy(json!({})), Some(Value::Null));
+        let labeled = json!({"podSelector": {"matchLabels": {CLIENT: example().name_any()}}});
+        assert_eq!(policy(json!({})).unwrap()[0], labeled);
         assert_eq!(policy(json!({"enabled": false})), None);
         let operator = policy(json!({"clients": []})).unwrap()[0].clone();
         assert_eq!(
@@ -499,7 +508,7 @@ mod tests {
         let mut cluster = example();
         let name = "QUEEN_RAFT_GROUPS".into();
         cluster.spec.env.push(Variable { name, value: Some("3".into()), value_from: None });
-        let ingress = &of(&cluster).network_policy("own").unwrap()["spec"]["ingress"];
+        let ingress = &of(&cluster).network_policy("own", true).unwrap()["spec"]["ingress"];
         assert_eq!(ingress[0]["ports"][3]["port"], 7402);
         assert_eq!(ingress[1], json!({"ports": [{"protocol": "TCP", "port": 6632}]}));
         assert_eq!(of(&cluster).headless_service()["spec"]["ports"][3]["name"], "raft-2");

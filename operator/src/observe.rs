@@ -21,7 +21,11 @@ use crate::crd::{PAUSE, QueenCluster, REPLACE_POD};
 use crate::manifests::{
     CONFIG_HASH, CONTAINER, INSTANCE, JOIN, MANAGED_BY, MANAGER, Manifests, RAFT_TOKEN,
 };
+use crate::refusals;
 use crate::tls::{self, Tls};
+
+const OPEN_POLICY: &str = "the network policy admits every source, even in a namespace that denies \
+                           all ingress: name the sources in spec.networkPolicy.clients";
 
 /// A kind of object that the operator reads or applies.
 pub(crate) trait Kind:
@@ -53,6 +57,10 @@ pub(crate) struct Snapshot {
     pub(crate) view_error: Option<String>,
     /// Why pods do not start or stop.
     pub(crate) hints: Vec<String>,
+    /// Whether the cluster has a policy that admits every source, and the spec names none.
+    pub(crate) keeps_open_policy: bool,
+    /// Whether the Secret has an encryption key.
+    has_key: bool,
     /// The image tag of each pod.
     pub(crate) versions: BTreeMap<Node, String>,
     /// The UID of each existing object that the cluster owns, by kind and name.
@@ -100,6 +108,15 @@ pub(crate) async fn observe(
     }
     reader.upgrade_path().await;
     reader.membership(progress).await;
+    if !rollout::runs_beside_old_nodes(&cluster.spec.version) {
+        if let Some(refusal) = refusals::of_settings(client, cluster).await? {
+            reader.block(refusal);
+        }
+        reader.queues_without_key().await;
+    }
+    if reader.snapshot.keeps_open_policy {
+        reader.snapshot.hints.push(OPEN_POLICY.to_owned());
+    }
     Ok((reader.snapshot, tls))
 }
 
@@ -163,9 +180,14 @@ impl Reader<'_> {
     /// If the spec wants no policy, one of this name may be the administrator's.
     async fn network_policy(&mut self, name: &str) -> kube::Result<()> {
         let obstacle = self.snapshot.observed.obstacle.clone();
-        self.owned::<NetworkPolicy>(name).await?;
-        if self.cluster.spec.network_policy.as_ref().is_some_and(|wanted| !wanted.enabled) {
+        let policy = self.owned::<NetworkPolicy>(name).await?;
+        let wanted = self.cluster.spec.network_policy.as_ref();
+        if wanted.is_some_and(|wanted| !wanted.enabled) {
             self.snapshot.observed.obstacle = obstacle;
+        } else if wanted.is_none_or(|wanted| wanted.clients.is_none()) {
+            let rules = policy.and_then(|policy| policy.spec?.ingress).unwrap_or_default();
+            self.snapshot.keeps_open_policy =
+                rules.iter().any(|rule| rule.from.as_ref().is_none_or(Vec::is_empty));
         }
         Ok(())
     }
@@ -193,6 +215,7 @@ impl Reader<'_> {
         if text(RAFT_TOKEN).is_none() {
             self.block(format!("{RAFT_TOKEN} is missing or empty in Secret {name}"));
         }
+        self.snapshot.has_key = text("QUEEN_ENCRYPTION_KEY").is_some();
         self.snapshot.nodes.token = text("QUEEN_TOKEN");
         Ok(())
     }
@@ -264,6 +287,24 @@ impl Reader<'_> {
             "a rolling upgrade to {version} needs the cluster version of release {floor}, which \
              {pod} lacks. Either set version to {floor} first, or stop all nodes with `kubectl \
              delete statefulset {name}`: the claims stay, and the nodes return on {version}"
+        ));
+    }
+
+    /// Releases before 0.8.0 stored plain text in an encrypted queue if they had no key. Later ones
+    /// refuse its writes.
+    async fn queues_without_key(&mut self) {
+        let Snapshot { versions, nodes, contact, has_key, .. } = &self.snapshot;
+        let is_due = !has_key && versions.values().all(|it| rollout::runs_beside_old_nodes(it));
+        let Some(contact) = contact.filter(|_| is_due) else { return };
+        let (version, secret) = (&self.cluster.spec.version, &self.cluster.spec.secret_name);
+        let problem = match nodes.encrypted_queues(contact).await {
+            Ok(queues) if queues.is_empty() => return,
+            Ok(queues) => format!("these queues have encryptionEnabled: {}", queues.join(", ")),
+            Err(error) => format!("the queues cannot be listed: {error:#}"),
+        };
+        self.block(format!(
+            "{version} refuses writes to an encrypted queue without a key. Add QUEEN_ENCRYPTION_KEY \
+             to Secret {secret}, or turn the option off; {problem}"
         ));
     }
 

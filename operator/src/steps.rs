@@ -48,7 +48,9 @@ impl Actor<'_> {
         let families = service.spec.and_then(|spec| spec.ip_families).unwrap_or_default();
         let has_ipv6 = families.iter().any(|family| family == "IPv6");
         self.apply::<PodDisruptionBudget>(&name, self.manifests.disruption_budget()).await?;
-        if let Some(policy) = self.manifests.network_policy(own_namespace) {
+        if let Some(policy) =
+            self.manifests.network_policy(own_namespace, self.snapshot.keeps_open_policy)
+        {
             self.apply::<NetworkPolicy>(&name, policy).await?;
         } else if let Some(uid) = self.uid_of::<NetworkPolicy>(&name) {
             self.delete::<NetworkPolicy>(&name, uid, DeleteParams::default()).await?;

@@ -120,17 +120,12 @@ def test_a_producer_for_one_partition_does_not_turn_deduplication_on(node, conne
     assert node.http("GET", "/api/v1/resources/queues/repeats", token=admin)[1]["options"]["dedupWindowSeconds"] == 0
 
 
-def test_a_produce_to_an_encrypted_topic_without_a_key_is_logged(node, connect):
-    node.http("POST", "/api/v1/configure", {"queue": "secret", "options": {"encryptionEnabled": True}}, token(node, "--role=admin"))
-    assert connect().produce("secret", batch(b"v")) == (0, 0)
-    until(lambda: 'Kafka topic "secret" has encryptionEnabled' in node.log())
-
-
 def test_a_login_is_not_refused_for_good_while_the_provider_is_down(tmp_path):
     with socket.socket() as closed:
         closed.bind((HOST, 0))
         url = f"http://{HOST}:{closed.getsockname()[1]}/keys"
-        with Node(tmp_path, JWT_ENABLED="true", JWT_ALGORITHM="RS256", JWT_JWKS_URL=url) as node, Client(node.start().port) as client:
+        settings = {"JWT_ENABLED": "true", "JWT_ALGORITHM": "RS256", "JWT_JWKS_URL": url, "JWT_AUDIENCE": "queen"}
+        with Node(tmp_path, **settings) as node, Client(node.start().port) as client:
             header = base64.urlsafe_b64encode(json.dumps({"alg": "RS256", "kid": "new"}).encode()).rstrip(b"=")
             client.call("SaslHandshake")
             client.send("SaslAuthenticate", data=b"\0user\0" + header + b".e30.c2ln")

@@ -9,7 +9,6 @@ from queen import Queen
 DELIBERATE = (
     "maxSize has no effect",
     "priority has no effect",
-    "has encryptionEnabled, but this node has no",
     "retries without a delay",
     "is new, and starts on messages",
 )

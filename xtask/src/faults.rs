@@ -1,12 +1,12 @@
-//! `cargo xtask chaos`, `upgrade`, `flush`, `volumes` and `clocks`: the command lines of
-//! `queen-faults`, with the builds and packages that its tests need.
+//! `cargo xtask chaos`, `upgrade`, `defaults`, `flush`, `volumes` and `clocks`: the command lines
+//! of `queen-faults`, with the builds and packages that its tests need.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, ensure};
 use queen_faults::chaos::{self, ChaosOptions};
-use queen_faults::{clocks, flush, volumes};
+use queen_faults::{clocks, defaults, flush, volumes};
 use queen_testkit::ports::RAFT_PORTS;
 
 use crate::device::FileSystem;
@@ -110,6 +110,27 @@ pub(crate) fn upgrade(args: UpgradeArgs) -> Result<()> {
         println!("upgrade from {} (version {})", release.commit, release.version);
         chaos::upgrade::run(release.way(), &baseline::binary(release, old.clone())?, &new, seed)?;
     }
+    Ok(())
+}
+
+/// Upgrade the setups that the last release accepted and this one refuses, as the changelog says
+#[derive(clap::Args)]
+pub(crate) struct DefaultsArgs {
+    /// Run only the scenarios whose name contains WORD
+    #[arg(long, value_name = "WORD", default_value = "", hide_default_value = true)]
+    only: String,
+    /// Test this broker binary instead of building one
+    #[arg(long, value_name = "PATH", value_parser = shell::existing_path)]
+    binary: Option<PathBuf>,
+}
+
+pub(crate) fn defaults(args: DefaultsArgs) -> Result<()> {
+    need_cluster_tools()?;
+    let new = args.binary.map_or_else(|| node::tested("queen"), Ok)?;
+    let old = baseline::binary_in(baseline::LAST, "dev", None)?;
+    let Tally { passed, failed } = defaults::run(&old, &new, &args.only)?;
+    println!("{passed} passed, {failed} failed");
+    ensure!(failed == 0 && passed > 0, "a scenario failed, or none has that name");
     Ok(())
 }
 

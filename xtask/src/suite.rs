@@ -79,6 +79,10 @@ const FOLLOWED: [&str; 13] = [
 /// Secret of the node that the tests of authentication talk to.
 const SECRET: &str = "a secret of the tests, long enough for every HMAC";
 
+/// The published tests create encrypted queues.
+const KEY: (&str, &str) =
+    ("QUEEN_ENCRYPTION_KEY", "5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a5a");
+
 /// One run of one file.
 #[derive(Clone, Copy)]
 pub(crate) struct Run {
@@ -157,7 +161,7 @@ impl<'a> Suite<'a> {
     /// One file against a node of its own.
     pub(crate) fn alone(&self, run: &Run) -> anyhow::Result<Tally> {
         let scratch = Scratch::new(run.file)?;
-        let mut options = NodeOptions::below(scratch.path(), self.binary)?;
+        let mut options = NodeOptions::below(scratch.path(), self.binary)?.with(&[KEY]);
         if run.file == "test_admin" {
             // What it did is soon a row of its history.
             options = options.set("METRICS_FLUSH_MS", "1000");
@@ -174,7 +178,7 @@ impl<'a> Suite<'a> {
     /// All files against one directory; the node is killed and started again between two of them.
     pub(crate) fn restarting(&self) -> anyhow::Result<Tally> {
         let scratch = Scratch::new("restarting")?;
-        let options = NodeOptions::below(scratch.path(), self.binary)?;
+        let options = NodeOptions::below(scratch.path(), self.binary)?.with(&[KEY]);
         let mut sum = Tally::default();
         let mut node = Node::start(&options)?;
         for (at, file) in FILES.into_iter().enumerate() {
@@ -194,6 +198,7 @@ impl<'a> Suite<'a> {
     pub(crate) fn following(&self, runs: &[Run]) -> anyhow::Result<Tally> {
         let scratch = Scratch::new("following")?;
         let mut cluster = Cluster::new(scratch.path(), self.binary)?;
+        cluster.set_all(&[KEY]);
         if let Some(secret) = runs.first().and_then(|run| run.secret) {
             cluster.set("JWT_ENABLED", "true");
             cluster.set("JWT_SECRET", secret);

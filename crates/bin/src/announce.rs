@@ -24,6 +24,9 @@ pub(crate) fn settings(settings: &Settings, environment: &Environment) {
             info!(target: TARGET, "{area}: {line}");
         }
     }
+    if queen_config::access::is_closed(settings, environment) {
+        info!(target: TARGET, "serving only this machine. To serve others, {}", queen_config::access::REMEDY);
+    }
     let ineffective = crate::warnings::ineffective(settings, environment);
     for warning in environment.warnings().into_iter().chain(ineffective) {
         warn!(target: TARGET, "{warning}");

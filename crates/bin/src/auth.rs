@@ -184,14 +184,17 @@ mod tests {
 
     #[test]
     fn the_list_of_open_paths() {
+        let secret = ("JWT_SECRET", "a secret that is long enough to be one");
         let open = |text| {
-            let pairs = [("JWT_SECRET", "s"), ("JWT_SKIP_PATHS", text)];
+            let pairs = [secret, ("JWT_SKIP_PATHS", text)];
             auth_options(&read(&pairs).unwrap()).skip_paths
         };
         assert_eq!(open("/health, /metrics/ ,,"), ["/health", "/metrics/"]);
         assert_eq!(open(""), [""; 0]);
-        let settings = read(&[("JWT_SECRET", "s")]).unwrap();
+        let settings = read(&[secret]).unwrap();
         let default = ["/health", "/metrics/prometheus", "/metrics", "/"];
         assert_eq!(auth_options(&settings).skip_paths, default);
+        let settings = read(&[secret, ("JWT_TENANT_CLAIM", "org")]).unwrap();
+        assert_eq!(auth_options(&settings).skip_paths, ["/health", "/"]);
     }
 }

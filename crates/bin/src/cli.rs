@@ -77,7 +77,7 @@ enum Command {
     Deploy(queen_deploy::Deploy),
     /// Print every setting with its effective value, source, default, unit and description.
     Config {
-        /// Also read the certificates and keys, and fail if a node could not use them.
+        /// Also read the certificates and keys, and fail if a node would refuse to start.
         #[arg(long, conflicts_with_all = ["markdown", "markdown_dir"])]
         verify: bool,
         /// Print the documentation of all settings instead, without effective values.
@@ -212,6 +212,7 @@ pub(crate) fn run() -> anyhow::Result<ExitCode> {
             let settings = queen_host::memory::read_settings(&environment)?;
             crate::auth::access(&settings)?;
             if verify {
+                queen_config::start::check(&settings, &environment)?;
                 crate::tls::verify(&settings)?;
                 crate::standby::check(&settings)?;
             }
@@ -232,6 +233,7 @@ fn serve(environment: &Environment) -> anyhow::Result<ExitCode> {
     if environment.is_development() {
         crate::dev::check(&settings)?;
     }
+    queen_config::start::check(&settings, environment)?;
     logging::init(&settings)?;
     queen_telemetry::panics::abort_on_panic();
     start::run(&settings, environment, node::open)

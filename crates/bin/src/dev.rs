@@ -1,8 +1,7 @@
 //! `queen dev`: a node without authentication, which only this machine can reach.
 
-use std::net::IpAddr;
-
 use anyhow::ensure;
+use queen_config::access::is_loopback;
 use queen_config::{Replicator, Settings};
 
 const DEFAULT_URL: &str = "http://127.0.0.1:6632";
@@ -25,11 +24,6 @@ pub(crate) fn check(settings: &Settings) -> anyhow::Result<()> {
         );
     }
     Ok(())
-}
-
-fn is_loopback(host: &str) -> bool {
-    let ip = host.trim_matches(['[', ']']).parse();
-    host == "localhost" || ip.is_ok_and(|ip: IpAddr| ip.is_loopback())
 }
 
 /// What the node prints once it serves.

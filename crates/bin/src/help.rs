@@ -25,7 +25,7 @@ Start a broker for this machine only, and try it from another terminal:
   queen pop orders
 
 `queen help COMMAND` has a command's options and examples.
-`queen init` sets up production, with the TLS and tokens that are otherwise off.
+`queen init` sets up production, with TLS and tokens for other machines.
 "#;
 
 /// Follows the options and commands in the manual page.

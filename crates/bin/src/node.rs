@@ -66,9 +66,14 @@ pub(crate) fn open(boot: &Boot<'_>) -> anyhow::Result<OpenNode> {
         tokens: Some(tokens),
         tls: boot.peer_tls.clone(),
         is_listen_default: settings.raft_listen.is_empty(),
+        requires_secret: queen_config::access::needs_raft_secret(settings, boot.environment),
         ..SecurityOptions::default()
     };
     let nodes = groups::open(boot, &root, pinned, &placement, &security)?;
+    // The stored membership can have members that the settings do not list.
+    let members = nodes.first().and_then(|node| node.api().members());
+    let addresses = members.iter().flat_map(|it| &it.members).map(|member| &*member.http);
+    queen_config::start::check_members(settings, boot.environment, addresses)?;
     let directory_watch = directory::watch(pinned, &nodes)?;
     let idle: Hook = if let [node] = &*nodes {
         node.idle_hook()

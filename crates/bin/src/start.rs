@@ -19,15 +19,15 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use metrics::Recorder;
 use queen_broker::{Broker as RealBroker, End};
-use queen_config::{Environment, Replicator, Settings};
+use queen_config::{Environment, Replicator, Settings, access};
 use queen_front::serve;
 use queen_history::History;
 use queen_history::queues::QueueHistory;
 use queen_host::descriptors;
 use queen_host::usage::resident_bytes;
 use queen_http::{
-    App, AppOptions, Gate, HttpMetrics, HttpStats, KvLimits, KvRates, LoadLimits, NodeHistory,
-    Rate, ServeOptions, SubscribeDefault, TimerLimits,
+    App, AppOptions, Audience, Gate, HttpMetrics, HttpStats, KvLimits, KvRates, LoadLimits,
+    NodeHistory, Rate, ServeOptions, SubscribeDefault, TimerLimits,
 };
 use queen_record::headers::HeaderLimits;
 use queen_telemetry::metrics::NodeMetrics;
@@ -146,7 +146,7 @@ impl Node<'_> {
         stopped: impl Future<Output = ()>,
     ) -> anyhow::Result<ExitCode> {
         let mut stats = HttpStats::new();
-        stats.settings = self.settings.reported();
+        stats.settings = self.settings.reported(self.environment);
         stats.key_fingerprint = self.settings.encryption_key()?.map(|key| key.fingerprint_text());
         let stats = Arc::new(stats);
         let metrics = Arc::new(NodeMetrics::new(Arc::clone(&stats), &self.settings.server_id.0));
@@ -159,6 +159,7 @@ impl Node<'_> {
         info!(%address, "listening");
 
         let gate = Arc::new(Gate::new());
+        let audience = audience(self.settings, self.environment);
         let auth = self.auth.start(&self.runtime);
         let _watch = crate::auth::watch(auth.as_ref(), self.settings, &self.reloads)?;
         let (serving, kafka_connections_max) = serve_options(self.settings);
@@ -166,6 +167,7 @@ impl Node<'_> {
             let mut security = queen_kafka::Security::default();
             (security.authenticator, security.access) = (auth.clone(), access.clone());
             (security.tls, security.allow_plaintext) = (tls.clients.clone(), tls.allow_plaintext);
+            security.is_this_machine_only = audience.is_this_machine_only;
             let (gate, hooks, recorder) = (Arc::clone(&gate), &self.hooks, &*metrics.recorder());
             let parts = kafka::Parts {
                 gate,
@@ -183,6 +185,7 @@ impl Node<'_> {
             .with_tls(tls)
             .with_drain(drain(self.settings))
             .with_access(access)
+            .with_audience(audience)
             .managed_by(&self.settings.managed_by)
             .with_kafka(self.settings.kafka_embedded)
             .with_header_limits(header_limits(self.settings))
@@ -393,10 +396,23 @@ fn hosts(settings: &Settings) -> Vec<String> {
     let own = settings.allowed_hosts.items();
     let mut hosts: Vec<String> = own.map(str::to_ascii_lowercase).collect();
     if !hosts.is_empty() {
-        let peers = settings.peers.0.values().filter_map(|peer| peer.http.rsplit_once(':'));
-        hosts.extend(peers.map(|(name, _)| name.to_ascii_lowercase()));
+        hosts.extend(peer_hosts(settings));
     }
     hosts
+}
+
+fn peer_hosts(settings: &Settings) -> impl Iterator<Item = String> {
+    let peers = settings.peers.0.values().filter_map(|peer| peer.http.rsplit_once(':'));
+    peers.map(|(name, _)| name.to_ascii_lowercase())
+}
+
+fn audience(settings: &Settings, environment: &Environment) -> Audience {
+    // A list of hosts applies to browsers too.
+    let checks_browsers = access::is_open_to_rebinding(settings) && hosts(settings).is_empty();
+    Audience {
+        is_this_machine_only: access::is_closed(settings, environment),
+        browser_hosts: checks_browsers.then(|| peer_hosts(settings).collect()),
+    }
 }
 
 fn app_options(

@@ -74,6 +74,7 @@ pub(crate) fn create(command: &Command, settings: &Settings) -> anyhow::Result<S
         let secret = settings.jwt_secret.text().context(
             "set JWT_SECRET or JWT_SECRET_FILE as on the broker, or use --config or --private-key",
         )?;
+        ensure!(secret.len() >= queen_auth::SECRET_BYTES_MIN, queen_auth::ShortSecret);
         queen_auth::sign(algorithm, secret.as_bytes(), None, &claims)?
     };
     ensure!(
@@ -121,7 +122,8 @@ fn sign_with_key(
 fn claims(args: &Create, settings: &Settings) -> anyhow::Result<Value> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs();
     let mut claims = json!({"sub": args.subject, "iat": now, "exp": now + args.expires_in});
-    for (name, value) in [("iss", &settings.jwt_issuer), ("aud", &settings.jwt_audience)] {
+    let audience = settings.audience().unwrap_or_default();
+    for (name, value) in [("iss", &*settings.jwt_issuer), ("aud", audience)] {
         if !value.is_empty() {
             set(&mut claims, ("a registered claim", name), json!(value))?;
         }

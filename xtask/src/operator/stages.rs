@@ -79,8 +79,13 @@ pub(super) fn first_spec(rig: &Rig<'_>, replicas: u64) -> Value {
         "version": "1", "secretName": "queen", "replicas": replicas, "minReadySeconds": 1,
         "port": rig.port, "raftPort": rig.raft_port,
         "storage": {"size": "1Gi", "storageClassName": "test"},
-        "env": [{"name": "QUEEN_RAFT_GROUPS", "value": rig.groups.to_string()}],
+        "env": [{"name": "QUEEN_RAFT_GROUPS", "value": rig.groups.to_string()}, open()],
     })
+}
+
+/// The variable with which a cluster serves every client.
+fn open() -> Value {
+    json!({"name": "JWT_ENABLED", "value": "false"})
 }
 
 pub(super) fn create_secret(rig: &Rig<'_>) -> anyhow::Result<()> {
@@ -227,6 +232,7 @@ fn memory_pressure(rig: &mut Rig<'_>) -> anyhow::Result<()> {
     let groups = json!({"name": "QUEEN_RAFT_GROUPS", "value": rig.groups.to_string()});
     // The test's kubelet has no cgroups, so the limit is a setting. One percent of it is less than an idle node uses.
     let low = json!({"env": [
+        open(),
         groups,
         {"name": "QUEEN_MEMORY_LIMIT_BYTES", "value": (256_u64 << 20).to_string()},
         {"name": "QUEEN_MEMGUARD_SOFT_PCT", "value": "1"},
@@ -243,6 +249,8 @@ fn memory_pressure(rig: &mut Rig<'_>) -> anyhow::Result<()> {
         })?;
     }
     rig.patch(&json!({"env": [groups]}).to_string())?;
+    rig.wait_phase("Blocked", "whom the cluster serves")?;
+    rig.patch(&json!({"env": [groups, open()]}).to_string())?;
     ready(rig, 3).map(drop)
 }
 

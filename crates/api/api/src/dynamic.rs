@@ -13,7 +13,6 @@ use queen_model::{
 };
 use queen_record::ids::{Micros, PartitionId, Tenant, Uuid};
 
-use crate::encryption::EncryptionGap;
 use crate::ephemeral::{
     Delivered, Depth, EphemeralError, EphemeralList, EphemeralPop, EphemeralPush, EphemeralQueues,
     GivenOptions, Outcome, Pop, Removed, Settle,
@@ -226,7 +225,6 @@ forward! {
         fn open_transactions(tenant: Tenant, query: OpenTransactionQuery<'_>)
             -> Vec<OpenTransactionView>;
         fn kafka_row(tenant: Tenant, key: &str) -> Option<KvRead>;
-        fn encryption_gap(tenant: Tenant, queue: &str) -> Option<EncryptionGap>;
         fn query_source_by_id(tenant: Tenant, id: Uuid) -> Option<String>;
         fn query_source(tenant: Tenant, name: &str) -> Option<String>;
         fn stored(tenant: Tenant) -> Stored;

@@ -15,6 +15,11 @@ const STANDBY: &str =
 const KEYS_DIFFER: &str = "the members of this cluster have different encryption keys, so it \
     accepts no encrypted payloads: `queen check` names the members";
 
+/// The reason with which a node refuses a write to an encrypted queue.
+const NO_KEY: &str = "the queue is encrypted, but a node that must store the write has no key: \
+    start every node with the same QUEEN_ENCRYPTION_KEY, or end the queue's encryption. See \
+    docs/encryption.md";
+
 /// Why a call has no result.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
@@ -85,8 +90,8 @@ pub enum CallErrorKind {
     MemoryPressure,
     /// Match it with `_` and look at the variant: a later release may give the error a kind.
     Other,
-    /// [`CallError::keys_differ`].
-    KeysDiffer,
+    /// [`CallError::keys_differ`] and [`CallError::no_key`].
+    CannotEncrypt,
 }
 
 impl CallError {
@@ -105,13 +110,20 @@ impl CallError {
         Self::NotServing(KEYS_DIFFER.to_owned())
     }
 
+    /// The refusal of a write to an encrypted queue by a node without a key. Nothing was done.
+    pub fn no_key() -> Self {
+        Self::NotServing(NO_KEY.to_owned())
+    }
+
     /// Its cause. Match on this, never on the text.
     pub fn kind(&self) -> CallErrorKind {
         match self {
             Self::Refused(refusal) => CallErrorKind::Refused(refusal.kind()),
             Self::NotServing(reason) if reason == STANDBY => CallErrorKind::Standby,
             Self::NotServing(reason) if reason == REFUSAL => CallErrorKind::MemoryPressure,
-            Self::NotServing(reason) if reason == KEYS_DIFFER => CallErrorKind::KeysDiffer,
+            Self::NotServing(reason) if reason == KEYS_DIFFER || reason == NO_KEY => {
+                CallErrorKind::CannotEncrypt
+            }
             _ => CallErrorKind::Other,
         }
     }

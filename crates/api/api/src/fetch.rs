@@ -28,6 +28,9 @@ pub struct FetchRequest {
     pub wait: Duration,
     /// Payload bytes for which it waits; a message counts at least 1.
     pub bytes_min: u64,
+    /// Whether the caller keeps its offsets for later. Its partitions are then not removed as idle,
+    /// and an offset above 0 in a partition that does not exist is out of range.
+    pub keeps_offsets: bool,
 }
 
 /// Where to read.

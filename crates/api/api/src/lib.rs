@@ -13,7 +13,6 @@ mod dead_letters;
 mod delivery_limits;
 mod depth;
 mod dynamic;
-pub mod encryption;
 pub mod ephemeral;
 mod error;
 mod fetch;

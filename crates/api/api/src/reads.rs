@@ -179,13 +179,6 @@ pub trait Reads: Send + Sync + 'static {
     /// An unexpired row in [`kafka::NAMESPACE`](super::kafka::NAMESPACE), from memory only.
     fn kafka_row(&self, tenant: Tenant, key: &str) -> Option<super::KvRead>;
 
-    /// Why a push to this queue would be stored in plain text although encryption was asked for, from memory only.
-    fn encryption_gap(
-        &self,
-        tenant: Tenant,
-        queue: &str,
-    ) -> Option<crate::encryption::EncryptionGap>;
-
     /// The source queue of the stream query with this ID, from memory only.
     fn query_source_by_id(&self, tenant: Tenant, id: Uuid) -> Option<String>;
 

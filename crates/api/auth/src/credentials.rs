@@ -9,6 +9,17 @@ use crate::Denied;
 use crate::keys::secret_key;
 use crate::token::Token;
 
+/// Anyone who has one token can find a shorter secret by guessing.
+pub const SECRET_BYTES_MIN: usize = 32;
+
+/// The main secret has fewer than [`SECRET_BYTES_MIN`] bytes.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+#[error(
+    "JWT_SECRET has fewer than {SECRET_BYTES_MIN} bytes, so it can be guessed: make one with `openssl \
+     rand -hex 32`, and keep the old one in JWT_SECRET_ACCEPT until its tokens are replaced"
+)]
+pub struct ShortSecret;
+
 /// What [`Authenticator::reload`](crate::Authenticator::reload) takes.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Credentials {
@@ -103,6 +114,9 @@ impl Active {
                 return invalid(&format!("{name} is blank, or contains PEM data"));
             };
             secrets.extend(key);
+        }
+        if secret.is_some_and(|secret| secret.len() < SECRET_BYTES_MIN) {
+            return invalid(&ShortSecret.to_string());
         }
         Ok(Self { generation: self.generation + 1, secrets, revoked })
     }

@@ -88,6 +88,7 @@ impl Fetcher {
         Self::with(roots, Proxies::from_env())
     }
 
+    #[allow(deprecated, reason = "the operator builds this crate with a later rustls")]
     fn with(roots: RootCertStore, proxies: Proxies) -> Result<Self, AuthError> {
         let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
             .with_safe_default_protocol_versions()

@@ -47,7 +47,10 @@ use tracing::warn;
 pub use algorithm::{Accepted, UnknownAlgorithm};
 use claims::Rules;
 use credentials::Active;
-pub use credentials::{Credentials, InvalidCredentials, secret_revocation, token_revocation};
+pub use credentials::{
+    Credentials, InvalidCredentials, SECRET_BYTES_MIN, ShortSecret, secret_revocation,
+    token_revocation,
+};
 pub use denied::Denied;
 pub use discovery::discovery_url;
 use expiring::Expiring;
@@ -62,9 +65,6 @@ pub use signing::{SignError, SigningAlgorithm, sign};
 use skip::SkipPaths;
 use token::{TOKEN_BYTES_MAX, Token};
 use verified::{TokenHash, Verified, VerifiedTokens};
-
-/// Bytes below which a secret can be guessed faster than its algorithm be broken (RFC 7518, 3.2).
-const SECRET_BYTES_MIN: usize = 32;
 
 /// Lets callers in, or says why not.
 #[derive(Debug)]
@@ -283,11 +283,6 @@ impl Authenticator {
 
 /// Tells of settings that work and may not be what was meant.
 fn warn_of(options: &AuthOptions, keys: &Keys) {
-    if options.secret.as_ref().is_some_and(|secret| secret.len() < SECRET_BYTES_MIN) {
-        warn!(
-            "JWT_SECRET is shorter than {SECRET_BYTES_MIN} bytes and can be guessed: use a longer secret"
-        );
-    }
     if options.jwks.is_some() && !keys.wants_published() {
         let accepted = options.algorithm;
         warn!("JWT_JWKS_URL has no effect: JWT_ALGORITHM={accepted} accepts only JWT_SECRET");

@@ -8,7 +8,7 @@ mod report;
 mod skip;
 mod traffic;
 
-pub use address::loopback_ip;
+pub use address::{OPEN_RAFT_PORT, loopback_ip};
 pub use digest::{Compared, Digested};
 pub use link::{
     ClusterRole, DemotionToken, FenceStatus, FollowerState, FollowerStatus, LinkChange, LinkDetail,

@@ -20,6 +20,7 @@
 //! | 0x8191 | as 0x8102, then the prefix; version 10 |
 //! | 0x81c0 | time i64, step i64, lead i64; version 12 |
 //! | 0x81c1 | partition u64, group, changes (see `span.rs`); version 12 |
+//! | 0x81d0 | partition u64; version 14 |
 
 use std::sync::Arc;
 
@@ -49,6 +50,7 @@ const SUPERSEDED: u16 = 0x8181;
 const MATCHES_DROPPED: u16 = 0x8182;
 const CANCELLED: u16 = 0x8183;
 const PURGED: u16 = 0x8190;
+const READ_BY_OFFSET: u16 = 0x81d0;
 const PREFIX_PAUSE: u16 = 0x8191;
 const CLOCK_DOUBT: u16 = 0x81c0;
 const CURSOR_SPANS: u16 = 0x81c1;
@@ -176,6 +178,11 @@ pub enum ExtensionEffect {
         /// The partition.
         id: PartitionId,
     },
+    /// Records that a client reads the partition by offset. Needs cluster version 14.
+    ReadByOffset {
+        /// The partition.
+        id: PartitionId,
+    },
     /// Begins, changes or ends a period in which entry time may be behind the real time. Needs
     /// cluster version 12.
     ClockDoubt {
@@ -251,6 +258,7 @@ impl ExtensionEffect {
             | Self::MatchesDropped { id, .. }
             | Self::Cancelled { id, .. }
             | Self::Purged { id }
+            | Self::ReadByOffset { id }
             | Self::Transaction(_, TransactionEffect::Append { id, .. }) => {
                 EffectOwner::of_partition(*id)
             }
@@ -283,6 +291,7 @@ impl ExtensionEffect {
             Self::MatchesDropped { .. } => "dropped filter matches",
             Self::Cancelled { .. } => "cancelled message",
             Self::Purged { .. } => "purge",
+            Self::ReadByOffset { .. } => "read by offset",
             Self::ClockDoubt { .. } => "doubted clock",
             Self::CursorSpans { .. } => "spans of a cursor",
         }
@@ -307,6 +316,7 @@ impl ExtensionEffect {
             Self::MatchesDropped { .. } => MATCHES_DROPPED,
             Self::Cancelled { .. } => CANCELLED,
             Self::Purged { .. } => PURGED,
+            Self::ReadByOffset { .. } => READ_BY_OFFSET,
             Self::ClockDoubt { .. } => CLOCK_DOUBT,
             Self::CursorSpans { .. } => CURSOR_SPANS,
         }
@@ -368,7 +378,7 @@ impl ExtensionEffect {
                 out.put_text(group);
                 changes.encode(out);
             }
-            Self::Purged { id } => out.put_u64(id.0),
+            Self::Purged { id } | Self::ReadByOffset { id } => out.put_u64(id.0),
             Self::ClockDoubt { now, step_us, lead_us } => {
                 out.put_i64(now.0);
                 out.put_i64(*step_us);
@@ -449,6 +459,7 @@ impl ExtensionEffect {
                 group: body.text("group")?.into(),
                 changes: SpanChanges::decode(body)?,
             },
+            READ_BY_OFFSET => Self::ReadByOffset { id: PartitionId(body.u64("partition id")?) },
             PURGED => Self::Purged { id: PartitionId(body.u64("partition id")?) },
             CLOCK_DOUBT => Self::ClockDoubt {
                 now: Micros(body.i64("time")?),

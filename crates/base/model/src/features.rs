@@ -4,7 +4,7 @@
 //! Those four also work on data below [`crate::FLOOR_VERSION`], so their features stay. A leader
 //! plans only at the floor or above, and may use everything up to it without asking.
 //!
-//! Add a feature of the next cluster version, 14, here. Planning asks for it with
+//! Add a feature of a version above the floor here. Planning asks for it with
 //! [`Features::has`], or refuses a request with [`Features::require`]. Delete that branch when the
 //! floor reaches the version, and the variant too unless one of the four asks for it.
 
@@ -27,6 +27,10 @@ pub enum Feature {
     LinkedClusters,
     /// A cursor that moves back forgets that it had settled the cancelled messages above it.
     RewoundCancels,
+    /// The encrypted error texts of encrypted queues.
+    SealedErrors,
+    /// The rows of partitions that are read by offset.
+    OffsetReads,
 }
 
 impl Feature {
@@ -38,6 +42,7 @@ impl Feature {
             Self::StrippedRecords | Self::Truncations => 9,
             Self::LeasedCancels | Self::LinkedClusters => 10,
             Self::RewoundCancels => 12,
+            Self::SealedErrors | Self::OffsetReads => 14,
         }
     }
 }

@@ -30,6 +30,7 @@ mod refusal;
 mod retry;
 mod runs;
 mod scope;
+pub mod sealed_text;
 mod span;
 mod spread;
 mod timeline;

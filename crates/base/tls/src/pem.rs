@@ -221,6 +221,7 @@ impl KeyPairFiles {
     }
 }
 
+#[allow(deprecated, reason = "the operator builds this crate with a later rustls")]
 pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }

@@ -20,6 +20,7 @@ pub(super) fn start(settings: &Settings, reloads: &Reloads) -> anyhow::Result<(T
     let text = |secret: &Secret| secret.text().unwrap_or_default().to_owned();
     let active = (text(&token), text(&accept));
     let tokens = Tokens::new(&active.0, &active.1);
+    let tokens = if settings.raft_token_optional { tokens.optional() } else { tokens };
     if settings.replicator == Replicator::Local
         || !(token.is_reloadable() || accept.is_reloadable())
     {

@@ -38,6 +38,7 @@ fn the_issuer_is_enough_and_the_algorithm_narrows_it() {
         let settings = [
             ("JWT_ENABLED", "true"),
             ("JWT_ISSUER", ISSUER),
+            ("JWT_AUDIENCE", "*"),
             ("JWT_ALGORITHM", algorithm),
             ("HTTP_PROXY", &proxy),
         ];
@@ -49,7 +50,6 @@ fn the_issuer_is_enough_and_the_algorithm_narrows_it() {
             node.call_as(&header, "GET", "/api/v1/resources/queues", "").0
         });
         assert_eq!(statuses, expected, "{algorithm}");
-        assert!(node.kill().contains("JWT_AUDIENCE is not set"));
     }
 }
 

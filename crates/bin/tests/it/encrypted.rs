@@ -1,6 +1,6 @@
 //! A real node on a real disk, with LMDB and over HTTP: no byte of a payload at rest, and only its own key serves.
 
-mod warnings;
+mod plain_text;
 
 use std::path::PathBuf;
 
@@ -90,24 +90,4 @@ fn an_encrypted_queue_keeps_its_payloads_from_the_disk() {
     let errors: Vec<_> = log.lines().filter(|line| line.contains("ERROR")).collect();
     assert_eq!(errors.len(), 1, "{errors:?}");
     assert!(errors[0].contains("partition p: the message at offset 0"), "{errors:?}");
-}
-
-#[test]
-fn a_node_without_a_key_says_that_it_stores_plain_text() {
-    let dir = tempfile::tempdir().unwrap();
-    let warnings =
-        |log: &str| log.matches("encryptionEnabled is set, but this node has no").count();
-    let node = Program::start(dir.path(), &[]).unwrap();
-    for queue in ["q", "r"] {
-        let options = format!(r#"{{"queue":"{queue}","options":{{"encryptionEnabled":true}}}}"#);
-        node.ask("POST", "/api/v1/configure", &options);
-    }
-    push(&node, "1", &format!("\"{MARKER}\""));
-    let log = node.stop();
-    assert_eq!(warnings(&log), 1, "{log:?}");
-    assert!(!holders(dir.path(), MARKER).is_empty());
-    let node = Program::start(dir.path(), &[]).unwrap();
-    assert!(node.ask("GET", "/api/v1/pop/queue/q", "").contains(MARKER));
-    let log = node.stop();
-    assert_eq!(warnings(&log), 1, "{log:?}");
 }

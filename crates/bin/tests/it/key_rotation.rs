@@ -41,6 +41,7 @@ fn start() -> (Program, Arc<Mutex<Provider>>) {
     let mut node = Program::fresh(&[
         ("JWT_ENABLED", "true"),
         ("JWT_ALGORITHM", "RS256"),
+        ("JWT_AUDIENCE", "*"),
         ("JWT_JWKS_URL", &format!("{}/keys", url.unwrap())),
     ]);
     node.wait_for_line("the JWKS keys changed");

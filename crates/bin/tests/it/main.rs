@@ -7,6 +7,7 @@ mod api_examples;
 mod auth;
 mod backup;
 mod client;
+mod closed;
 mod cluster;
 mod commands;
 mod contract;

@@ -64,7 +64,8 @@ fn wrapped(home: &Path, wrapper: &[&str]) -> NodeOptions {
 #[test]
 fn a_ready_node_has_written_its_settings_and_a_refused_one_is_never_ready() {
     let supervisor = Supervisor::new();
-    let _node = supervisor.start(&[("QUEEN_MAX_BODY_BYTES", "54321"), ("JWT_SECRET", "s3cr3t")]);
+    let _node = supervisor
+        .start(&[("QUEEN_MAX_BODY_BYTES", "54321"), ("QUEEN_LINK_SOURCE_TOKEN", "s3cr3t")]);
     let settings = fs::read_to_string(supervisor.path("queen/settings")).unwrap();
     assert!(settings.contains("54321") && !settings.contains("s3cr3t"), "{settings}");
     // The directory is in use.
@@ -112,6 +113,7 @@ fn sighup_reloads_the_certificate_and_the_raft_token() {
         ("QUEEN_RAFT_REPLICATOR", "openraft"),
         ("QUEEN_RAFT_LISTEN", "127.0.0.1:0"),
         ("QUEEN_RAFT_TOKEN_FILE", &token),
+        ("QUEEN_RAFT_JOIN", "false"),
     ]);
     node.wait_open().unwrap();
     renew("second");

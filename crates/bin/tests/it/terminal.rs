@@ -41,7 +41,8 @@ fn a_start_on_a_terminal_prints_the_changed_settings_and_a_link() {
     let directory = home.path().join("data");
     let variables = [
         ("QUEEN_BIND_ADDR", "127.0.0.1"),
-        ("JWT_SECRET", "not for the screen"),
+        ("JWT_ENABLED", "true"),
+        ("JWT_SECRET", "not for the screen, and long enough to sign"),
         ("QUEEN_LOG_JSON", "false"),
     ];
     let mut command =

@@ -11,6 +11,7 @@ use crate::limits::Limits;
 use crate::topics;
 use crate::{Change, Get, Request, new_deletions, other_risks};
 
+const ENCRYPTION: &str = "encryptionEnabled";
 const RETRY_DELAY: &str = "retryDelay";
 
 pub(crate) fn queue_names(get: Get<'_>) -> Result<Vec<String>, String> {
@@ -99,6 +100,14 @@ pub(crate) fn plan(
         named.collect::<Result<Vec<_>, _>>().map_err(|error| format!("{subject}: {error}"))?;
     let after = merged(stored.unwrap_or(&QueueOptions::default()), wanted);
     let mut after = all_of(&after.map_err(|error| format!("{subject}: {error}"))?);
+    if stored.is_some_and(|it| it.encryption_enabled)
+        && after.get(ENCRYPTION) == Some(&false.into())
+    {
+        return Err(format!(
+            "{subject} is encrypted, and a file cannot end that: set {ENCRYPTION} to true, or see \
+             \"Ending encryption\" in docs/encryption.md"
+        ));
+    }
     let before = stored.map(all_of);
     // A preset changes the lease time of some queues, and no response says of which.
     let is_new_preset = before.as_ref().is_some_and(|it| it.get("preset") != after.get("preset"));

@@ -77,6 +77,11 @@ impl Member {
         !matches!(self.setting(name), "" | "0")
     }
 
+    /// Whether it serves only its own machine.
+    pub(crate) fn is_closed(&self) -> bool {
+        self.settings.get("JWT_ENABLED").is_some_and(String::is_empty)
+    }
+
     pub(crate) fn is_on(&self, name: &str) -> bool {
         self.setting(name) == "true"
     }

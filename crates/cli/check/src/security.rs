@@ -54,7 +54,15 @@ pub(crate) fn check_from_outside(observed: &Observed, report: &mut Report) {
 }
 
 fn authentication(observed: &Observed, members: &Members, report: &mut Report) {
-    let is_open = |it: &Member| !it.is_on("JWT_ENABLED") && !it.requires_client_certificate();
+    if let Some(nodes) = members.that(Member::is_closed) {
+        report
+            .add(Note, "authentication", format!("only its own machine is served by {nodes}"))
+            .fix(TOKENS)
+            .run(CREATE_TOKEN);
+    }
+    let is_open = |it: &Member| {
+        !(it.is_on("JWT_ENABLED") || it.requires_client_certificate() || it.is_closed())
+    };
     if let Some(nodes) = members.that(is_open) {
         let is_proxied = !observed.serves_without_token
             && members.reporting().all(|it| it.is_on("QUEEN_KV_TRUSTED_PROXY"));
@@ -77,20 +85,14 @@ fn authentication(observed: &Observed, members: &Members, report: &mut Report) {
             .add(Critical, "authentication", format!("some API routes need no token on {nodes}"))
             .set("JWT_SKIP_PATHS without them once their clients have tokens");
     }
-    let takes_any =
-        |it: &Member| it.is_on("JWT_ENABLED") && it.uses_provider() && !it.has("JWT_AUDIENCE");
-    if let Some(nodes) = members.that(takes_any) {
-        let problem = format!("tokens for other applications are accepted on {nodes}");
-        report
-            .add(Warning, "token-audience", problem)
-            .set("JWT_AUDIENCE to the `aud` claim of your clients' tokens");
-    }
-    let admits_any =
-        |it: &Member| it.has_raft_port() && !it.has("QUEEN_RAFT_TOKEN") && !it.requires_raft_tls();
+    let admits_any = |it: &Member| {
+        let has_token = it.has("QUEEN_RAFT_TOKEN") && !it.is_on("QUEEN_RAFT_TOKEN_OPTIONAL");
+        it.has_raft_port() && !has_token && !it.requires_raft_tls() && !it.is_closed()
+    };
     if let Some(nodes) = members.that(admits_any) {
-        report
-            .add(Critical, "raft-token", format!("anyone can pose as a member to {nodes}"))
-            .fix("require TLS between the members, which needs no downtime (docs/tls.md)");
+        report.add(Critical, "raft-token", format!("anyone can pose as a member to {nodes}")).fix(
+            "give the members a token, and then unset QUEEN_RAFT_TOKEN_OPTIONAL (docs/cluster.md)",
+        );
     }
 }
 
@@ -152,12 +154,6 @@ fn certificates(observed: &Observed, member: &Member, report: &mut Report) {
 impl Member {
     fn has_raft_port(&self) -> bool {
         self.http.as_ref().is_some_and(|address| !address.is_empty())
-    }
-
-    fn uses_provider(&self) -> bool {
-        let discovers =
-            self.has("JWT_ISSUER") && !self.has("JWT_PUBLIC_KEY") && !self.has("JWT_SECRET");
-        !self.setting("JWT_ALGORITHM").starts_with("HS") && (self.has("JWT_JWKS_URL") || discovers)
     }
 
     fn requires_raft_tls(&self) -> bool {

@@ -50,7 +50,7 @@ fn each_fault_of_one_member_is_found_worst_first() {
         ("/settings", "JWT_ENABLED", json!("false"), "3 critical:authentication warning:settings"),
         ("/settings", "QUEEN_ENCRYPTION_KEY", json!("set"), "3 warning:encryption-key"),
         ("/settings", "JWT_SKIP_PATHS", json!("/,/api/"), "3 critical:authentication"),
-        ("/settings", "JWT_JWKS_URL", json!("set"), "3 warning:token-audience"),
+        ("/settings", "JWT_ENABLED", json!(""), "3 warning:settings note:authentication"),
         ("/settings", "QUEEN_TLS_ALLOW_PLAINTEXT", json!("true"), "3 warning:tls"),
         (
             "/settings",

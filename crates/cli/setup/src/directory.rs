@@ -2,7 +2,7 @@
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
@@ -133,7 +133,23 @@ fn replace(path: &Path, content: &Content) -> io::Result<()> {
             file.set_permissions(fs::Permissions::from_mode(mode))?;
         }
     }
+    keep_access(path, &file)?;
     file.sync_all()?;
     fs::rename(partial, path)?;
     File::open(dir)?.sync_all()
+}
+
+/// Gives `file` the owner and mode of the one that it replaces. The operator may have changed them
+/// so that another program, such as Prometheus, can read it.
+fn keep_access(replaced: &Path, file: &File) -> io::Result<()> {
+    let old = match fs::metadata(replaced) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+        old => old?,
+    };
+    let new = file.metadata()?;
+    if (old.uid(), old.gid()) != (new.uid(), new.gid()) {
+        std::os::unix::fs::fchown(file, Some(old.uid()), Some(old.gid()))?;
+    }
+    // A program stays executable, even if a copy of the directory has lost that.
+    file.set_permissions(fs::Permissions::from_mode(old.mode() & 0o777 | new.mode() & 0o100))
 }

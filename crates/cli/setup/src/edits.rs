@@ -76,8 +76,8 @@ impl Edits {
         );
         Ok(Self {
             port: settings.port.try_into()?,
+            audience: settings.audience().unwrap_or_default().to_owned(),
             issuer: settings.jwt_issuer,
-            audience: settings.jwt_audience,
             tenant_claim: settings.jwt_tenant_claim,
             grants_claim: settings.jwt_grants_claim,
         })

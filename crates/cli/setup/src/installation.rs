@@ -156,7 +156,13 @@ impl Installation {
         let settings = self.directory.read(&source)?;
         // A former single node must not found a second cluster if it loses its data.
         for member in [&host].into_iter().chain((!was_cluster).then_some(&first)) {
-            let text = settings::of_host(&settings, &self.plan, member, Entry::Joins);
+            let own = if member.id == first.id {
+                Ok(settings.clone())
+            } else {
+                settings::readdressed(&settings, &first, member)
+            };
+            let text =
+                own.and_then(|own| settings::of_host(&own, &self.plan, member, Entry::Joins));
             let text = text.with_context(|| source.clone())?;
             self.directory.put(&format!("{}/queen.toml", member.name.folder()), text);
         }

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, anyhow, ensure};
 use queen_config::{Environment, Settings};
-use toml_edit::{Array, DocumentMut, value};
+use toml_edit::{Array, DocumentMut, TableLike, value};
 
 use crate::plan::{Host, Plan, consists_of};
 
@@ -29,12 +29,53 @@ pub(crate) enum Entry {
     Joins,
 }
 
+/// The settings that hold an address of one host, with a port.
+const LISTENERS: [&str; 2] = ["QUEEN_KAFKA_ADDR", "QUEEN_RAFT_LISTEN"];
+
+/// Replaces the addresses of the host `from` in a copy of its settings.
+pub(crate) fn readdressed(settings: &str, from: &Host, to: &Host) -> Result<String> {
+    let mut file = parse(settings)?;
+    readdress(file.as_table_mut(), "", from, to);
+    Ok(file.to_string())
+}
+
+fn readdress(table: &mut dyn TableLike, section: &str, from: &Host, to: &Host) {
+    let (old, new) = (from.name.bracketed(), to.name.bracketed());
+    for (key, item) in table.iter_mut() {
+        if let Some(inner) = item.as_table_like_mut() {
+            let path = if section.is_empty() {
+                key.get().into()
+            } else {
+                format!("{section}.{}", key.get())
+            };
+            readdress(inner, &path, from, to);
+            continue;
+        }
+        let name = queen_config::setting_of_key(section, key.get()).unwrap_or_default();
+        let text = item.as_str().unwrap_or_default().trim();
+        let address = match text.rsplit_once(':') {
+            _ if name == "QUEEN_BIND_ADDR" && text == old => new.clone(),
+            // Whatever its name, it leads to the other host.
+            Some((_, port)) if name == "QUEEN_KAFKA_ADVERTISED_ADDR" => format!("{new}:{port}"),
+            Some((host, port)) if LISTENERS.contains(&&*name) && host == old => {
+                format!("{new}:{port}")
+            }
+            _ => continue,
+        };
+        *item = value(address);
+    }
+}
+
+fn parse(settings: &str) -> Result<DocumentMut> {
+    // The parser's full message quotes the line, which may hold a secret.
+    settings
+        .parse()
+        .map_err(|error: toml_edit::TomlError| anyhow!("invalid TOML: {}", error.message()))
+}
+
 /// Gives `settings`, which may be another host's, the identity of `host`. Comments and edits stay.
 pub(crate) fn of_host(settings: &str, plan: &Plan, host: &Host, entry: Entry) -> Result<String> {
-    // The parser's full message quotes the line, which may hold a secret.
-    let mut file: DocumentMut = settings
-        .parse()
-        .map_err(|error: toml_edit::TomlError| anyhow!("invalid TOML: {}", error.message()))?;
+    let mut file = parse(settings)?;
     let mut set = |key, new| *file.entry(key).or_insert(toml_edit::Item::None) = new;
     set("server_id", value(host.name.to_string()));
     if host.name.is_loopback() {

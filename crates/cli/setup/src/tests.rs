@@ -209,3 +209,28 @@ fn later_runs_keep_edits() {
     assert!(all["operator.env"].contains("https://b:6632,https://[fd00::4]:6632\n"));
     assert!(all["hosts/fd00::4/backup.env"].contains("QUEEN_URL=https://[fd00::4]:6632\n"));
 }
+
+#[test]
+fn a_new_host_gets_its_own_addresses() {
+    let out = installation("a,b,c");
+    let settings = read(&out, "hosts/a/queen.toml");
+    let edited = format!("kafka_advertised_addr = \"a:9093\"\nbind_addr = \"a\"\n{settings}");
+    write(&out, "hosts/a/queen.toml", &edited);
+    run(&out, "--add-host d", 1).unwrap();
+    let added = read(&out, "hosts/d/queen.toml");
+    assert!(
+        added.starts_with("kafka_advertised_addr = \"d:9093\"\nbind_addr = \"d\"\n"),
+        "{added}"
+    );
+    assert_eq!(read(&out, "hosts/a/queen.toml"), edited);
+}
+
+#[test]
+fn a_renewal_keeps_the_mode_of_a_file() {
+    let out = installation("a");
+    let (path, before) = (out.path().join("prometheus/token"), read(&out, "prometheus/token"));
+    fs::set_permissions(&path, fs::Permissions::from_mode(0o640)).unwrap();
+    run(&out, "--renew", 1).unwrap();
+    assert_ne!(read(&out, "prometheus/token"), before);
+    assert_eq!(fs::metadata(path).unwrap().permissions().mode() & 0o777, 0o640);
+}

@@ -2,14 +2,13 @@
 
 pub(super) mod advice;
 
-use queen_api::encryption::EncryptionGap;
 use queen_api::{Api, QueueChange};
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::read::{self, Fields, Object, Raw, Text, skip};
 use queen_http_core::warning::{quoted, warn, with_suggestion};
 use queen_http_core::wire::{self, Id, Null};
-use queen_http_core::{encryption, routes, shared};
+use queen_http_core::{routes, shared};
 use queen_model::{
     OptionChanges, OptionKind, OptionRange, OptionValue, Patch, QUEUE_OPTIONS, QueueOption,
 };
@@ -47,18 +46,16 @@ routes! {
 async fn configure<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
     let Request { queue, changes, replace, named } = request(body)?;
     let preset_limits = changes.preset_limits();
+    let turns_encryption_off =
+        ![Patch::Absent, Patch::Set(true.into())].contains(&changes.get("encryptionEnabled"));
     let mut request = QueueChange::new(call.tenant, queue.clone(), changes);
     request.replace = replace;
-    let was_encrypted = call.api()?.is_encrypted(call.tenant, &queue)
-        || call.api()?.encryption_gap(call.tenant, &queue) == Some(EncryptionGap::Deleted);
     let done = call.api()?.configure_queue(request, call.deadline()).await?;
-    let exposure = encryption::warning(call, &queue).or_else(|| {
-        let text = "was encrypted, and this request turned encryptionEnabled off: new payloads are stored in plain text";
-        (was_encrypted && !done.options.encryption_enabled)
-            .then(|| format!("queue {} {text}", quoted(&queue)))
-    });
-    if let Some(text) = &exposure {
-        warn(text);
+    if turns_encryption_off && done.options.encryption_enabled {
+        warn(format!(
+            "queue {} stays encrypted: only DELETE on its route /encryption ends that",
+            quoted(&queue)
+        ));
     }
     let policy = call.api()?.retry_policy(call.tenant, &queue);
     for (name, problem) in advice::problems(&done.options, policy) {
@@ -90,7 +87,7 @@ async fn configure<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
         namespace: &done.options.namespace,
         task: &done.options.task,
         storage: "segments",
-        queue_config: retries::option_fields(&done.options, policy).with_warning(exposure),
+        queue_config: retries::option_fields(&done.options, policy),
     })
 }
 

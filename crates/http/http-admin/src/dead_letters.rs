@@ -223,7 +223,6 @@ async fn replay<A: Api>(
         let gone = ReplayGone { success: false, result: "gone", error: "Message not found" };
         return wire::with_status(StatusCode::NOT_FOUND, &gone);
     };
-    queen_http_core::encryption::check(call, std::iter::once(&*replay.queue));
     if matches!(replay.end, ReplayEnd::Moved(_)) {
         HiddenPartition::among(call, [(&*replay.queue, &*replay.partition)]).warn();
     }

@@ -25,6 +25,9 @@ routes! {
     delete(queue).await {
         access: Admin, scope: Granted, effect: Destroys, retry: Never, locality: Leader, load: Light,
     }
+    end_encryption(queue).await {
+        access: Admin, scope: Granted, effect: Destroys, retry: Safe, locality: Leader, load: Light,
+    }
 }
 
 /// List queues.
@@ -193,8 +196,7 @@ async fn detail<A: Api>(call: &Call<'_, A>, queue: String) -> Handled {
         namespace: &queue.options.namespace,
         task: &queue.options.task,
         created_at: TimeMicros(queue.created),
-        queue_config: option_fields(&queue.options, policy)
-            .with_warning(queen_http_core::encryption::warning(call, &queue.name)),
+        queue_config: option_fields(&queue.options, policy),
         partitions: rows.collect(),
         segments: Segments { segments: queue.log_files, messages: counts.total },
         totals: Totals { counts: counts_gross(&counts), unread },
@@ -302,6 +304,31 @@ async fn delete<A: Api>(call: &Call<'_, A>, queue: String) -> Handled {
         queue: &queue,
         message: (!existed).then_some("Queue not found, nothing was deleted"),
     })
+}
+
+/// End the encryption of a queue.
+///
+/// New payloads and error texts are stored in plain text, and those that are stored stay encrypted.
+/// No other request turns `encryptionEnabled` off. See [Encryption](encryption.md#ending-encryption).
+#[utoipa::path(
+    delete, path = "/api/v1/resources/queues/{queue}/encryption", tag = "queues", operation_id = "EndEncryption",
+    responses(
+        (status = 200, body = EncryptionResponse<'static>, description = "The queue is not encrypted"),
+        (status = 404, body = ErrorResponse, description = "The queue does not exist"),
+    ),
+)]
+async fn end_encryption<A: Api>(call: &Call<'_, A>, queue: String) -> Handled {
+    if !call.api()?.end_encryption(call.tenant, queue.clone(), call.deadline()).await? {
+        return Err(ApiError::not_found("Queue not found"));
+    }
+    wire::ok(&EncryptionResponse { queue: &queue, encryption_enabled: false })
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct EncryptionResponse<'a> {
+    queue: &'a str,
+    encryption_enabled: bool,
 }
 
 #[derive(Serialize, ToSchema)]

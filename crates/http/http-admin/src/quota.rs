@@ -21,10 +21,12 @@ routes! {
 
 /// Set a tenant's quota.
 ///
-/// Replaces the quota of the tenant in `x-queen-tenant`, or of the default tenant. A token with a tenant or grants is refused.
+/// Replaces the quota of the tenant in `tenant` or `x-queen-tenant`, or of the default tenant. A token with a tenant or grants is
+/// refused, and so is a tenant that only a proxy has named.
 /// See [Quotas](removing.md#set-a-quota).
 #[utoipa::path(
     put, path = "/api/v1/quota", tag = "removal", operation_id = "SetQuota",
+    params(("tenant" = Option<String>, Query, description = "The tenant's UUID, in a request without `x-queen-tenant`")),
     request_body = QuotaRequest,
     responses(
         (status = 200, body = QuotaResponse, description = "The quota applies to every later push"),
@@ -38,19 +40,21 @@ async fn put<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
             "give maxBytes, maxPartitions or both; DELETE removes the quota",
         ));
     }
-    call.node()?
-        .set_quota(call.tenant, Quota::new(max_bytes, max_partitions), call.deadline())
-        .await?;
-    get(call)
+    set(call, Quota::new(max_bytes, max_partitions)).await
 }
 
 /// Remove a tenant's quota.
 #[utoipa::path(
     delete, path = "/api/v1/quota", tag = "removal", operation_id = "DeleteQuota",
+    params(("tenant" = Option<String>, Query, description = "The tenant's UUID, in a request without `x-queen-tenant`")),
     responses((status = 200, body = QuotaResponse, description = "The tenant has no quota")),
 )]
 async fn delete<A: Api>(call: &Call<'_, A>) -> Handled {
-    call.node()?.set_quota(call.tenant, Quota::default(), call.deadline()).await?;
+    set(call, Quota::default()).await
+}
+
+async fn set<A: Api>(call: &Call<'_, A>, quota: Quota) -> Handled {
+    call.node()?.set_quota(call.tenant, quota, call.deadline()).await?;
     get(call)
 }
 

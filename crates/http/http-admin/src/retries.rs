@@ -51,15 +51,6 @@ pub(crate) struct QueueConfig {
     warnings: Option<Vec<String>>,
 }
 
-impl QueueConfig {
-    pub(crate) fn with_warning(mut self, text: Option<String>) -> Self {
-        if let Some(text) = text {
-            self.warnings.get_or_insert_default().insert(0, text);
-        }
-        self
-    }
-}
-
 #[derive(Serialize, ToSchema)]
 pub(crate) struct AllOptions {
     #[serde(flatten)]

@@ -12,7 +12,7 @@ use queen_http_core::scope::Purpose;
 use queen_http_core::shared::ITEMS_MAX;
 use queen_http_core::warning::{quoted, warn};
 use queen_http_core::wire::{self, ErrorResponse};
-use queen_http_core::{encryption, headers, routes};
+use queen_http_core::{headers, routes};
 use queen_record::ids::Uuid;
 use queen_transfer::{GROUPS_MAX, Group, Header, Item};
 use serde::{Deserialize, Serialize};
@@ -121,9 +121,6 @@ async fn begin<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
     );
     request.replaces_options = call.query.boolean("replaceOptions")?.unwrap_or(false);
     request.was_encrypted = header.options.get("encryptionEnabled").is_some_and(|it| *it == true);
-    let loses_encryption = request.replaces_options
-        && !request.was_encrypted
-        && call.api()?.is_encrypted(call.tenant, &header.queue);
     request.reports = true;
     for Group { name, conflation, filter, is_filter_hidden, partitions, .. } in header.groups {
         if is_filter_hidden {
@@ -150,13 +147,6 @@ async fn begin<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
     {
         warn(format!(
             "queue {queue} does not get the options of the export: that takes --replace-options, and manage on the whole queue"
-        ));
-    }
-    if let Some(text) = encryption::warning(call, &header.queue) {
-        warn(text);
-    } else if loses_encryption && !call.api()?.is_encrypted(call.tenant, &header.queue) {
-        warn(format!(
-            "queue {queue} was encrypted, and the options of the export turned that off: new payloads are stored in plain text"
         ));
     }
     wire::ok(&ImportResponse::from(begun))

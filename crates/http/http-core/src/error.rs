@@ -555,7 +555,7 @@ impl From<CallError> for ApiError {
                 let seconds = 1 + u32::from(crate::attempt::new_id().0[15]) % 5;
                 Self::unavailable("memory_pressure", text).retry_after(seconds)
             }
-            CallError::NotServing(ref reason) if error.kind() == CallErrorKind::KeysDiffer => {
+            CallError::NotServing(ref reason) if error.kind() == CallErrorKind::CannotEncrypt => {
                 Self::unavailable("retry", reason.clone())
             }
             // A client behind a load balancer reaches another node only on a new connection.

@@ -18,7 +18,6 @@ pub mod blocker;
 pub mod body;
 pub mod budget;
 pub mod call;
-pub mod encryption;
 pub mod error;
 pub mod group_filter;
 pub mod guard;

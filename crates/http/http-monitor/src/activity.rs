@@ -187,6 +187,7 @@ async fn transaction_id<A: Api>(call: &Call<'_, A>, row: &PartitionLagRow<'_>) -
         bytes_max: 1,
         wait: std::time::Duration::ZERO,
         bytes_min: 0,
+        keeps_offsets: false,
     };
     let fetched = call.api().ok()?.fetch(request).await.ok()?.pop()?;
     let message = fetched.messages.first().filter(|message| message.offset.0 == offset)?;

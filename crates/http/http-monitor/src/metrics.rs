@@ -144,6 +144,7 @@ async fn prometheus<A: Api>(call: &Call<'_, A>) -> Handled {
         call.options.auth.as_ref().map_or(0, |auth| auth.expiring_tokens(now).len()),
     );
     let uptime = call.options.stats.uptime();
+    let is_public = call.options.auth.as_ref().is_some_and(|it| it.skips("/metrics/prometheus"));
     let groups = call.groups().unwrap_or_default();
     if groups.is_empty() {
         cluster::add_health(&mut series, &health, uptime);
@@ -157,7 +158,7 @@ async fn prometheus<A: Api>(call: &Call<'_, A>) -> Handled {
                 u8::from(!call.gate.state(group).is_some_and(|state| state.is_settled(placement))),
             );
         }
-        add_group(&mut series, &**api, uptime).await;
+        add_group(&mut series, &**api, uptime, !is_public).await;
     }
     series.set_group(None);
     if let Some(last) = groups.iter().map(|api| api.last_backup()).max() {
@@ -177,7 +178,7 @@ async fn prometheus<A: Api>(call: &Call<'_, A>) -> Handled {
 }
 
 /// Adds the series of one Raft group.
-async fn add_group(series: &mut Series, api: &impl Api, uptime: Duration) {
+async fn add_group(series: &mut Series, api: &impl Api, uptime: Duration, names_partitions: bool) {
     let health = api.health();
     cluster::add_health(series, &health, uptime);
     cluster::add_peers(series, api);
@@ -186,7 +187,7 @@ async fn add_group(series: &mut Series, api: &impl Api, uptime: Duration) {
     work::add_results(series, api);
     // The leader speaks for all: else everything would be counted once for each node.
     if health.role == "leader" {
-        stuck::add(series, api);
+        stuck::add(series, api, names_partitions);
         let letters = api.dead_letter_counts().into_iter();
         series.gauge(
             "queen_dlq_depth_by_queue",

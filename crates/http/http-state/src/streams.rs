@@ -13,13 +13,13 @@ use queen_api::{
     AckStatus, Api, CycleAnswer, CycleCommit, NewMessage, PartitionRef, PushAnswer, PushStatus,
     Pushes, QueryStateQuery, QueryStateRow, Registered, RollbackReason, escaped_len,
 };
+use queen_http_core::ack_status;
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::kafka::HiddenPartition;
 use queen_http_core::routes;
 use queen_http_core::shared::wide;
 use queen_http_core::wire::{self, Digits, ErrorResponse, Id, Payload, TimeMicros};
-use queen_http_core::{ack_status, encryption};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -214,7 +214,6 @@ async fn cycle<A: Api>(call: &Call<'_, A>, body: &Bytes) -> Handled {
     };
     let room = call.mirror_room(items.iter().map(output).sum()).await?;
     let pushes = Pushes::Items(&items);
-    encryption::check_pushes(call, pushes);
     let last_read = LastRead::of(call.headers, query, partition);
     let mut request = CycleCommit::new(call.tenant, cycle, pushes, call.request);
     if request.cycle.settle.is_none() {

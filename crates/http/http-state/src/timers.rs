@@ -83,7 +83,6 @@ async fn call<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
     let mut results = Vec::new();
     if !ops.is_empty() {
         let cancels = ops.iter().any(|change| change.op.action == TimerAction::Cancel);
-        queen_http_core::encryption::check_timers(call, &ops);
         let hidden = HiddenPartition::of(call, queen_api::Pushes::Items(&[]), &ops);
         let done = call.api()?.change_timers(call.tenant, ops, call.request, call.deadline()).await;
         results = done.map_err(|error| refused(error, cancels))?;

@@ -30,6 +30,7 @@ use queen_http_core::route::{Matched, Route};
 use queen_http_core::{holder, warning};
 use queen_record::headers::HeaderLimits;
 
+use crate::audience::Audience;
 use crate::authorize::{self, AccessOptions, Caller};
 use crate::delivery::forwarded::{self, Deliveries};
 use crate::dispatch::{self, disabled_first};
@@ -77,6 +78,7 @@ pub struct App<A> {
     /// The same brokers for the handlers, which are compiled without knowing their type.
     dyn_gate: Gate<DynApi>,
     pub(crate) access: AccessOptions,
+    pub(crate) audience: Audience,
     managed_by: Option<String>,
     has_kafka: bool,
     header_limits: HeaderLimits,
@@ -122,6 +124,7 @@ impl<A: Api> App<A> {
             gate,
             dyn_gate: Gate::new(),
             access: AccessOptions::default(),
+            audience: Audience::default(),
             managed_by: None,
             has_kafka: false,
             header_limits: HeaderLimits::default(),

@@ -9,10 +9,11 @@ use queen_access::{Forbidden, Grants};
 use queen_api::Api;
 use queen_auth::{Level, Principal};
 use queen_http_core::error::ApiError;
+use queen_http_core::query::Query;
 use queen_http_core::route::Route;
 use queen_http_core::route::rules::Scope;
 use queen_http_core::{body, tenancy};
-use queen_record::ids::Tenant;
+use queen_record::ids::{Tenant, Uuid};
 
 use crate::app::App;
 use crate::audit::Audit;
@@ -48,7 +49,12 @@ pub(crate) async fn authorize<A: Api>(
     route: Option<&Route>,
 ) -> Result<Caller, ApiError> {
     let options = &app.options;
-    if !origin::is_allowed(&options.hosts, &parts.headers, &parts.uri) {
+    let (headers, uri, browser_hosts) = (&parts.headers, &parts.uri, &app.audience.browser_hosts);
+    if !origin::is_allowed(&options.hosts, headers, uri)
+        || browser_hosts
+            .as_ref()
+            .is_some_and(|it| !origin::is_allowed_to_browsers(it, headers, uri))
+    {
         return Err(ApiError::foreign_host());
     }
     body::check_coding(&parts.headers)?;
@@ -90,18 +96,46 @@ fn named_tenant<A: Api>(
     route: Option<&Route>,
 ) -> Result<Option<Tenant>, ApiError> {
     let has_proxy = app.options.tenancy_header;
+    let of_operator = quota_tenant(parts, route)?;
     let has_no_data = route.is_some_and(|route| route.rules.scope == Scope::Nothing);
-    if !parts.headers.contains_key(&TENANT_HEADER) || has_no_data && !has_proxy {
+    if of_operator.is_none() && !parts.headers.contains_key(&TENANT_HEADER)
+        || has_no_data && !has_proxy
+    {
         return Ok(None);
     }
-    let tenant = tenancy::of_request(&parts.headers, true)?;
+    let in_header = tenancy::of_request(&parts.headers, true)?;
+    let tenant = of_operator.unwrap_or(in_header);
+    if in_header != Tenant::DEFAULT && in_header != tenant {
+        return Err(ApiError::forbidden("x-queen-tenant differs from the parameter tenant"));
+    }
     let has_tenants = has_proxy || app.options.auth.is_some() && app.access.has_tenant_claim();
     if tenant != Tenant::DEFAULT && !has_tenants {
         return Err(ApiError::bad_request(
             "the request names a tenant, but neither JWT_TENANT_CLAIM nor QUEEN_TENANCY_HEADER is set",
         ));
     }
+    // Only a tenant claim tells an operator who acts for a tenant from that tenant's admin.
+    let is_unproven = has_proxy && !(app.options.auth.is_some() && app.access.has_tenant_claim());
+    if is_unproven
+        && in_header != Tenant::DEFAULT
+        && route.is_some_and(|route| route.rules.scope == Scope::Node)
+    {
+        return Err(ApiError::forbidden(
+            "this route is for operators: send the request without x-queen-tenant. A quota's tenant \
+             is then named by the parameter tenant",
+        ));
+    }
     Ok(Some(tenant))
+}
+
+/// The parameter with which an operator names the tenant whose quota it changes.
+fn quota_tenant(parts: &Parts, route: Option<&Route>) -> Result<Option<Tenant>, ApiError> {
+    if !route.is_some_and(|it| it.rules.scope == Scope::Node && it.path == "/api/v1/quota") {
+        return Ok(None);
+    }
+    let Some(text) = Query::new(parts.uri.query()).text("tenant")? else { return Ok(None) };
+    let id = Uuid::parse(&text).ok_or_else(|| ApiError::bad_request("tenant must be a UUID"))?;
+    Ok(Some(Tenant(id)))
 }
 
 fn decide<A: Api>(

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use http_body_util::{BodyExt, Limited};
 use hyper::header::{
     CONNECTION, CONTENT_LENGTH, EXPECT, HOST, HeaderName, HeaderValue, ORIGIN, REFERER,
-    TRANSFER_ENCODING, UPGRADE,
+    TRANSFER_ENCODING, UPGRADE, USER_AGENT,
 };
 use hyper::http::request::Parts;
 use hyper::{HeaderMap, Method, Request, Response, Uri};
@@ -56,6 +56,10 @@ pub(crate) async fn forward(
     // Where it comes from was held against this node's name, and is another's business from here on.
     for name in [ORIGIN, REFERER, HeaderName::from_static("sec-fetch-site")] {
         request.headers_mut().remove(name);
+    }
+    // The leader would take its own address, which may be a name, for one that a page has chosen.
+    if crate::origin::has_browser_agent(&parts.headers) {
+        request.headers_mut().remove(USER_AGENT);
     }
     attempt.stamp(request.headers_mut());
     let asked = async {

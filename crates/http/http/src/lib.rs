@@ -18,6 +18,7 @@
 
 #![forbid(unsafe_code)]
 
+mod audience;
 mod audit;
 mod authorize;
 mod dispatch;
@@ -41,6 +42,7 @@ mod routes;
 mod server;
 
 pub use app::App;
+pub use audience::Audience;
 pub use authorize::AccessOptions;
 pub use openapi::{
     Example as ApiExample, document_text as api_document, markdown as api_markdown,

@@ -20,6 +20,8 @@ pub(crate) enum Phase {
 pub(crate) struct Link {
     pub(crate) activity: Arc<Activity>,
     pub(crate) phase: watch::Receiver<Phase>,
+    /// Whether the connection was opened on this machine.
+    pub(crate) is_local: bool,
 }
 
 impl Link {

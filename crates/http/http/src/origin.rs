@@ -9,8 +9,8 @@
 //! browser has to show that its pop comes from this origin.
 
 use hyper::header::{
-    AUTHORIZATION, CONTENT_TYPE, HOST, HeaderMap, HeaderName, HeaderValue, ORIGIN, REFERER,
-    USER_AGENT,
+    ACCEPT_LANGUAGE, AUTHORIZATION, CONNECTION, CONTENT_TYPE, HOST, HeaderMap, HeaderName,
+    HeaderValue, ORIGIN, REFERER, USER_AGENT,
 };
 use hyper::http::request::Parts;
 use hyper::{Method, Uri};
@@ -32,13 +32,8 @@ pub(crate) fn may_change(Parts { method, headers, uri, .. }: &Parts) -> bool {
 /// Whether a page of another origin may have caused this GET.
 fn may_be_forged(headers: &HeaderMap, uri: &Uri) -> bool {
     let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
-    let names_engine = |agent: &[u8]| {
-        let agent = String::from_utf8_lossy(agent);
-        ENGINES.iter().any(|engine| agent.contains(engine))
-    };
-    let agent = headers.get(USER_AGENT).map(HeaderValue::as_bytes).unwrap_or_default();
     let site = headers.get(FETCH_SITE).and_then(|value| value.to_str().ok());
-    if site.is_none() && !(agent.starts_with(b"Mozilla/") && names_engine(agent)) {
+    if site.is_none() && !has_browser_agent(headers) {
         return false;
     }
     // `is_own` has checked `Origin`.
@@ -110,9 +105,32 @@ fn host_of<'a>(headers: &'a HeaderMap, uri: &'a Uri) -> Option<&'a str> {
 /// Whether a node with these names may be asked this way. A page of any site can have its own name lead to a broker on the
 /// visitor's network, and is then of its origin; it cannot make an address or `localhost` its name.
 pub(crate) fn is_allowed(hosts: &[String], headers: &HeaderMap, uri: &Uri) -> bool {
-    if hosts.is_empty() {
-        return true;
+    hosts.is_empty() || has_listed_host(hosts, headers, uri)
+}
+
+/// Like [`is_allowed`], but only for browsers, and an empty list allows no name.
+pub(crate) fn is_allowed_to_browsers(hosts: &[String], headers: &HeaderMap, uri: &Uri) -> bool {
+    !is_from_browser(headers) || has_listed_host(hosts, headers, uri)
+}
+
+/// In Firefox, a page can replace the `User-Agent` of a request to its own origin. It cannot remove
+/// `Connection`, or add the `Sec-Fetch-Mode` with which Node.js sends `Accept-Language`.
+fn is_from_browser(headers: &HeaderMap) -> bool {
+    let has = |name: &str| headers.contains_key(name);
+    has_browser_agent(headers)
+        || has(FETCH_SITE.as_str())
+        || has(ACCEPT_LANGUAGE.as_str()) && has(CONNECTION.as_str()) && !has("sec-fetch-mode")
+}
+
+pub(crate) fn has_browser_agent(headers: &HeaderMap) -> bool {
+    let agent = headers.get(USER_AGENT).map(HeaderValue::as_bytes).unwrap_or_default();
+    agent.starts_with(b"Mozilla/") && {
+        let agent = String::from_utf8_lossy(agent);
+        ENGINES.iter().any(|engine| agent.contains(engine))
     }
+}
+
+fn has_listed_host(hosts: &[String], headers: &HeaderMap, uri: &Uri) -> bool {
     let Some(host) = host_of(headers, uri) else { return true };
     let is_port = |port: &str| port.bytes().all(|byte| byte.is_ascii_digit());
     let name = match host.rsplit_once(':') {
@@ -169,6 +187,27 @@ mod tests {
             headers.insert(HOST, host.parse().unwrap());
             assert_eq!(is_allowed(&own, &headers, &Uri::from_static("/")), expected, "{host}");
             assert!(is_allowed(&[], &headers, &Uri::from_static("/")));
+        }
+    }
+
+    #[test]
+    fn only_a_browser_is_refused_an_unlisted_name() {
+        let chrome = "user-agent=Mozilla/5.0 AppleWebKit/537.36";
+        let disguised = "user-agent=curl/8,accept-language=*,connection=keep-alive";
+        for (host, given, expected) in [
+            ("evil.example", chrome, false),
+            ("evil.example", disguised, false),
+            ("evil.example", &format!("{disguised},sec-fetch-mode=cors"), true),
+            ("evil.example", "user-agent=python-httpx/0.28,connection=keep-alive", true),
+            ("localhost:6632", chrome, true),
+            ("10.0.0.1:6632", chrome, true),
+        ] {
+            let pairs =
+                given.split(',').filter_map(|it| it.split_once('=')).chain([("host", host)]);
+            let headers =
+                pairs.map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap()));
+            let allowed = is_allowed_to_browsers(&[], &headers.collect(), &Uri::from_static("/"));
+            assert_eq!(allowed, expected, "{host} {given}");
         }
     }
 

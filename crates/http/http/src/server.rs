@@ -220,7 +220,10 @@ impl<A: Api> Connection<A> {
             // The client is gone already; the first read says so too.
             debug!(%error, "failed to set TCP_NODELAY");
         }
-        let client = stream.peer_addr().ok().and_then(|address| {
+        let peer = stream.peer_addr().ok();
+        let ends = stream.local_addr().ok().zip(peer);
+        let is_local = ends.is_some_and(|(local, peer)| queen_access::is_this_machine(local, peer));
+        let client = peer.and_then(|address| {
             let address = std::net::SocketAddr::new(address.ip().to_canonical(), address.port());
             HeaderValue::try_from(address.to_string()).ok()
         });
@@ -269,7 +272,7 @@ impl<A: Api> Connection<A> {
             let (service, told) = (Arc::clone(&service), told.clone());
             let activity = Arc::clone(&of_service);
             async move {
-                let link = Link { activity: Arc::clone(&activity), phase: told };
+                let link = Link { activity: Arc::clone(&activity), phase: told, is_local };
                 let handled = pin!(service.call(request.map(axum::body::Body::new), link));
                 let mut answer = match &turns {
                     Some(turns) => Box::pin(overflow::in_turn(turns, handled)).await,

@@ -34,6 +34,10 @@ impl<A: Api> Service<A> {
     }
 
     pub(crate) async fn call(&self, mut request: Request, link: Link) -> Response {
+        if let Err(error) = self.app.audience.admit(&request, link.is_local) {
+            let (parts, body) = request.into_parts();
+            return refusal(&self.app, (&parts, body), None, error);
+        }
         if let Some(matched) = router::direct(request.method(), request.uri().path()) {
             let (mut parts, body) = request.into_parts();
             return respond(&self.app, &mut parts, body, Ok((matched, link))).await;

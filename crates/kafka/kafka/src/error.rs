@@ -74,7 +74,7 @@ impl From<CallError> for Failure {
         let code = match &error {
             _ if error.kind() == CallErrorKind::MemoryPressure => Code::RequestTimedOut,
             // Like a cap, it concerns only some topics of a request.
-            CallError::NotServing(reason) if error.kind() == CallErrorKind::KeysDiffer => {
+            CallError::NotServing(reason) if error.kind() == CallErrorKind::CannotEncrypt => {
                 return Self::of_cap(reason);
             }
             CallError::NoLeader | CallError::LeadLost | CallError::NotServing(_) => {

@@ -235,6 +235,7 @@ async fn wait(
             bytes_max: bytes,
             wait,
             bytes_min: bytes,
+            keeps_offsets: false,
         }))
     });
     Ok(select_all(waits).await.0.map(drop)?)
@@ -271,7 +272,14 @@ async fn read(
     let (tenant, wait) = (call.tenant, Duration::ZERO);
     let results = call
         .api
-        .fetch(FetchRequest { tenant, entries, bytes_max: as_payloads(limit), wait, bytes_min: 0 })
+        .fetch(FetchRequest {
+            tenant,
+            entries,
+            bytes_max: as_payloads(limit),
+            wait,
+            bytes_min: 0,
+            keeps_offsets: false,
+        })
         .await;
     let results = match results.map_err(Failure::from) {
         Ok(results) => results,

@@ -3,10 +3,9 @@
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use parking_lot::Mutex;
 use queen_api::DynApi;
 use queen_tls::Handshake;
 use tokio::net::{TcpListener, TcpStream};
@@ -46,7 +45,6 @@ pub(crate) struct Listener {
     pub(crate) stopping: watch::Sender<bool>,
     pub(crate) topic_names: Names,
     pub(crate) time_indexes: TimeIndexes,
-    plain_text_warned: Mutex<Option<Instant>>,
 }
 
 /// Separate budgets, so that a consumer that does not read its responses cannot stall producers.
@@ -93,18 +91,7 @@ impl Listener {
             stopping: watch::Sender::new(false),
             topic_names: Names::default(),
             time_indexes: TimeIndexes::default(),
-            plain_text_warned: Mutex::default(),
         }
-    }
-
-    /// True at most once a minute.
-    pub(crate) fn may_warn_of_plain_text(&self) -> bool {
-        let mut last = self.plain_text_warned.lock();
-        let is_due = last.is_none_or(|at| at.elapsed() >= Duration::from_mins(1));
-        if is_due {
-            *last = Some(Instant::now());
-        }
-        is_due
     }
 
     /// Serves until the sender of `shutdown` is dropped. Boxing compiles the future in this crate.
@@ -163,6 +150,10 @@ impl Listener {
 
     async fn connect(self: Arc<Self>, stream: TcpStream, peer: SocketAddr) {
         let served = pin!(async {
+            let is_local = |local| queen_access::is_this_machine(local, peer);
+            if self.security.is_this_machine_only && !stream.local_addr().is_ok_and(is_local) {
+                return Err(Closed::because(queen_access::ONLY_THIS_MACHINE));
+            }
             let late = |_| Closed::because("the TLS handshake timed out");
             let stream =
                 timeout(self.options.frame_timeout, self.secure(stream)).await.map_err(late)??;

@@ -76,4 +76,6 @@ pub struct Security {
     pub tls: Option<Arc<ServerTls>>,
     /// Accepts connections without TLS too.
     pub allow_plaintext: bool,
+    /// Closes the connections of other machines.
+    pub is_this_machine_only: bool,
 }

@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use kafka_protocol::messages::ProduceResponse;
 use kafka_protocol::messages::produce_response::{PartitionProduceResponse, TopicProduceResponse};
 use queen_access::Need;
+use queen_api::BatchAction;
 use queen_api::offload::offload;
 use queen_api::request_memory::{RequestMemory, WriteSize};
-use queen_api::{BatchAction, Reads};
 use queen_kafka_coordinator::{Order, Sequences};
 use queen_kafka_wire::batch::{Batch, BatchError, Limits, Sequence};
 use queen_kafka_wire::request::{Header, Produce};
@@ -390,12 +390,6 @@ async fn check_topic(
     records: &Records,
 ) -> Result<topics::Topic, Failure> {
     let topic = call.topic_to_produce(lead, &records.topic, records.sequence.is_some()).await?;
-    // A produce response has no place for a warning.
-    if let Some(gap) = call.api.encryption_gap(call.tenant, &records.topic)
-        && call.server.may_warn_of_plain_text()
-    {
-        tracing::warn!(peer = %call.peer, "Kafka topic {:?} {gap}", records.topic);
-    }
     topic.check_partition(records.index)?;
     Ok(topic)
 }

@@ -171,6 +171,7 @@ impl Lookup<'_> {
         let _reading = call.server.budgets.reads.take(RECORD_BYTES_MAX).await;
         let (queue, partition) = (self.topic.0.to_owned(), self.index.to_string());
         let request = FetchRequest {
+            keeps_offsets: false,
             tenant: call.tenant,
             entries: vec![FetchEntry { queue, partition, offset: first, bytes_max: BLOCK_BYTES }],
             bytes_max: BLOCK_BYTES,

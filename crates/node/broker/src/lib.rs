@@ -9,7 +9,6 @@ mod cluster;
 mod core;
 mod damage;
 mod digest;
-mod encryption;
 mod ephemeral;
 mod erasure;
 mod failure;

@@ -465,7 +465,7 @@ impl Api for Broker {
     }
 
     fn held_partitions(&self, query: &StopQuery) -> Vec<HeldGroup> {
-        queen_views::held_partitions(&self.shared.data.state.read(), query)
+        queen_views::held_partitions(&self.shared.data.views, query)
     }
 
     fn pauses(&self, query: &StopQuery) -> Vec<Pause> {

@@ -16,7 +16,6 @@ use queen_views::arrivals::Arrivals;
 
 use crate::backup::Backups;
 use crate::damage::DamageReporter;
-use crate::encryption::EncryptionWatch;
 use crate::ephemeral::Ephemeral;
 use crate::erasure::Erasures;
 use crate::local::LocalNode;
@@ -41,7 +40,6 @@ pub(crate) struct Shared {
     pub(crate) arrivals: Arc<Arrivals>,
     /// Queues whose messages are in memory only.
     pub(crate) ephemeral: Arc<Ephemeral>,
-    pub(crate) encryption: EncryptionWatch,
     pub(crate) backups: Arc<Backups>,
     pub(crate) erasures: Arc<Erasures>,
     /// What the core did for each queue.
@@ -105,7 +103,10 @@ impl Observer for Shared {
     fn applied(&self, state: &State, entry: &Entry) {
         self.data.views.applied(state, entry);
         self.arrivals.applied(state, entry);
-        self.encryption.applied(entry);
+        let encrypts = |effect: &queen_model::Effect| matches!(effect, queen_model::Effect::QueueUpsert { options, .. } if options.encryption_enabled);
+        if entry.effects.iter().any(encrypts) {
+            self.data.reader.vault().set_in_use();
+        }
         self.node.lifecycle.observe_version(state);
     }
 

@@ -1,8 +1,9 @@
 //! Leases to extend, queues and groups to change, in the cycle.
 
 use queen_api::{Configured, Extended, GroupDeleted, LeaseExtension, QueueChange, Renewed};
-use queen_model::{PassReason, Refusal};
+use queen_model::{Feature, Features, PassReason, Refusal};
 use queen_planner::consume::Place;
+use queen_planner::retention::RetentionContext;
 use queen_planner_ingest::catalog::Catalog;
 use queen_planner_ingest::draft::Draft;
 use queen_planner_ingest::limits::check_names;
@@ -200,7 +201,7 @@ fn plan_configure(
         throttle::add_limits(cx, state, draft, name, queue_id, &limits);
     }
     cx.engine.release_held(tenant, &queue);
-    if changes.get("encryptionEnabled") != queen_model::Patch::Absent {
+    if changes.ends_encryption() {
         encryption::forget_encrypted(cx, state, draft, name);
     }
     Ok(Configured { queue_id, options })
@@ -214,8 +215,10 @@ pub(super) fn delete_queue(
     reply: Reply<bool>,
 ) {
     let plan = cx.plans.current();
-    if cx.overlay.queue(state, *tenant, queue).is_some_and(|view| view.encryption_enabled) {
+    if cx.overlay.stays_encrypted(state, *tenant, queue) {
         encryption::remember_encrypted(cx, state, draft, (*tenant, queue));
+    } else if state.was_encrypted(*tenant, queue) {
+        encryption::forget_encrypted(cx, state, draft, (*tenant, queue));
     }
     throttle::delete_limits(cx, state, draft, (*tenant, queue));
     if let Some(stored) = state.queue(*tenant, queue) {
@@ -227,6 +230,24 @@ pub(super) fn delete_queue(
         cx.engine.drop_queue(plan, *tenant, queue);
     }
     cx.plans.after_plan(draft, Ready::Done(Box::new(move || drop(reply.send(Ok(existed))))));
+}
+
+pub(super) fn mark_read_by_offset(
+    cx: &mut Context,
+    state: &State,
+    draft: &mut Draft<'_>,
+    ids: &[PartitionId],
+    reply: Reply<()>,
+) {
+    if Features::of(cx.plans.cluster_version(state)).has(Feature::OffsetReads) {
+        let (terms, plan) = (&cx.limits.retention_terms(), cx.plans.current());
+        let (overlay, engine) = (&mut cx.overlay, &cx.engine);
+        let mut context = RetentionContext { state, overlay, engine, terms, plan };
+        for id in ids {
+            context.mark_read_by_offset(draft, *id);
+        }
+    }
+    cx.plans.after_plan(draft, Ready::Done(Box::new(move || drop(reply.send(Ok(()))))));
 }
 
 pub(super) fn delete_group(

@@ -91,6 +91,8 @@ pub enum Command {
     Resubscribe(ResubscribeCommand),
     /// Moves a group's cursors.
     Seek(SeekCommand),
+    /// Keeps partitions that a client reads by offset from being removed as idle.
+    MarkReadByOffset(Vec<PartitionId>, Reply<()>),
     /// What retention may remove.
     Retention(Vec<Proposal>),
     /// A step of compaction. The reply is `None` if it was out of date.
@@ -151,6 +153,7 @@ impl Command {
             | Self::ListLeases(..)
             | Self::SchedulerBytes(..)
             | Self::IsScanning(..)
+            | Self::MarkReadByOffset(..)
             | Self::Retention(_)
             | Self::Compact(..)
             | Self::StoreEvents(..)

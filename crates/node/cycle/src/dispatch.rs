@@ -22,8 +22,9 @@ impl Cycle {
         draft: &mut Draft<'_>,
         command: Command,
     ) {
-        let Some(command) = crate::key_conflict::admit(reader.vault(), command) else { return };
+        let Some(mut command) = crate::key_conflict::admit(reader.vault(), command) else { return };
         let cx = &mut self.cx;
+        crate::encryption::seal_errors(cx, state, reader.vault(), &mut command);
         match command {
             Command::Push(parts, reply) => {
                 self.pushes.push(cx, state, draft, (parts, PushReply::Whole(reply)), Vec::new());
@@ -113,6 +114,9 @@ impl Cycle {
                 admin::resubscribe(cx, state, draft, command);
             }
             Command::Seek(command) => admin::seek(cx, state, draft, command),
+            Command::MarkReadByOffset(ids, reply) => {
+                admin::mark_read_by_offset(cx, state, draft, &ids, reply);
+            }
             Command::Retention(proposals) => self.upkeep.propose_retention(proposals),
             Command::Compact(step, reply) => self.upkeep.add_cleanup(Cleanup::Compact(step, reply)),
             Command::Trim(trims, reply) => self.upkeep.add_cleanup(Cleanup::Trim(trims, reply)),

@@ -1,20 +1,52 @@
-//! Remembers which deleted queues were encrypted, because a pop or a push creates such a queue again without its options.
+//! Keeps plain text out of encrypted queues: it encrypts the error texts of acks, and remembers which
+//! deleted queues were encrypted, because a pop or a push creates such a queue again.
 //!
-//! Each has a KV row, written in the entry that deletes the queue. The row stays until a request sets `encryptionEnabled`.
+//! Each deleted one has a KV row, written in the entry that deletes it. The row stays until the
+//! encryption is ended.
 
 use std::ops::Bound;
 
-use queen_api::INTERNAL_TENANT;
-use queen_api::encryption::{DELETED_NAMESPACE, deleted_key};
+use queen_api::{Ack, INTERNAL_TENANT};
+use queen_cipher::Vault;
+use queen_model::Features;
 use queen_ops::kv::{Expiry, KvAction};
 use queen_planner_ingest::draft::Draft;
+use queen_planner_ingest::limits::{REASON_BYTES_MAX, shorten};
+use queen_planner_ingest::overlay::KeyStatus;
 use queen_record::ids::Tenant;
-use queen_state::State;
+use queen_state::{DELETED_ENCRYPTED_NAMESPACE as NAMESPACE, State, deleted_encrypted_key};
 
-use super::{Context, kv};
+use super::{Command, Context, kv};
 
 /// Beyond this, the oldest rows are removed.
 const ROWS_MAX: usize = 4096;
+
+pub(super) fn key_status(vault: &Vault) -> KeyStatus {
+    match (vault.has_key(), vault.has_had_key()) {
+        (true, _) => KeyStatus::Present,
+        (false, true) => KeyStatus::Missing,
+        (false, false) => KeyStatus::Never,
+    }
+}
+
+/// Replaces each error text of a command's acks by the form in which it is stored.
+pub(super) fn seal_errors(cx: &Context, state: &State, vault: &Vault, command: &mut Command) {
+    let seal = |tenant, ack: &mut Ack| {
+        let Some(text) = ack.error.take() else { return };
+        let queue = ack.partition_id.and_then(|id| cx.queue_of_partition(state, tenant, id));
+        let is_encrypted = queue.is_some_and(|(_, view)| view.encryption_enabled);
+        let text = if is_encrypted { shorten(&text, REASON_BYTES_MAX) } else { text };
+        let features = Features::of(cx.plans.cluster_version(state));
+        ack.error = Some(vault.stored_error(text, is_encrypted, features));
+    };
+    match command {
+        Command::Ack(acks, _) => acks.items.iter_mut().for_each(|ack| seal(acks.tenant, ack)),
+        Command::Transaction(commit, _) => {
+            commit.acks.iter_mut().for_each(|ack| seal(commit.tenant, &mut ack.item));
+        }
+        _ => {}
+    }
+}
 
 pub(super) fn remember_encrypted(
     cx: &mut Context,
@@ -22,8 +54,8 @@ pub(super) fn remember_encrypted(
     draft: &mut Draft<'_>,
     (tenant, queue): (Tenant, &str),
 ) {
-    let key = deleted_key(tenant, queue);
-    let rows = state.kv_from(INTERNAL_TENANT, DELETED_NAMESPACE, Bound::Unbounded);
+    let key = deleted_encrypted_key(tenant, queue);
+    let rows = state.kv_from(INTERNAL_TENANT, NAMESPACE, Bound::Unbounded);
     let mut others: Vec<_> = rows.filter(|row| row.key() != key).collect();
     // Deletions that are planned together remove the same oldest row, so there can be several too many.
     let excess = (others.len() + 1).saturating_sub(ROWS_MAX);
@@ -35,7 +67,7 @@ pub(super) fn remember_encrypted(
         oldest.map(|row| KvAction::Delete { key: row.key().to_owned(), expect: None }).collect();
     let value = "true".into();
     actions.push(KvAction::Put { key, value, expires: Expiry::Never, expect: None });
-    kv::change_internal_rows(cx, state, draft, DELETED_NAMESPACE, actions);
+    kv::change_internal_rows(cx, state, draft, NAMESPACE, actions);
 }
 
 pub(super) fn forget_encrypted(
@@ -44,12 +76,12 @@ pub(super) fn forget_encrypted(
     draft: &mut Draft<'_>,
     (tenant, queue): (Tenant, &str),
 ) {
-    let key = deleted_key(tenant, queue);
+    let key = deleted_encrypted_key(tenant, queue);
     kv::change_internal_rows(
         cx,
         state,
         draft,
-        DELETED_NAMESPACE,
+        NAMESPACE,
         vec![KvAction::Delete { key, expect: None }],
     );
 }

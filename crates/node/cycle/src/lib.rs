@@ -255,8 +255,10 @@ impl Cycle {
             return Planned { entry: self.cx.plans.finish(draft), ..Planned::default() };
         }
         self.retries.apply_defaults(&mut self.cx);
+        self.cx.overlay.set_key(encryption::key_status(reader.vault()));
         if self.timeline.record_doubt(&mut self.cx, &mut self.pops, state, &mut draft)
             || self.restore.plan(&mut self.cx, (state, reader), &mut draft)
+            || self.restore.raise_versions(&self.left_over, &mut draft)
         {
             return Planned { entry: self.cx.plans.finish(draft), ..Planned::default() };
         }

@@ -1,16 +1,21 @@
 //! After a restore, the first entry skips the key versions that the lost history may have issued, records the truncation, aborts
 //! the open transactions, and suspends the expiry that would delete the restored backlog.
+//!
+//! A single node cannot tell whether its directory is an older copy. So after each start it raises
+//! its key versions to the clock, before it issues the first one, and does nothing else of the above.
+
+use std::collections::VecDeque;
 
 use queen_lookup::{Reader, overdue};
 use queen_model::{Effect, Entry, LinkEffect};
-use queen_ops::kv::{Expiry, KvAction};
+use queen_ops::kv::{Expiry, KvAction, KvOp};
 use queen_planner_ingest::draft::{Draft, Route};
 use queen_record::ids::{EntryIndex, Micros};
 use queen_state::{
     Queue, SUSPENDED_EXPIRY_NAMESPACE, State, TRUNCATIONS_NAMESPACE, truncation_key,
 };
 
-use super::{Context, Cycle, kv, open_transactions};
+use super::{Command, Context, Cycle, kv, open_transactions};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Progress {
@@ -29,12 +34,19 @@ pub(super) struct Restore {
     suspends: Option<(Micros, u64)>,
     /// The last entry of the restored log. If a later one of another node has skipped versions, this node need not.
     last_restored: Option<EntryIndex>,
+    /// Whether the key versions have yet to be raised to the clock.
+    must_raise_versions: bool,
 }
 
 impl Cycle {
     /// Makes the next plan skip key versions, before it serves any request.
     pub fn skip_key_versions(&mut self) {
         self.restore.progress = Progress::Due;
+    }
+
+    /// Makes the key versions rise to the clock before a client gets the next one.
+    pub fn raise_key_versions(&mut self) {
+        self.restore.must_raise_versions = true;
     }
 
     /// Makes the plan that skips key versions also suspend the expiry of queues with [`overdue`] data. That is not done if
@@ -89,7 +101,28 @@ impl Restore {
         kv::change_internal_rows(cx, state, draft, TRUNCATIONS_NAMESPACE, vec![put]);
         let count = state.versions_lost_in_restore(draft.now());
         draft.add(Effect::Link(LinkEffect::SkipKeyVersions { count }), Route::System, 16);
-        self.progress = Progress::Planned(cx.plans.current());
+        (self.progress, self.must_raise_versions) = (Progress::Planned(cx.plans.current()), false);
+        true
+    }
+
+    /// Returns whether the draft raises the key versions. As with a skip, it must get nothing more.
+    pub(super) fn raise_versions(
+        &mut self,
+        waiting: &VecDeque<Command>,
+        draft: &mut Draft<'_>,
+    ) -> bool {
+        let writes_key = |command: &Command| match command {
+            Command::Kv(command) => command.ops.iter().any(KvOp::is_write),
+            Command::Transaction(commit, _) => commit.kv.iter().any(KvOp::is_write),
+            _ => false,
+        };
+        if !self.must_raise_versions || !waiting.iter().any(writes_key) {
+            return false;
+        }
+        self.must_raise_versions = false;
+        let clock = u64::try_from(draft.now().0).unwrap_or(0);
+        let count = clock.saturating_sub(draft.next_key_version());
+        draft.add(Effect::Link(LinkEffect::SkipKeyVersions { count }), Route::System, 16);
         true
     }
 
@@ -123,7 +156,7 @@ impl Restore {
         if self.is_pending(applied) {
             Self { progress: Progress::Due, ..self }
         } else {
-            Self::default()
+            Self { must_raise_versions: self.must_raise_versions, ..Self::default() }
         }
     }
 }

@@ -234,7 +234,7 @@ pub(super) fn fire_timers(
     let (mut parts, mut timers_of_parts) = (Vec::with_capacity(places.len()), Vec::new());
     for (tenant, queue, partition) in places {
         let timers = due.remove(&(tenant, queue, partition)).unwrap_or_default();
-        let sealing = vault.sealing_of(state.queue(tenant, queue));
+        let sealing = vault.sealing_of(state, tenant, queue);
         let (mut part, mut fired) = (empty_part(tenant, queue, partition), Vec::new());
         for timer in first_run(timers, runs_max) {
             // What cannot be added waits until the next start or leader: it would fail again each time.
@@ -267,7 +267,7 @@ fn payload_len_max(
     stored: &StoredTimer<'_>,
 ) -> usize {
     let timer = &stored.view;
-    let is_sealed_now = !timer.encrypted && vault.sealing_of(state.queue(tenant, queue)).is_due();
+    let is_sealed_now = !timer.encrypted && vault.sealing_of(state, tenant, queue).is_due();
     if is_sealed_now { sealed_len_max(timer.payload.len()) } else { timer.payload.len() }
 }
 

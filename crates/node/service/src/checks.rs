@@ -2,15 +2,21 @@
 
 use queen_api::offload::offload;
 use queen_api::{CallError, Pushes, RequestId};
+use queen_cipher::Sealing;
 use queen_record::ids::Tenant;
 
 use crate::prepare::{MintIds, Prepared, prepare};
 use crate::{Growth, Node, Service};
 
 impl<N: Node> Service<N> {
+    /// Decides for each queue whether its payloads are encrypted.
+    pub(crate) fn sealing(&self) -> Sealing<'_> {
+        self.data.reader.vault().sealing(&self.data.state)
+    }
+
     /// Makes frames of everything that is to be stored, as the queues' options say.
     pub(crate) fn prepare(&self, tenant: Tenant, batch: Pushes<'_>) -> Result<Prepared, CallError> {
-        self.prepare_with(tenant, batch, &|count| self.node.mint_ids(count))
+        self.prepare_with(tenant, batch, &|count| self.node.mint_ids(count), self.sealing())
     }
 
     pub(crate) fn prepare_with(
@@ -18,9 +24,10 @@ impl<N: Node> Service<N> {
         tenant: Tenant,
         batch: Pushes<'_>,
         ids: &MintIds<'_>,
+        sealing: Sealing<'_>,
     ) -> Result<Prepared, CallError> {
         self.check_growth((!batch.is_empty()).then(|| batch.bytes()))?;
-        self.frame(tenant, batch, ids)
+        self.frame(tenant, batch, ids, sealing)
     }
 
     /// Like [`Service::prepare_with`], for a caller that has checked the room.
@@ -29,8 +36,8 @@ impl<N: Node> Service<N> {
         tenant: Tenant,
         batch: Pushes<'_>,
         ids: &MintIds<'_>,
+        sealing: Sealing<'_>,
     ) -> Result<Prepared, CallError> {
-        let sealing = self.data.reader.vault().sealing(&self.data.state);
         offload(batch.bytes(), || prepare(tenant, batch, ids, self.settings.zstd_level, sealing))
     }
 

@@ -75,7 +75,7 @@ impl<N: Node> Service<N> {
             return Ok(None);
         }
         let items: Vec<_> = events.iter().map(message).collect();
-        let sealing = self.data.reader.vault().sealing(&self.data.state);
+        let sealing = self.sealing();
         let ids = |count| self.node.mint_ids(count);
         let level = self.settings.zstd_level;
         let prepared = prepare(keeper(tenant), Pushes::Items(&items), &ids, level, sealing)?;

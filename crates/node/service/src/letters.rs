@@ -157,7 +157,11 @@ impl<N: Node> Service<N> {
                 ..NewMessage::default()
             })
             .collect();
-        let Handed { parts, minted, places } = match self.prepare(tenant, Pushes::Items(&items)) {
+        let sealing =
+            self.sealing().derived(letters.iter().any(|(found, _)| found.letter.encrypted));
+        let ids = |count| self.node.mint_ids(count);
+        let prepared = self.prepare_with(tenant, Pushes::Items(&items), &ids, sealing);
+        let Handed { parts, minted, places } = match prepared {
             Err(CallError::Refused(refusal)) => {
                 let (reason, error) = (RollbackReason::of(&refusal), refusal.to_string());
                 return Ok(Some(ReplayEnd::Refused(Rollback { reason, error })));

@@ -16,6 +16,7 @@ mod keys;
 mod letters;
 mod links;
 mod node;
+mod offset_reads;
 mod prepare;
 mod pushes;
 mod queues;

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use queen_api::{
     Admission, CallError, Link, NewMessage, Pushes, Rollback, RollbackReason, StoredMessage,
 };
+use queen_cipher::Sealing;
 use queen_cycle::PreparedTransaction;
 use queen_kafka_wire::record_id;
 use queen_record::headers::{Headers, HeadersBuilder};
@@ -56,13 +57,14 @@ impl<N: Node> Service<N> {
         tenant: Tenant,
         pushes: Pushes<'_>,
         room: RoomCheck,
+        sealing: Sealing<'_>,
     ) -> Result<(PreparedTransaction, Handed, Admission), CallError> {
         match pushes {
             Pushes::Items(items) if items.iter().any(|item| item.link.is_some()) => {
-                Box::pin(self.prepare_links(tenant, items, room)).await
+                Box::pin(self.prepare_links(tenant, items, room, sealing)).await
             }
             _ => {
-                let (transaction, handed) = self.prepare_plain(tenant, pushes, room)?;
+                let (transaction, handed) = self.prepare_plain(tenant, pushes, room, sealing)?;
                 Ok((transaction, handed, Admission::unlimited()))
             }
         }
@@ -73,9 +75,11 @@ impl<N: Node> Service<N> {
         tenant: Tenant,
         pushes: Pushes<'_>,
         room: RoomCheck,
+        sealing: Sealing<'_>,
     ) -> Result<(PreparedTransaction, Handed), CallError> {
         let writes = room.finish(&*self.node, pushes)?;
-        let mut handed = hand_over(self.frame(tenant, pushes, &|count| self.node.mint_ids(count))?);
+        let mut handed =
+            hand_over(self.frame(tenant, pushes, &|count| self.node.mint_ids(count), sealing)?);
         let mut transaction = PreparedTransaction::new(tenant, std::mem::take(&mut handed.parts));
         transaction.writes = writes;
         Ok((transaction, handed))
@@ -86,6 +90,7 @@ impl<N: Node> Service<N> {
         tenant: Tenant,
         items: &[NewMessage<'a>],
         room: RoomCheck,
+        sealing: Sealing<'_>,
     ) -> Result<(PreparedTransaction, Handed, Admission), CallError> {
         let (sources, admission) = self.link_room.read(self, tenant, items).await?;
         let copy = |item: &NewMessage<'a>| {
@@ -110,8 +115,10 @@ impl<N: Node> Service<N> {
                 }
             }
         }
+        let mut linked = items.iter().filter_map(|item| source_of(item.link?));
+        let sealing = sealing.derived(linked.any(|(queue, ..)| sealing.of(tenant, queue).is_due()));
         let (mut transaction, handed) =
-            self.prepare_plain(tenant, Pushes::Items(&resolved), room)?;
+            self.prepare_plain(tenant, Pushes::Items(&resolved), room, sealing)?;
         let links = items.iter().zip(&handed.places).filter(|(item, _)| item.link.is_some());
         transaction.links = links.map(|(_, place)| *place).collect();
         transaction.links.sort_unstable();

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use queen_api::{CallError, NewMessage, Pushes};
-use queen_cipher::{QueueSealing, Sealing};
+use queen_cipher::{CipherError, QueueSealing, Sealing, Stored};
 use queen_cycle::{note_leaders, take_spare_parts};
 use queen_model::Refusal;
 use queen_planner_ingest::limits::{check_names, check_transaction_id};
@@ -241,10 +241,7 @@ fn add(
         std::str::from_utf8(&own).unwrap_or_default()
     };
     check_transaction_id(transaction_id)?;
-    let stored = sealing.stored(item.payload).map_err(|error| {
-        tracing::error!(queue = part.queue, "cannot store a payload: {error}");
-        CallError::Internal(format!("nothing was stored: {error}"))
-    })?;
+    let stored = sealed(sealing, &part.queue, item.payload)?;
     let mut frame = Frame::new(id, transaction_id, &stored.data);
     (frame.trace, frame.producer_sub) = (item.trace_id, item.producer_sub);
     (frame.headers, frame.encrypted) = (item.headers, stored.encrypted);
@@ -260,6 +257,21 @@ fn add(
         leader: None,
     });
     Ok(())
+}
+
+/// A payload as it is to be stored in a queue.
+pub(crate) fn sealed<'p>(
+    sealing: QueueSealing<'_>,
+    queue: &str,
+    payload: &'p [u8],
+) -> Result<Stored<'p>, CallError> {
+    sealing.stored(payload).map_err(|error| {
+        if error == CipherError::NoKey {
+            return CallError::no_key();
+        }
+        tracing::error!(queue, "cannot store a payload: {error}");
+        CallError::Internal(format!("nothing was stored: {error}"))
+    })
 }
 
 fn finish(part: &mut PushPart, frames: Vec<u8>, zstd_level: i32) {

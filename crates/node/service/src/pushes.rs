@@ -52,7 +52,8 @@ impl<N: Node> Service<N> {
             }
             let ids = |count| lost.clone().unwrap_or_else(|| self.node.mint_ids(count));
             let failed = |error| after_attempts(error, is_unsure);
-            let prepared = self.prepare_with(tenant, batch, &ids).map_err(failed)?;
+            let prepared =
+                self.prepare_with(tenant, batch, &ids, self.sealing()).map_err(failed)?;
             let Handed { parts, minted, places } = hand_over(prepared);
             let repeated = lost.is_some().then(|| parts.clone());
             let left = until.saturating_duration_since(Instant::now());
@@ -83,11 +84,7 @@ impl<N: Node> Service<N> {
                     lost = Some(places.iter().filter_map(id).collect());
                 }
                 Relayed::Planned(Err(error)) => return Err(failed(error)),
-                Relayed::Unsealed if is_unsealed => {
-                    let text = "nothing was stored: the queue is encrypted, but this node has no key: set the same \
-                     QUEEN_ENCRYPTION_KEY on every node";
-                    return Err(CallError::Internal(text.to_owned()));
-                }
+                Relayed::Unsealed if is_unsealed => return Err(failed(CallError::no_key())),
                 // This node may not know yet that the queue is encrypted.
                 not_planned => is_unsealed = not_planned == Relayed::Unsealed,
             }

@@ -9,18 +9,12 @@ use crate::{Node, Service};
 
 #[expect(clippy::missing_errors_doc, reason = "as `Api`")]
 impl<N: Node> Service<N> {
-    /// Creates or changes a queue, and warns if this node cannot encrypt it.
+    /// Creates or changes a queue.
     pub async fn configure_queue(
         &self,
         request: QueueChange,
         deadline: Duration,
     ) -> Result<Configured, CallError> {
-        let name = request.queue.clone();
-        let command = |reply| Command::ConfigureQueue(request, reply);
-        let configured = self.call(deadline, command).await?;
-        if configured.options.encryption_enabled {
-            self.data.reader.vault().warn_of_plain_text(&name);
-        }
-        Ok(configured)
+        self.call(deadline, |reply| Command::ConfigureQueue(request, reply)).await
     }
 }

@@ -4,6 +4,7 @@
 //! push   = parts u32, each: tenant 16 | queue blob | partition blob | flags u8 (1 ids are the caller's, 2 packed)
 //!        | items u32, each: hash 16 | id 16 | end u32 | flags u8 (1 its text is its id's) | opt leader u32
 //!        | frames blob
+//!        or 0xffffffff | partitions u32, each: id u64 (they are read by offset; cluster version 14)
 //! answer = 0 (nothing was planned: prepare it again) | 1, answers u32, each: 0, verdicts | 1, refusal | 2, error
 //!        | 3 (nothing was planned: the leader encrypts the queue)
 //!        | 4, answers, duplicates u32, each: part u32 | item u32 | verdict (only where a cap has refused a part)
@@ -28,10 +29,12 @@ use queen_planner_ingest::limits::check_names;
 use queen_planner_ingest::push::{IdsOf, PushPart, PushPartItem, PushVerdict};
 use queen_record::compress::{CONTENT_MAX, content_size, decompress};
 use queen_record::frame::FrameReader;
-use queen_record::ids::{Tenant, TxHash};
+use queen_record::ids::{PartitionId, Tenant, TxHash};
 
 use crate::{NoResponse, Node, Service};
 
+/// Stands where a push has its number of parts.
+const READ_BY_OFFSET: [u8; 4] = [0xff; 4];
 const CALLERS_IDS: u8 = 1;
 const PACKED: u8 = 2;
 /// How long the leader waits for its core: as long as a client does that names no time.
@@ -64,6 +67,23 @@ impl<N: Node> Service<N> {
         }
         let mut request = Vec::new();
         put_list(&mut request, parts, put_part);
+        self.ask_leader(request, limit).await
+    }
+
+    pub(crate) async fn relay_read_by_offset(
+        &self,
+        ids: &[PartitionId],
+        limit: Duration,
+    ) -> Result<(), CallError> {
+        let mut request = READ_BY_OFFSET.to_vec();
+        put_list(&mut request, ids, |out, id| out.put_u64_le(id.0));
+        match self.ask_leader(request, limit).await {
+            Relayed::Planned(result) => result.map(drop),
+            Relayed::NotPlanned | Relayed::Unsealed => Err(CallError::NoLeader),
+        }
+    }
+
+    async fn ask_leader(&self, request: Vec<u8>, limit: Duration) -> Relayed {
         match tokio::time::timeout(limit, self.node.ask_leader(request.into())).await {
             Ok(Ok(answer)) => read_answer(answer).unwrap_or_else(|Unread| {
                 let text = "cannot decode the leader's response: check that both nodes run compatible versions";
@@ -97,16 +117,29 @@ impl<N: Node> Service<N> {
         if self.node.leader() != Place::Here {
             return Relayed::NotPlanned;
         }
+        let undecodable = || {
+            let text = "cannot decode a request forwarded by another node";
+            Relayed::Planned(Err(CallError::Internal(text.to_owned())))
+        };
+        if request.starts_with(&READ_BY_OFFSET) {
+            let mut rest = request.slice(READ_BY_OFFSET.len()..);
+            let ids = list(&mut rest, |from| Ok(PartitionId(from.try_get_u64_le()?)));
+            let Ok(ids) = ids else { return undecodable() };
+            return Relayed::Planned(
+                self.plan_read_by_offset(ids).await.map(|()| Pushed::default()),
+            );
+        }
         // A follower knows its own disk only.
         if let Err(full) = self.check_growth(Some(request.len())) {
             return Relayed::Planned(Err(full));
         }
         // Members wait for the answers of this thread.
-        let Ok(parts) = offload(request.len(), || parts(request)) else {
-            let text = "cannot decode a push forwarded by another node";
-            return Relayed::Planned(Err(CallError::Internal(text.to_owned())));
-        };
-        let sealing = self.data.reader.vault().sealing(&self.data.state);
+        let Ok(parts) = offload(request.len(), || parts(request)) else { return undecodable() };
+        // This leader could deliver none of it.
+        if !self.data.reader.vault().has_key() && parts.iter().any(is_encrypted) {
+            return Relayed::Planned(Err(CallError::no_key()));
+        }
+        let sealing = self.sealing();
         let is_sealed =
             |part: &PushPart| is_encrypted(part) || !sealing.of(part.tenant, &part.queue).is_due();
         if !parts.iter().all(is_sealed) {

@@ -45,9 +45,11 @@ impl<N: Node> Service<N> {
         for bytes in notes.chain(timers.iter().filter_map(timers::value_bytes)) {
             room.add_row(bytes);
         }
-        self.prepare_timers(tenant, &mut timers)?;
+        let sealing =
+            self.sealing().derived_from(acks.iter().filter_map(|it| it.item.partition_id));
+        timers::prepare(tenant, &mut timers, sealing)?;
         let (mut transaction, Handed { minted, places, .. }, _admission) =
-            self.prepare_transaction(tenant, pushes, room).await?;
+            self.prepare_transaction(tenant, pushes, room, sealing).await?;
         (transaction.acks, transaction.positions) = (acks, positions);
         (transaction.kv, transaction.timers, transaction.request) = (kv, timers, request);
         (transaction.idempotency, transaction.step) = (idempotency, step);

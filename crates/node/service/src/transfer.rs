@@ -180,7 +180,7 @@ impl<N: Node> Service<N> {
             known_letters: letters::known(&self.data.state, (tenant, &queue), export, &items),
             ..ImportStep::default()
         };
-        let sealing = self.data.reader.vault().sealing(&self.data.state).of(tenant, &queue);
+        let sealing = self.sealing().of(tenant, &queue);
         let (mut places, mut by_offset, mut consumed) =
             (places.into_iter(), BTreeMap::new(), BTreeMap::new());
         let mut readers = BTreeSet::new();
@@ -198,9 +198,9 @@ impl<N: Node> Service<N> {
                 continue;
             }
             self.check_growth(Some(ROW_COPIES * item.payload().len()))?;
-            let stored = sealing
-                .stored(item.payload())
-                .map_err(|error| CallError::Internal(error.to_string()))?;
+            let stored = crate::prepare::sealed(sealing, &queue, item.payload())?;
+            let error = cut_reason(item.error.as_deref().unwrap_or_default());
+            let features = self.data.state.read().features();
             let letter = DlqInsert {
                 id: Uuid::default(),
                 tenant,
@@ -212,7 +212,7 @@ impl<N: Node> Service<N> {
                 transaction_id: item.transaction_id.clone(),
                 payload: Bytes::copy_from_slice(&stored.data),
                 encrypted: stored.encrypted,
-                error: cut_reason(item.error.as_deref().unwrap_or_default()),
+                error: self.data.reader.vault().stored_error(error, stored.encrypted, features),
                 retries: item.retries.unwrap_or(0),
                 failed: Micros(0),
             };

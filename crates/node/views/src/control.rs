@@ -37,7 +37,7 @@ pub fn cursor_status(views: &Views, name: &CursorName) -> Option<CursorStatus> {
         && !(conflates || queue.options.cleanup.compaction);
     status.blocks_spread = could_be_unordered
         && part.blocked_from(now).is_some_and(|from| log.first(from) < log.end());
-    status.failure = progress.failure(first).cloned();
+    status.failure = progress.failure(first).map(|it| views.shown_failure(it));
     status.offset = Some(log.blocker(&progress, conflates).unwrap_or(first));
     let Some(cursor) = part.cursor else { return Some(status) };
     let lease = cursor.live_lease(now);
@@ -69,13 +69,14 @@ fn key_delays(cursor: &Cursor, from: Offset) -> u32 {
 }
 
 /// What a cursor knows of a message that it has not passed. `worker` took its last lease.
-pub(crate) fn attempts(at: At<'_>, group: &Group, offset: Offset) -> Attempts {
+pub(crate) fn attempts(views: &Views, at: At<'_>, group: &Group, offset: Offset) -> Attempts {
     let mut attempts = Attempts::default();
     let Some(cursor) = at.state.cursor_at(at.id, group.number, offset) else { return attempts };
     let log = at.state.group_log(&group.name, (at.id, at.row));
     let progress = log.progress(Some(cursor), cursor.committed);
     attempts.failures = failures_of(cursor, offset);
-    attempts.last_failure = progress.failure(offset).filter(|it| it.offset == offset).cloned();
+    attempts.last_failure =
+        progress.failure(offset).filter(|it| it.offset == offset).map(|it| views.shown_failure(it));
     attempts.worker = cursor.holder().cloned();
     attempts.started = cursor.lease().map(|lease| lease.acquired);
     // A conflating group counts at the start of the span that its newest delivery stands for.
@@ -132,7 +133,8 @@ pub fn is_unordered(views: &Views, group: &str, (id, name): (PartitionId, &str))
 }
 
 /// Every selected group that has held partitions. The groups share the limit evenly.
-pub fn held_partitions(state: &State, query: &StopQuery) -> Vec<HeldGroup> {
+pub fn held_partitions(views: &Views, query: &StopQuery) -> Vec<HeldGroup> {
+    let state = &*views.state.read();
     let selected = || {
         state.held_partitions().filter(|(queue, group, _)| {
             is_selected(queue, query)
@@ -157,7 +159,7 @@ pub fn held_partitions(state: &State, query: &StopQuery) -> Vec<HeldGroup> {
             let cursors = state.cursors_of(id, group.number);
             let mut failures = cursors.filter_map(|it| it.last_failure(partition.log_start()));
             let failure = failures.find(|failure| failure.is_held)?;
-            Some((state.partition_name(partition).to_owned(), failure.clone()))
+            Some((state.partition_name(partition).to_owned(), views.shown_failure(failure)))
         }));
         rows_left -= row.partitions.len();
         found.push(row);

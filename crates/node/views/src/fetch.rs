@@ -35,6 +35,7 @@ pub struct Fetch {
     readings: Vec<Reading>,
     room: Room,
     bytes_min: u64,
+    keeps_offsets: bool,
 }
 
 /// What the call as a whole may still take.
@@ -87,6 +88,7 @@ impl Fetch {
                 taken: 0,
             },
             bytes_min: request.bytes_min,
+            keeps_offsets: request.keeps_offsets,
             readings: request.entries.into_iter().map(reading).collect(),
         }
     }
@@ -100,6 +102,10 @@ impl Fetch {
             let state = views.state.read();
             for reading in readings {
                 reading.locate(&state, self.tenant);
+                // The partition has been removed, and a new one of its name would begin at 0.
+                if self.keeps_offsets && reading.is_beyond_absent_partition() {
+                    reading.fail(FetchError::OffsetOutOfRange, Bounds::default());
+                }
             }
         }
         for at in 0..self.readings.len() {
@@ -138,6 +144,16 @@ impl Fetch {
         watched.sort_unstable();
         watched.dedup();
         watched
+    }
+
+    /// The partitions in which the caller now holds an offset, and that could still be removed as idle.
+    pub fn unmarked(&self, views: &Views) -> Vec<PartitionId> {
+        if !self.keeps_offsets {
+            return Vec::new();
+        }
+        let state = views.state.read();
+        let read = self.readings.iter().filter(|it| it.next > 0 && it.answer.error.is_none());
+        read.filter_map(|reading| reading.id).filter(|id| !state.is_read_by_offset(*id)).collect()
     }
 
     /// The result of each entry, in the order of the request.
@@ -250,6 +266,11 @@ impl Reading {
             self.fail(FetchError::OffsetOutOfRange, bounds);
         }
         self.full |= self.next < bounds.log_start;
+    }
+
+    fn is_beyond_absent_partition(&self) -> bool {
+        let is_open = self.answer.error.is_none() && self.answer.messages.is_empty();
+        is_open && self.id.is_none() && self.next > 0
     }
 
     /// Ends the entry without the messages from the place `first` on, if retention has removed one of them meanwhile.

@@ -317,7 +317,7 @@ impl<'a> Entry<'a> {
             wait_seconds: sum.oldest.map_or(0, |oldest| seconds_since(oldest, now)),
             needs_attention: self.needs_attention(),
             limits: limits.of_key(key),
-            failure: sum.failure.as_deref().cloned(),
+            failure: sum.failure.as_deref().map(|it| views.shown_failure(it)),
             refused_at: keyed.refused_at(key),
             queue_filled_by: keyed
                 .filled_by

@@ -45,8 +45,7 @@ pub fn message_report(
     let versions = newest_versions(views, (log, id), &offsets)?;
     let (mut shown, mut found) = (Some(shown), None);
     backlog::some(views, &target, &[id], |backlogs| {
-        found =
-            shown.take().and_then(|shown| report(backlogs, shown, &versions, views.clock.now()));
+        found = shown.take().and_then(|shown| report(views, backlogs, shown, &versions));
     })?;
     let Some((mut report, letter)) = found else { return Ok(None) };
     if let Some(letter) = letter {
@@ -84,18 +83,21 @@ fn newest_versions(
 
 /// The report without its error text, and the dead letter that has that text.
 fn report(
+    views: &Views,
     backlogs: Backlogs<'_>,
     shown: Shown,
     versions: &[(Offset, Micros)],
-    now: Micros,
 ) -> Option<(MessageReport, Option<LetterEntry>)> {
+    let now = views.clock.now();
     let At { state, queue, id, row } = backlogs.at;
     let newest = shown.message.offset;
     if newest >= row.next_offset() || newest < row.log_start() {
         return None;
     }
-    let groups: Vec<GroupReport> =
-        queue.groups().filter_map(|group| group_report(backlogs, group, versions, now)).collect();
+    let groups: Vec<GroupReport> = queue
+        .groups()
+        .filter_map(|group| group_report(views, backlogs, group, versions, now))
+        .collect();
     let mut tally = Tally::default();
     for report in &groups {
         tally.add(&report.group.name, (report.status, report.skip_reason));
@@ -127,6 +129,7 @@ fn report(
 
 /// `None` if the group does not read the partition.
 pub(crate) fn group_report(
+    views: &Views,
     backlogs: Backlogs<'_>,
     group: &Group,
     versions: &[(Offset, Micros)],
@@ -150,7 +153,7 @@ pub(crate) fn group_report(
     let mut report = GroupReport::new(cursor, offset, status);
     report.skip_reason = skip_reason;
     if matches!(status, DeliveryStatus::Pending | DeliveryStatus::Processing) {
-        let mut attempts = attempts(backlogs.at, group, offset);
+        let mut attempts = attempts(views, backlogs.at, group, offset);
         attempts.worker.take_if(|_| status == DeliveryStatus::Pending);
         attempts.started.take_if(|_| status == DeliveryStatus::Pending);
         report.attempts = Some(attempts);

@@ -1,9 +1,10 @@
-//! Payloads as they were pushed, whether they are stored sealed or not.
+//! Payloads and error texts as they were sent, whether they are stored sealed or not.
 
 use std::borrow::Cow;
 
 use bytes::Bytes;
 use queen_api::CallError;
+use queen_model::Failure;
 
 use crate::Views;
 
@@ -23,6 +24,16 @@ pub(crate) fn opened(
         Err(error) => {
             let what = format!("a message cannot be read: {}: {error}", place());
             Err(views.damaged_read(what))
+        }
+    }
+}
+
+impl Views {
+    /// A failure with its error text as the consumer sent it.
+    pub(crate) fn shown_failure(&self, failure: &Failure) -> Failure {
+        match self.reader.vault().shown_error(&failure.error) {
+            Cow::Borrowed(_) => failure.clone(),
+            Cow::Owned(error) => Failure { error: error.into(), ..*failure },
         }
     }
 }

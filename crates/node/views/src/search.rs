@@ -223,6 +223,7 @@ impl Step<'_> {
     ) -> Result<FetchedMessages, CallError> {
         let (queue, partition) = (target.name.to_string(), partition.name.clone());
         let mut fetch = Fetch::new(FetchRequest {
+            keeps_offsets: false,
             tenant: target.tenant,
             entries: vec![FetchEntry { queue, partition, offset, bytes_max: READ_BYTES }],
             bytes_max: READ_BYTES,

@@ -1,5 +1,7 @@
 //! Whole dead letters, read from the store where memory has only their entries.
 
+use std::borrow::Cow;
+
 use queen_api::CallError;
 use queen_lookup::Known;
 use queen_model::{DlqInsert, MessageMetadata};
@@ -146,11 +148,14 @@ fn load_rows_from(
         let Some(partition) = partition_if_present(&views.state.read(), entry.header()) else {
             continue;
         };
-        let (letter, metadata) = match stored {
+        let (mut letter, metadata) = match stored {
             None => (entry.header().clone(), entry.metadata().cloned()),
             Some(Some(row)) => entry.load(&row).map_err(|error| damaged(&error))?,
             Some(None) => return Err(damaged(&format_args!("{} has no row", entry.header().id))),
         };
+        if let Cow::Owned(error) = views.reader.vault().shown_error(&letter.error) {
+            letter.error = error;
+        }
         loaded.push((LoadedLetter { letter, partition }, metadata));
     }
     Ok(loaded)

@@ -67,7 +67,8 @@ pub fn encode(views: &Views, events: &[DeliveryEvent]) -> Result<Vec<EncodedEven
             "offset": event.offset.map(|offset| offset.0),
             "attempt": event.attempt,
             "worker": event.worker.as_deref(),
-            "error": event.error.as_deref(),
+            // The whole event is encrypted.
+            "error": event.error.as_deref().map(|it| views.reader.vault().shown_error(it)),
             "retry_at": event.retry_at.map(|at| at.0),
             "failures": event.failures,
             "copy": event.copy.map(|offset| offset.0),

@@ -78,11 +78,11 @@ pub fn subject(trace: &[u8]) -> Option<(String, String)> {
 
 /// The options of the queue.
 pub fn changes(kept_s: i32, is_encrypted: bool) -> OptionChanges {
-    OptionChanges::default()
+    let changes = OptionChanges::default()
         .retention_enabled(true)
         .retention_seconds(kept_s)
-        .dedup_window_seconds(0)
-        .encryption_enabled(is_encrypted)
+        .dedup_window_seconds(0);
+    if is_encrypted { changes.encryption_enabled(true) } else { changes }
 }
 
 #[cfg(test)]

@@ -191,11 +191,12 @@ impl Subject<'_> {
         let mut letters = queue.dead_letters_before(None).take(LETTERS_MAX);
         let letter = letters.find(|it| it.group == group.number && it.letter.partition == id);
         Some(TroubledKey {
-            letter_error: letter.map(|it| it.letter.error.clone()),
+            letter_error: letter
+                .map(|it| views.reader.vault().shown_error(&it.letter.error).into()),
             key: key.to_owned(),
             partition: name.to_owned(),
             attempts: attempts.unwrap_or_default(),
-            failure: failure.cloned(),
+            failure: failure.map(|it| views.shown_failure(it)),
             ..TroubledKey::default()
         })
     }

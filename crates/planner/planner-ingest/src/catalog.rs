@@ -12,8 +12,10 @@ use queen_state::{GroupFilter, State};
 use crate::consume::Start;
 use crate::draft::{Draft, Route};
 use crate::limits::check_names;
-use crate::overlay::{Overlay, QueueView, Registration, Subscription};
-use crate::push::create_queue;
+use crate::overlay::{KeyStatus, Overlay, QueueView, Registration, Subscription};
+
+const NO_KEY: &str = "encryptionEnabled needs a key: start every node with the same \
+                      QUEEN_ENCRYPTION_KEY. See docs/encryption.md";
 
 /// How a pop registers its group.
 #[derive(Clone, Copy, Debug)]
@@ -24,6 +26,45 @@ pub struct GroupTerms {
     pub since: Micros,
     /// Whether it delivers only the newest message.
     pub conflation: bool,
+}
+
+/// A queue that its first use creates.
+#[derive(Clone, Copy)]
+pub(crate) struct NewQueue<'a> {
+    tenant: Tenant,
+    name: &'a str,
+    consumed_retention_s: i32,
+    pub(crate) is_encrypted: bool,
+}
+
+impl<'a> NewQueue<'a> {
+    pub(crate) fn named(state: &State, overlay: &Overlay, tenant: Tenant, name: &'a str) -> Self {
+        let consumed_retention_s = overlay.default_retention_s(state, tenant, name);
+        let is_encrypted = overlay.stays_encrypted(state, tenant, name);
+        Self { tenant, name, consumed_retention_s, is_encrypted }
+    }
+}
+
+/// Makes a queue by its first use.
+pub(crate) fn create_queue(
+    overlay: &mut Overlay,
+    plan: u64,
+    draft: &mut Draft<'_>,
+    NewQueue { tenant, name, consumed_retention_s, is_encrypted }: NewQueue<'_>,
+) -> QueueView {
+    let mut options = QueueOptions::implicit(name).with_preset(overlay.default_preset());
+    options.cleanup.consumed_retention_seconds = consumed_retention_s;
+    options.encryption_enabled = is_encrypted;
+    options.timeline = overlay.default_timeline();
+    let (id, created) = (draft.mint(), draft.now());
+    let view = QueueView::new(queue_id(tenant, name), id, created, &options, true);
+    let basic = options.basic().into();
+    let effect =
+        Effect::QueueUpsert { tenant, queue: name.to_owned(), id, options: basic, created };
+    draft.add(effect, Route::Queue(view.route), 200 + name.len());
+    store_extended(draft, tenant, name, &QueueOptions::default(), &options);
+    overlay.put_queue(plan, tenant, name, Some((view, options)));
+    view
 }
 
 /// What catalog planning works on.
@@ -40,7 +81,7 @@ impl Catalog<'_> {
     /// Creates a queue or changes its options; returns its id and options.
     ///
     /// # Errors
-    /// The name or an option is out of range.
+    /// The name or an option is out of range, or encryption is asked for without a key.
     pub fn configure_queue(
         &mut self,
         draft: &mut Draft<'_>,
@@ -60,6 +101,13 @@ impl Catalog<'_> {
             takes_default("preset").then(|| changes.clone().preset(self.overlay.default_preset()));
         let changes = with_default.as_ref().unwrap_or(changes);
         let mut options = changes.apply(&stored, replace)?;
+        if changes.get("encryptionEnabled") == Patch::Set(true.into())
+            && self.overlay.key() != KeyStatus::Present
+        {
+            return Err(Refusal::BadRequest(NO_KEY.to_owned()));
+        }
+        options.encryption_enabled |=
+            !changes.ends_encryption() && self.overlay.stays_encrypted(self.state, tenant, name);
         if takes_default("timeline") {
             options.timeline = self.overlay.default_timeline();
         }
@@ -90,7 +138,7 @@ impl Catalog<'_> {
         if self.overlay.queue(self.state, tenant, name).is_none() {
             return false;
         }
-        self.overlay.put_queue(self.plan, tenant, name, None);
+        self.overlay.delete_queue(self.state, self.plan, tenant, name);
         let route = Route::Queue(queue_id(tenant, name));
         draft.add(Effect::QueueDelete { tenant, queue: name.to_owned() }, route, 80 + name.len());
         true
@@ -168,8 +216,8 @@ impl Catalog<'_> {
     ) -> QueueView {
         let view = self.overlay.queue(self.state, tenant, queue);
         view.unwrap_or_else(|| {
-            let retention_s = self.overlay.default_retention_s(self.state, tenant, queue);
-            create_queue(self.overlay, self.plan, draft, (tenant, queue), retention_s)
+            let new = NewQueue::named(self.state, self.overlay, tenant, queue);
+            create_queue(self.overlay, self.plan, draft, new)
         })
     }
 
@@ -181,7 +229,15 @@ impl Catalog<'_> {
         queue: &str,
     ) -> QueueView {
         let view = self.overlay.queue(self.state, tenant, queue);
-        view.unwrap_or_else(|| create_queue(self.overlay, self.plan, draft, (tenant, queue), 0))
+        view.unwrap_or_else(|| {
+            let new = NewQueue::named(self.state, self.overlay, tenant, queue);
+            create_queue(
+                self.overlay,
+                self.plan,
+                draft,
+                NewQueue { consumed_retention_s: 0, ..new },
+            )
+        })
     }
 
     fn subscribe(

@@ -1,6 +1,6 @@
 //! What the planner refuses so that apply never has to.
 
-use queen_model::{NAMES_BYTES_MAX, Refusal, TRANSACTION_ID_BYTES_MAX};
+use queen_model::{NAMES_BYTES_MAX, Refusal, TRANSACTION_ID_BYTES_MAX, sealed_text};
 use queen_record::ids::UUID_TEXT_LEN;
 
 /// Limits of planning.
@@ -69,7 +69,8 @@ const MORE: &str = "…";
 /// A reason, cut where it is too long: a long one must not keep a message from being settled.
 #[must_use]
 pub fn cut_reason(reason: &str) -> String {
-    if reason.len() <= REASON_BYTES_MAX {
+    // An encrypted one was shortened before it was encrypted.
+    if reason.len() <= REASON_BYTES_MAX || sealed_text::is_sealed(reason) {
         return reason.to_owned();
     }
     let mut kept = reason[..reason.floor_char_boundary(REASON_BYTES_MAX - MORE.len())].to_owned();
@@ -82,14 +83,36 @@ pub fn shorten(text: &str, bytes_max: usize) -> String {
     if text.len() <= bytes_max {
         return text.to_owned();
     }
+    if sealed_text::is_sealed(text) {
+        return without_middle_pieces(text, (bytes_max / sealed_text::PIECE_BYTES).max(1));
+    }
     let half = (bytes_max - MORE.len()) / 2;
     let (start, end) = (text.floor_char_boundary(half), text.ceil_char_boundary(text.len() - half));
     format!("{}{MORE}{}", &text[..start], &text[end..])
 }
 
+fn without_middle_pieces(sealed: &str, kept: usize) -> String {
+    let mut pieces: Vec<&str> = sealed.split_inclusive(sealed_text::END).collect();
+    if pieces.len() > kept {
+        pieces.splice(kept.div_ceil(2)..pieces.len() - kept / 2, [MORE]);
+    }
+    pieces.concat()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_encrypted_text_loses_only_whole_pieces() {
+        let piece = |name: char| {
+            format!("{}{}{}", sealed_text::START, name.to_string().repeat(384), sealed_text::END)
+        };
+        let text: String = "abcde".chars().map(piece).collect();
+        assert_eq!(shorten(&text, 512), format!("{}{MORE}{}", piece('a'), piece('e')));
+        assert_eq!(shorten(&text, 80), format!("{}{MORE}", piece('a')));
+        assert_eq!(shorten(&text, 5 * sealed_text::PIECE_BYTES), text);
+    }
 
     #[test]
     fn a_long_reason_is_cut_between_characters() {

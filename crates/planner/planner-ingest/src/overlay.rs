@@ -97,6 +97,18 @@ pub struct Original {
     pub id: Uuid,
 }
 
+/// Whether the leader can encrypt.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum KeyStatus {
+    /// It has the key.
+    #[default]
+    Present,
+    /// It lacks the key that another member has, or may have.
+    Missing,
+    /// No member has ever had a key.
+    Never,
+}
+
 /// Changes in flight.
 #[derive(Default)]
 pub struct Overlay {
@@ -104,6 +116,9 @@ pub struct Overlay {
     default_preset: Preset,
     default_retention_s: i32,
     default_timeline: bool,
+    key: KeyStatus,
+    /// For each queue that is deleted in flight, whether a new one of its name is encrypted.
+    deleted_queues: Table<(Tenant, Arc<str>), Tagged<bool>>,
     /// `None` marks a queue deleted in flight.
     queues: Table<(Tenant, Arc<str>), Tagged<PlannedQueue>>,
     /// `None` marks a partition removed in flight.
@@ -212,6 +227,31 @@ impl Overlay {
             self.deleted_groups.retain(|(owner, of, _), _| (*owner, &**of) != (tenant, name));
         }
         self.queues.insert((tenant, name.into()), Tagged { plan, value: queue });
+    }
+
+    /// Says whether the leader can encrypt.
+    pub fn set_key(&mut self, key: KeyStatus) {
+        self.key = key;
+    }
+
+    pub(crate) fn key(&self) -> KeyStatus {
+        self.key
+    }
+
+    /// Whether the queue of this name must stay encrypted, or be created so. A queue that has never
+    /// had a key is not held to that.
+    pub fn stays_encrypted(&self, state: &State, tenant: Tenant, name: &str) -> bool {
+        let deleted = || self.deleted_queues.get(&Name(tenant, name)).map(|tagged| tagged.value);
+        let planned = self.queue(state, tenant, name).map(|view| view.encryption_enabled);
+        self.key != KeyStatus::Never
+            && planned.or_else(deleted).unwrap_or_else(|| state.was_encrypted(tenant, name))
+    }
+
+    /// Notes that this plan deletes a queue.
+    pub(crate) fn delete_queue(&mut self, state: &State, plan: u64, tenant: Tenant, name: &str) {
+        let value = self.stays_encrypted(state, tenant, name);
+        self.deleted_queues.insert((tenant, name.into()), Tagged { plan, value });
+        self.put_queue(plan, tenant, name, None);
     }
 
     /// Sets the preset of queues that are created from now on.
@@ -463,6 +503,7 @@ impl Overlay {
     /// Forgets what plans up to `plan` noted: they are applied.
     pub fn retire(&mut self, plan: u64) {
         self.queues.retain(|_, tagged| tagged.plan > plan);
+        self.deleted_queues.retain(|_, tagged| tagged.plan > plan);
         self.partitions.retain(|_, tagged| tagged.plan > plan);
         self.tips.retain(|_, tagged| tagged.plan > plan);
         self.groups.retain(|_, tagged| tagged.plan > plan);

@@ -10,14 +10,15 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
-use queen_model::{Append, AppendPayload, Effect, PartitionCreate, QueueOptions, Refusal};
+use queen_model::{Append, AppendPayload, Effect, PartitionCreate, Refusal};
 use queen_record::frame;
-use queen_record::hash::{checksum, queue_id, tx_hash};
+use queen_record::hash::{checksum, tx_hash};
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant, TxHash, UUID_TEXT_LEN, Uuid};
 use queen_state::State;
 use smallvec::SmallVec;
 
 use crate::caps::Earlier;
+use crate::catalog::{NewQueue, create_queue};
 use crate::draft::{Draft, Route};
 use crate::filter::{Band, DuplicateFilter};
 use crate::limits::{Limits, check_names};
@@ -418,9 +419,11 @@ impl PushContext<'_> {
         partition: Option<PartitionId>,
     ) -> (QueueView, PartitionId) {
         let queue = queue.unwrap_or_else(|| {
-            let retention_s =
-                self.overlay.default_retention_s(self.state, part.tenant, &part.queue);
-            create_queue(self.overlay, self.plan, draft, (part.tenant, &part.queue), retention_s)
+            let mut new = NewQueue::named(self.state, self.overlay, part.tenant, &part.queue);
+            // The messages derive from an encrypted queue, or were timers of one.
+            new.is_encrypted |=
+                frame::FrameReader::new(&part.frames).flatten().any(|it| it.encrypted);
+            create_queue(self.overlay, self.plan, draft, new)
         });
         #[expect(clippy::disallowed_methods, reason = "it is checked with its first message")]
         let id = partition.unwrap_or_else(|| {
@@ -586,28 +589,6 @@ fn reissue(frames: &mut [u8], frame_at: usize, item: &mut PushPartItem, tick: u6
         }
         item.hash = tx_hash(std::str::from_utf8(&text).unwrap_or_default());
     }
-}
-
-/// Makes a queue by its first use.
-pub(crate) fn create_queue(
-    overlay: &mut Overlay,
-    plan: u64,
-    draft: &mut Draft<'_>,
-    (tenant, name): (Tenant, &str),
-    consumed_retention_s: i32,
-) -> QueueView {
-    let mut options = QueueOptions::implicit(name).with_preset(overlay.default_preset());
-    options.cleanup.consumed_retention_seconds = consumed_retention_s;
-    options.timeline = overlay.default_timeline();
-    let (id, created) = (draft.mint(), draft.now());
-    let view = QueueView::new(queue_id(tenant, name), id, created, &options, true);
-    let basic = options.basic().into();
-    let effect =
-        Effect::QueueUpsert { tenant, queue: name.to_owned(), id, options: basic, created };
-    draft.add(effect, Route::Queue(view.route), 200 + name.len());
-    crate::catalog::store_extended(draft, tenant, name, &QueueOptions::default(), &options);
-    overlay.put_queue(plan, tenant, name, Some((view, options)));
-    view
 }
 
 fn verdicts(

@@ -12,7 +12,9 @@
 
 mod default;
 
-use queen_model::{Effect, QueueOptions, SINK_HOLD_MAX_SECONDS_DEFAULT, Watermark};
+use queen_model::{
+    Effect, ExtensionEffect, QueueOptions, SINK_HOLD_MAX_SECONDS_DEFAULT, Watermark,
+};
 use queen_ops::kafka;
 use queen_planner_ingest::draft::{Draft, Route};
 use queen_planner_ingest::filter::window_s;
@@ -374,6 +376,18 @@ impl<'a> RetentionContext<'a> {
         Ok(Judged::Removed)
     }
 
+    /// Keeps a partition from being removed as idle, unless it is gone already.
+    pub fn mark_read_by_offset(&mut self, draft: &mut Draft<'_>, id: PartitionId) {
+        if let Ok((queue, _)) = self.existing(id)
+            && !self.overlay.is_partition_gone(id)
+            && !self.state.is_read_by_offset(id)
+        {
+            self.overlay.note_retention(self.plan, id);
+            let effect = ExtensionEffect::ReadByOffset { id };
+            draft.add(effect.into(), Route::Partition(queue.route, id), 16);
+        }
+    }
+
     /// Deletes a partition whatever it holds. `None` if it is gone, or if retention has a change of it in flight.
     ///
     /// The caller must drop it from the engine, and make no further plan until this one is applied.
@@ -397,15 +411,20 @@ impl<'a> RetentionContext<'a> {
         &self,
         id: PartitionId,
     ) -> Result<(&'a Queue, &'a Partition, QueueOptions), Dropped> {
-        let row = self.state.partition(id).ok_or(Dropped::Gone)?;
-        let queue = self.state.queue_by_number(row.queue).ok_or(Dropped::Gone)?;
-        let view = self.overlay.queue(self.state, queue.tenant, &queue.name);
-        view.filter(|view| view.id == queue.id).ok_or(Dropped::Gone)?;
+        let (queue, row) = self.existing(id)?;
         if self.overlay.has_retention(id) {
             return Err(Dropped::InFlight);
         }
         let options = self.overlay.options(self.state, queue.tenant, &queue.name);
         Ok((queue, row, options.ok_or(Dropped::Gone)?.clone()))
+    }
+
+    fn existing(&self, id: PartitionId) -> Result<(&'a Queue, &'a Partition), Dropped> {
+        let row = self.state.partition(id).ok_or(Dropped::Gone)?;
+        let queue = self.state.queue_by_number(row.queue).ok_or(Dropped::Gone)?;
+        let view = self.overlay.queue(self.state, queue.tenant, &queue.name);
+        view.filter(|view| view.id == queue.id).ok_or(Dropped::Gone)?;
+        Ok((queue, row))
     }
 }
 
@@ -425,7 +444,8 @@ pub fn holds(
     holds
 }
 
-/// Whether nothing is in a partition and nobody has used it since `cutoff`. A Kafka topic's partitions always count as used.
+/// Whether nothing is in a partition and nobody has used it since `cutoff`. A partition always counts as used
+/// if it is a Kafka topic's, has stream state, or has been read by offset.
 pub fn is_disused(
     state: &State,
     (queue, id): (&Queue, PartitionId),
@@ -436,6 +456,8 @@ pub fn is_disused(
     row.created < cutoff
         && row.last_created < cutoff
         && row.hashes_start() >= row.next_offset()
+        && !state.is_read_by_offset(id)
+        && !state.has_query_state(id)
         && queue.dead_letters_at(id, i64::MIN..=i64::MAX).next().is_none()
         && queue.groups().flat_map(|group| state.cursors_of(id, group.number)).all(|cursor| {
             cursor.created < cutoff && cursor.lease().is_none_or(|lease| lease.expires < cutoff)

@@ -74,11 +74,13 @@ pub struct Tokens(Arc<Mutex<Pair>>);
 struct Pair {
     current: Arc<Token>,
     second: Option<Arc<Token>>,
+    /// The empty token, while members without a token are accepted.
+    none: Option<Arc<Token>>,
 }
 
 impl Pair {
     fn all(&self) -> impl Iterator<Item = &Arc<Token>> {
-        std::iter::once(&self.current).chain(&self.second)
+        std::iter::once(&self.current).chain(&self.second).chain(&self.none)
     }
 }
 
@@ -93,7 +95,17 @@ impl Tokens {
         let current = Token::new(token);
         current.is_current.store(true, Ordering::Relaxed);
         let second = (!accept.is_empty() && accept != token).then(|| Token::new(accept));
-        Self(Arc::new(Mutex::new(Pair { current, second })))
+        Self(Arc::new(Mutex::new(Pair { current, second, none: None })))
+    }
+
+    /// Also works with members that have no token, so that a cluster can get one node by node.
+    #[must_use]
+    pub fn optional(self) -> Self {
+        let none = Token::new("");
+        // A connection that uses it is kept like one that uses the current token.
+        none.is_current.store(true, Ordering::Relaxed);
+        self.0.lock().none = Some(none);
+        self
     }
 
     /// Replaces both tokens. This node reconnects with the new `token` as its requests finish. Connections that proved a token
@@ -111,11 +123,11 @@ impl Tokens {
             known.cloned().unwrap_or_else(|| Token::new(secret))
         };
         let second = (!accept.is_empty() && accept != token).then(|| reuse(accept));
-        let next = Pair { current: reuse(token), second };
+        let next = Pair { current: reuse(token), second, none: pair.none.clone() };
         for dropped in pair.all().filter(|old| !next.all().any(|kept| Arc::ptr_eq(old, kept))) {
             dropped.expires.get_or_init(|| Instant::now() + GRACE);
         }
-        for known in pair.all().chain(next.all()) {
+        for known in pair.all().chain(next.all()).filter(|known| !known.is_empty()) {
             known.is_current.store(Arc::ptr_eq(known, &next.current), Ordering::Relaxed);
         }
         *pair = next;

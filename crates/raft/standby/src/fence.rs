@@ -25,6 +25,8 @@ const FENCE_MAX: Duration = Duration::from_secs(5);
 pub(crate) struct Watch {
     /// A report of a later promotion, until the fence is committed.
     pub(crate) superseded_by: Option<NodeStatus>,
+    /// Whether the source was last heard to be a primary with older data.
+    pub(crate) has_older_primary: bool,
     /// Set from the start until the other cluster has answered or the time is up.
     asking: Option<Asking>,
 }
@@ -85,7 +87,9 @@ impl Standby {
     pub(crate) fn must_wait(&self, state: &State) -> bool {
         let watch = &mut self.peer.lock().fence;
         let (link, sources) = (self.options.link(state), &self.options.sources);
-        if watch.superseded_by.is_some_and(|theirs| supersedes(&theirs, link)) {
+        if watch.superseded_by.is_some_and(|theirs| supersedes(&theirs, link))
+            || watch.has_older_primary && link.is_none()
+        {
             return true;
         }
         let Some(asking) = &watch.asking else { return false };

@@ -14,6 +14,7 @@
 //! - L5: a cluster that hears of a later promotion than its own commits a fence, and asks for one before it first accepts writes.
 //! - L6: a cluster that has a copy of the data stays in the replicated list of `linked.rs` until it
 //!   is forgotten or seeded again.
+//! - L7: a primary that hears that its source is a primary with older data confirms no more writes.
 #![forbid(unsafe_code)]
 
 mod changes;
@@ -31,6 +32,7 @@ mod peer;
 mod probe;
 mod protocol;
 mod queue;
+mod rival;
 mod seed;
 mod source;
 mod status;
@@ -70,14 +72,16 @@ pub struct Standby {
     changes: changes::Changes,
     /// Notified when this node hears of a later promotion.
     superseded: Notify,
+    fail: Box<dyn Fn(&str) + Send + Sync>,
 }
 
 impl Standby {
-    /// `wake` makes the core thread run a round.
+    /// `wake` makes the core thread run a round. `fail` stops the node for good, with a reason.
     pub fn new(
         options: LinkOptions,
         state: Arc<RwLock<State>>,
         wake: impl Fn() + Send + Sync + 'static,
+        fail: impl Fn(&str) + Send + Sync + 'static,
     ) -> Arc<Self> {
         Arc::new(Self {
             options,
@@ -92,6 +96,7 @@ impl Standby {
             erased: Mutex::default(),
             changes: changes::Changes::default(),
             superseded: Notify::new(),
+            fail: Box::new(fail),
         })
     }
 

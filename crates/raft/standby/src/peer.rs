@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use queen_cluster_types::OtherCluster;
+use queen_cluster_types::{ClusterRole, OtherCluster};
 use queen_model::{KINDS_VERSION, LinkRole};
 use queen_raft::remote::{Channel, Remote};
 use tokio::time::Instant;
@@ -11,7 +11,7 @@ use crate::order::accepts_writes;
 use crate::protocol::{
     self, NodeStatus, Problem, Promotion, Request, SILENCE_MAX, WATCH_MAX, Watch,
 };
-use crate::{Standby, fence, pause};
+use crate::{Standby, fence, pause, rival};
 
 /// How long a report about the other cluster's role is believed.
 const REPORT_AGE_MAX: Duration = Duration::from_secs(5);
@@ -48,6 +48,7 @@ impl Standby {
             cluster_version: state.catalogue(),
             members_version: others_read.map(|others| others.min(version).max(state.catalogue())),
             now_us: state.last_now().0,
+            oldest_queue_us: rival::oldest_queue_us(&state),
             id: link.map(|link| link.id),
             accepts_writes: accepts_writes(self.options.role(&state)),
             promotion: promoted
@@ -62,6 +63,9 @@ impl Standby {
 
     /// Takes note of a node of another cluster. `address` is set if this node connected to it.
     pub(crate) fn hear(&self, theirs: &NodeStatus, address: Option<&str>) {
+        if address.is_some() && theirs.is_leader {
+            self.compare_age(theirs);
+        }
         let state = self.state.read();
         let (link, is_writer) =
             (self.options.link(&state), accepts_writes(self.options.role(&state)));
@@ -93,6 +97,20 @@ impl Standby {
         let id = theirs.id.filter(|id| holds.is_some_and(|holds| holds.has(*id)));
         if peer.fence.answered(theirs, id, address) {
             self.queue.wake();
+        }
+    }
+
+    /// L7. Only a leader stops: an empty follower may be about to join a standby.
+    fn compare_age(&self, source: &NodeStatus) {
+        let is_rival = {
+            let state = self.state.read();
+            self.options.role(&state) == ClusterRole::Primary
+                && rival::is_older_primary(source, rival::oldest_queue_us(&state))
+        };
+        self.peer.lock().fence.has_older_primary = is_rival;
+        if is_rival && self.queue.is_leading() {
+            tracing::error!("{}", rival::REASON);
+            (self.fail)(rival::REASON);
         }
     }
 

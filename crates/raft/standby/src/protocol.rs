@@ -115,6 +115,8 @@ pub(crate) struct NodeStatus {
     pub(crate) members_version: Option<u32>,
     /// The time of its last entry.
     pub(crate) now_us: i64,
+    /// From a primary: when its oldest queue was created.
+    pub(crate) oldest_queue_us: Option<i64>,
     /// Its link ID. A primary has none.
     pub(crate) id: Option<u32>,
     pub(crate) accepts_writes: bool,

@@ -103,7 +103,7 @@ pub fn auth_options(settings: &Settings) -> AuthOptions {
         public_key: settings.jwt_public_key.text().map(str::to_owned),
         jwks,
         issuer: filled(&settings.jwt_issuer),
-        audience: filled(&settings.jwt_audience),
+        audience: settings.audience().map(str::to_owned),
         clock_skew: Duration::from_secs(settings.jwt_clock_skew_s),
         require_exp: settings.jwt_require_exp,
         roles_claim: settings.jwt_roles_claim.clone(),

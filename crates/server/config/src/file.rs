@@ -62,6 +62,13 @@ pub fn settings(path: &Path) -> anyhow::Result<BTreeMap<String, String>> {
     Ok(found)
 }
 
+/// The variable that a key of the settings file stands for. `section` is empty at the top level.
+pub fn setting_of_key(section: &str, key: &str) -> Option<String> {
+    let path = if section.is_empty() { key.to_owned() } else { format!("{section}.{key}") };
+    // A section is a prefix of its keys, or only a heading from the reference page.
+    spellings(&path).into_iter().chain(below_heading(section, key)).find(|name| is_setting(name))
+}
+
 fn collect(
     section: &str,
     table: &Dict,
@@ -73,11 +80,8 @@ fn collect(
             collect(&path, table, found)?;
             continue;
         }
-        // A section is a prefix of its keys, or only a heading from the reference page.
-        let spellings: Vec<String> =
-            spellings(&path).into_iter().chain(below_heading(section, key)).collect();
-        let Some(name) = spellings.iter().find(|name| is_setting(name)) else {
-            bail!("unknown setting {path:?}; {}", hint(key, &spellings));
+        let Some(name) = &setting_of_key(section, key) else {
+            bail!("unknown setting {path:?}; {}", hint(key, &spellings(&path)));
         };
         let is_list = TABLE.iter().any(|row| row.is_list && row.names.contains(&&**name));
         ensure!(is_list || value.as_array().is_none(), "{path} takes one value, not a list");

@@ -1,9 +1,11 @@
 //! Reads and validates the settings.
 //!
 //! `table` declares each setting, `source` merges the places that give it a value, and `values` parses that value. A number
-//! outside its range is clamped with a warning; a value that does not parse refuses the start.
+//! outside its range is clamped with a warning; a value that does not parse refuses the start. `start`
+//! has the further refusals of a node that is to serve.
 #![forbid(unsafe_code)]
 
+pub mod access;
 pub mod auth;
 mod choices;
 mod file;
@@ -15,13 +17,15 @@ mod reported;
 mod secret_file;
 pub mod show;
 mod source;
+pub mod start;
 mod table;
 pub mod tls;
 mod units;
 mod values;
 
 pub use choices::{ClientAuth, KafkaSasl, RaftTls};
-pub use file::{read as read_text, settings as read_settings_file};
+pub use file::{read as read_text, setting_of_key, settings as read_settings_file};
+pub use names::secret_of_file;
 pub use source::{Environment, Flags};
 pub use values::{
     ByteBudget, Filter, Host, List, LogFiles, NodeId, Override, OwnNumber, Peer, Peers, Percent,
@@ -43,6 +47,11 @@ impl Settings {
         self.cleanup_enabled.then(|| self.cleanup_seconds.0.unwrap_or(self.cleanup_days * 86_400))
     }
 
+    /// The audience that tokens must name; `None` accepts any.
+    pub fn audience(&self) -> Option<&str> {
+        Some(&*self.jwt_audience).filter(|audience| !matches!(*audience, "" | "*"))
+    }
+
     /// The memory limit in bytes, if there is one.
     pub fn memory_limit(&self) -> Option<u64> {
         Some(self.memory_limit_bytes).filter(|bytes| *bytes > 0)
@@ -60,6 +69,11 @@ impl Settings {
         let reloadable = |name| environment.file_of(name).filter(|file| file.path.is_file());
         settings.jwt_secret.1 = reloadable("JWT_SECRET");
         settings.jwt_secret_accept.1 = reloadable("JWT_SECRET_ACCEPT");
+        // The metrics name the queues of all tenants.
+        let has_tenants = settings.tenancy_header || !settings.jwt_tenant_claim.is_empty();
+        if has_tenants && environment.source("JWT_SKIP_PATHS") == source::DEFAULT {
+            settings.jwt_skip_paths = "/health,/".to_owned().into();
+        }
         settings.check(environment)?;
         Ok(settings)
     }
@@ -123,6 +137,9 @@ impl Settings {
                 "QUEEN_RAFT_PEERS does not include this node, {node} (QUEEN_RAFT_NODE_ID): to join an existing \
                  cluster, set QUEEN_RAFT_JOIN=true"
             );
+        }
+        if self.raft_token_optional && self.raft_token.text().is_none() {
+            bail!("QUEEN_RAFT_TOKEN_OPTIONAL is true without QUEEN_RAFT_TOKEN: set the new token");
         }
         let has_second =
             self.raft_token_accept.text().is_some() || self.raft_token_accept.is_reloadable();

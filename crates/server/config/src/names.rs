@@ -15,23 +15,44 @@ const LIKENESS_OF_OTHERS_MIN: f64 = 0.9;
 
 /// Whether a name is a setting, or names the file of a secret.
 pub(crate) fn is_setting(name: &str) -> bool {
-    let of_file = name.strip_suffix("_FILE");
-    TABLE
-        .iter()
-        .any(|row| row.names.contains(&name) || row.is_secret && of_file == Some(row.name()))
+    TABLE.iter().any(|row| row.is_named(name))
+}
+
+/// The secret whose file a variable names.
+pub fn secret_of_file(name: &str) -> Option<&str> {
+    name.strip_suffix("_FILE")
+        .filter(|secret| TABLE.iter().any(|it| it.is_secret && it.name() == *secret))
 }
 
 /// Whether an environment variable looks like a setting but is none.
 pub(crate) fn is_misspelt(name: &str) -> bool {
-    // Some readers of environment files leave these in the name.
-    let bare = name.trim_start_matches('\u{feff}').trim_start_matches("export ").trim();
+    let bare = bare(name);
     let is_like = || bare.len() >= MEANT_LEN_MIN && nearest(bare, LIKENESS_OF_OTHERS_MIN).is_some();
     !is_setting(name)
         && !OF_CLIENT.contains(&name)
         && (bare.starts_with("QUEEN_")
             || is_setting(bare)
             || respelled(bare).is_some()
+            || bare.starts_with("JWT_") && meant(bare).is_some()
             || is_like())
+}
+
+/// Some readers of environment files leave these in the name.
+fn bare(name: &str) -> &str {
+    name.trim_start_matches('\u{feff}').trim_start_matches("export ").trim()
+}
+
+/// The setting that a misspelt variable may stand for.
+pub(crate) fn meant(name: &str) -> Option<String> {
+    let name = bare(name);
+    let of_secret = || {
+        let files =
+            TABLE.iter().filter(|row| row.is_secret).map(|row| row.name().to_owned() + "_FILE");
+        files.into_iter().find(|file| strsim::damerau_levenshtein(name, file) <= 2)
+    };
+    let with_file = || Some(format!("{name}_FILE")).filter(|name| is_setting(name));
+    let found = respelled(name).or_else(with_file).or_else(of_secret);
+    found.or_else(|| nearest(name, LIKENESS_MIN).map(str::to_owned))
 }
 
 /// The variables that a key of the settings file may stand for.
@@ -42,7 +63,7 @@ pub(crate) fn spellings(key: &str) -> [String; 2] {
 }
 
 /// The setting that a variable would name as a key of the file, where the `QUEEN_` prefix is optional.
-pub(crate) fn respelled(variable: &str) -> Option<String> {
+fn respelled(variable: &str) -> Option<String> {
     spellings(variable.trim_start_matches("QUEEN_")).into_iter().find(|name| is_setting(name))
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::{Secret, Settings, TABLE};
+use crate::{Environment, Secret, Settings, TABLE, access};
 
 /// The name prefixes of settings that the members of a cluster should share.
 const SHARED: &[&str] = &[
@@ -53,7 +53,8 @@ const RELOADED: [&str; 2] = ["QUEEN_RAFT_TOKEN_ACCEPT", "JWT_SECRET_ACCEPT"];
 impl Settings {
     /// The settings that members should share, by name. A secret, a file or a URL is only `set` or
     /// empty: a length or a hash would help to guess a secret, and a URL can contain one.
-    pub fn reported(&self) -> BTreeMap<String, String> {
+    /// `JWT_ENABLED` is empty on a node that serves only its own machine.
+    pub fn reported(&self, environment: &Environment) -> BTreeMap<String, String> {
         let mut reported = BTreeMap::new();
         for (row, value) in TABLE.iter().zip(self.shown()) {
             let name = row.name();
@@ -63,6 +64,7 @@ impl Settings {
             let is_hidden = row.is_secret || name.ends_with("_FILE") || name.ends_with("_URL");
             let value = match &*value {
                 "" | Secret::UNSET => String::new(),
+                _ if name == "JWT_ENABLED" && access::is_closed(self, environment) => String::new(),
                 _ if is_hidden => "set".to_owned(),
                 _ => value,
             };

@@ -9,12 +9,13 @@ use anyhow::{Context, anyhow, bail};
 use figment::value::{Dict, Map};
 use figment::{Figment, Metadata, Profile, Provider};
 
-use crate::names::{LIKENESS_MIN, is_misspelt, is_setting, nearest, respelled};
+use crate::names::{is_misspelt, is_setting, meant};
 use crate::secret_file::SecretFile;
 use crate::values::Parse;
 use crate::{Setting, TABLE, file, normalize, units};
 
 pub(crate) const DEFAULT: &str = "default";
+const DEVELOPMENT_SOURCE: &str = "queen dev";
 
 /// The defaults that `queen dev` changes.
 const DEVELOPMENT: &[(&str, &str)] = &[
@@ -46,6 +47,8 @@ pub struct Environment {
     values: BTreeMap<String, String>,
     /// Environment variables that look like settings but are none.
     unknown: Vec<String>,
+    /// Those of them that have a value, each with the setting that may be meant.
+    misspelt: Vec<(String, String)>,
     warnings: Vec<String>,
     /// The file that a setting's value came from.
     files: BTreeMap<&'static str, SecretFile>,
@@ -68,7 +71,7 @@ impl Environment {
     pub fn for_development(flags: &Flags) -> anyhow::Result<Self> {
         let values = DEVELOPMENT.iter().map(|&(name, value)| (name.into(), value.into()));
         let mut defaults = Self { is_development: true, ..Self::defaults() };
-        defaults.merge(&values.collect(), Some("queen dev"))?;
+        defaults.merge(&values.collect(), Some(DEVELOPMENT_SOURCE))?;
         defaults.overlay(Self::process_variables()?, flags)
     }
 
@@ -112,8 +115,12 @@ impl Environment {
         mut variables: BTreeMap<String, String>,
         flags: &Flags,
     ) -> anyhow::Result<Self> {
-        let unknown = variables.keys().filter(|name| is_misspelt(name)).cloned().collect();
-        let mut merged = Self { unknown, ..self };
+        let unknown: Vec<_> = variables.keys().filter(|name| is_misspelt(name)).cloned().collect();
+        let has_value =
+            |name: &&String| variables.get(*name).is_some_and(|it| !it.trim().is_empty());
+        let given = unknown.iter().filter(has_value);
+        let misspelt = given.filter_map(|name| Some((name.clone(), meant(name)?))).collect();
+        let mut merged = Self { unknown, misspelt, ..self };
         // Containers always set it, so it must not override a name in the file.
         merged.merge(&variables.remove_entry("HOSTNAME").into_iter().collect(), None)?;
         if let Some(path) = &flags.config {
@@ -222,10 +229,7 @@ impl Environment {
 
     /// Says which settings are set that this build does not know, and what may be meant by each.
     fn unknown(&self) -> Option<String> {
-        let named = |name: &String| match respelled(name)
-            .as_deref()
-            .or_else(|| nearest(name, LIKENESS_MIN))
-        {
+        let named = |name: &String| match meant(name) {
             Some(meant) => format!("{} (did you mean {meant}?)", name.escape_debug()),
             None => name.escape_debug().to_string(),
         };
@@ -247,6 +251,16 @@ impl Environment {
     /// Whether a setting was given a value.
     pub fn is_filled(&self, name: &str) -> bool {
         self.source(name) != DEFAULT && !self.text(name).is_empty()
+    }
+
+    /// Whether the user gave it a value, and not `queen dev`.
+    pub(crate) fn is_chosen(&self, name: &str) -> bool {
+        self.is_filled(name) && self.source(name) != DEVELOPMENT_SOURCE
+    }
+
+    /// The variables with a value that are no setting, each with the setting that may be meant.
+    pub(crate) fn misspelt(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.misspelt.iter().map(|(name, meant)| (&**name, &**meant))
     }
 
     pub(crate) fn text(&self, name: &str) -> String {

@@ -47,6 +47,12 @@ impl Setting {
         self.names.first().copied().unwrap_or_default()
     }
 
+    /// Whether a variable is one of its names, or names the file of its secret.
+    pub(crate) fn is_named(&self, name: &str) -> bool {
+        self.names.contains(&name)
+            || self.is_secret && name.strip_suffix("_FILE") == Some(self.name())
+    }
+
     pub(crate) fn is_number(&self) -> bool {
         self.range != ANY || !self.unit.is_empty()
     }
@@ -101,7 +107,7 @@ settings! {
     "server" {
         Basic port: u64 = ["PORT"], "6632", (0, 65_535), "", "HTTP port; 0 picks a free port";
         Basic bind_addr: Host = ["QUEEN_BIND_ADDR"], "0.0.0.0", ANY, "",
-            "Host or address to listen on, without a port; an IPv6 address in brackets. On a member whose own HTTP address is IPv6, the default is `[::]`";
+            "Host or address to listen on, without a port; an IPv6 address in brackets. Setting it [opens the node](security.md#who-is-served) to every client that can reach that address. On a member whose own HTTP address is IPv6, the default is `[::]`";
         Basic max_body_bytes: u64 = ["QUEEN_MAX_BODY_BYTES"], "67108864", (1024, 1 << 40), "bytes",
             "Maximum request body size; larger requests get 413";
         Advanced headers_max: u64 = ["QUEEN_MAX_HEADERS"], "64", (1, 16_383), "headers",
@@ -188,10 +194,12 @@ settings! {
     }
     "auth" {
         Basic jwt_enabled: bool = ["JWT_ENABLED"], "false", ANY, "",
-            "Require a token on every request; with false, any client that can reach the port has full access";
+            "With true, every request needs a token. With false, any client that can reach the port has full access. If it is not set, the node [serves only its own machine](security.md#who-is-served)";
+        Advanced requires_access_choice: bool = ["QUEEN_REQUIRE_ACCESS_CHOICE"], "false", ANY, "",
+            "Refuse to start instead of serving only this machine. The image sets it";
         Basic jwt_algorithm: Accepted = ["JWT_ALGORITHM"], "HS256", ANY, "",
             "Token signature algorithm. Each RS name accepts all three, and so does each PS name; auto accepts any algorithm with a configured key";
-        Basic jwt_secret: Secret = ["JWT_SECRET"], "", ANY, "", "Secret for HS256, HS384 and HS512";
+        Basic jwt_secret: Secret = ["JWT_SECRET"], "", ANY, "", "Secret of at least 32 bytes for HS256, HS384 and HS512";
         Advanced jwt_secret_accept: Secret = ["JWT_SECRET_ACCEPT"], "", ANY, "",
             "A second accepted secret, for a rotation. Default: the file `JWT_SECRET_FILE` plus `.accept`, if it exists";
         Advanced jwt_revoked_file: String = ["JWT_REVOKED_FILE"], "", ANY, "",
@@ -206,13 +214,13 @@ settings! {
             "Timeout for a JWKS request";
         Basic jwt_issuer: String = ["JWT_ISSUER"], "", ANY, "", "Required `iss` claim; empty accepts any";
         Basic jwt_audience: String = ["JWT_AUDIENCE"], "", ANY, "",
-            "Value that the `aud` claim must equal or contain, or `client_id` in a token without `aud`; empty accepts any";
+            "Value that the `aud` claim must equal or contain, or `client_id` in a token without `aud`; `*` accepts any. Required with an identity provider's keys";
         Advanced jwt_clock_skew_s: u64 = ["JWT_CLOCK_SKEW"], "30", (0, 86_400), "s",
             "Allowed clock skew when checking `exp`, `nbf` and `iat`";
         Advanced jwt_require_exp: bool = ["JWT_REQUIRE_EXP"], "false", ANY, "",
             "Reject tokens without an `exp` claim";
         Advanced jwt_skip_paths: List = ["JWT_SKIP_PATHS"], "/health,/metrics/prometheus,/metrics,/", ANY, "",
-            "Paths that need no token. An entry that ends in `/`, other than `/` itself, matches every path below it";
+            "Paths that need no token. An entry that ends in `/`, other than `/` itself, matches every path below it. With tenants, the default omits the metrics";
         Advanced jwt_roles_claim: String = ["JWT_ROLES_CLAIM"], "role", ANY, "",
             "Claim that holds roles, as a string or an array; only `scope` and `scp` are split at spaces. A path such as `realm_access.roles` names a nested claim; empty disables it";
         Advanced jwt_roles_array_claim: String = ["JWT_ROLES_ARRAY_CLAIM"], "roles", ANY, "",
@@ -234,7 +242,7 @@ settings! {
         Advanced tenancy_header: bool = ["QUEEN_TENANCY_HEADER"], "false", ANY, "",
             "Read the tenant from the `x-queen-tenant` header; requires `QUEEN_KV_TRUSTED_PROXY=true`";
         Basic allowed_hosts: List = ["QUEEN_ALLOWED_HOSTS"], "", ANY, "",
-            "Allowed host names; requests for other names get 421. IP addresses, `localhost` and the names in `QUEEN_RAFT_PEERS` are always allowed; empty allows all names";
+            "Allowed host names; requests for other names get 421. IP addresses, `localhost` and the names in `QUEEN_RAFT_PEERS` are always allowed. Empty allows all names, except to a browser on a node without tokens or TLS";
         Advanced trusted_proxy: bool = ["QUEEN_KV_TRUSTED_PROXY"], "false", ANY, "",
             "Confirms that this port is reachable only through a proxy that checks or sets `x-queen-tenant`";
     }
@@ -325,7 +333,9 @@ settings! {
         Advanced raft_listen: String = ["QUEEN_RAFT_LISTEN"], "", ANY, "",
             "Listen address for Raft traffic; empty is this node's Raft address if that is loopback, and otherwise `0.0.0.0`, or `[::]` if it is IPv6, with its port, or 7400 if that is unknown";
         Basic raft_token: Secret = ["QUEEN_RAFT_TOKEN"], "", ANY, "",
-            "Shared secret that authenticates cluster members. Without it, anyone who can reach the Raft port can write to the log";
+            "Shared secret that authenticates cluster members. A Raft port that other machines can reach needs it or mutual TLS, unless the node gives those machines full access anyway";
+        Advanced raft_token_optional: bool = ["QUEEN_RAFT_TOKEN_OPTIONAL"], "false", ANY, "",
+            "Also work with members that have no token, while a running cluster [gets one](cluster.md#adding-a-token)";
         Advanced raft_token_accept: Secret = ["QUEEN_RAFT_TOKEN_ACCEPT"], "", ANY, "",
             "A second secret that this node accepts from other members, for rotating `QUEEN_RAFT_TOKEN`";
         Advanced raft_groups: u64 = ["QUEEN_RAFT_GROUPS"], "1", (1, 64), "groups",
@@ -396,11 +406,11 @@ settings! {
         Advanced retention_scan_per_s: u64 = ["QUEEN_RAFT_RETENTION_SCAN_PER_S"], "50000", (1, 1 << 30),
             "partitions/s", "Partitions scanned per second";
         Advanced cleanup_enabled: bool = ["QUEEN_PARTITION_CLEANUP_ENABLED"], "true", ANY, "",
-            "Remove empty partitions that have been unused for `PARTITION_CLEANUP_DAYS`";
+            "[Remove empty partitions](retention-reference.md#partition-cleanup) that have been unused for `PARTITION_CLEANUP_DAYS`";
         Advanced cleanup_days: u64 = ["PARTITION_CLEANUP_DAYS"], "30", (0, 36_500), "days",
             "Idle time after which an empty partition is removed; 0 removes it immediately";
         Advanced cleanup_seconds: values::Override = ["PARTITION_CLEANUP_SECONDS"], "", (60, 3_153_600_000), "s",
-            "Overrides `PARTITION_CLEANUP_DAYS`. A partition is always kept until the deduplication window of its last message has passed. Its stream state is removed with it, so choose a value above the longest window";
+            "Overrides `PARTITION_CLEANUP_DAYS`. A partition is always kept until the deduplication window of its last message has passed.";
         Advanced traces_kept_s: u64 = ["QUEEN_RAFT_TRACE_RETENTION_S"], "604800", (1, 2_147_483_647), "s",
             "Retention time for message traces";
     }

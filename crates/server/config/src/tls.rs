@@ -81,6 +81,10 @@ pub fn for_peers(settings: &Settings) -> anyhow::Result<Option<PeerOptions>> {
     }))
 }
 
+pub(crate) fn is_required_of_peers(settings: &Settings) -> bool {
+    mode(settings) == Some(PeerMode::Require)
+}
+
 fn mode(settings: &Settings) -> Option<PeerMode> {
     match settings.raft_tls {
         RaftTls::Off => None,

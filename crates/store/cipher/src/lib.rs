@@ -15,6 +15,7 @@
 #![forbid(unsafe_code)]
 
 mod envelope;
+mod errors;
 pub mod fingerprint;
 mod vault;
 
@@ -101,7 +102,7 @@ impl fmt::Debug for EncryptionKey {
 /// Why a payload is not sealed or opened. Says nothing of key or payload.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CipherError {
-    /// An envelope, and nothing to open it with.
+    /// An envelope or an encrypted queue, and no key.
     #[error("it is encrypted, and this node has no QUEEN_ENCRYPTION_KEY")]
     NoKey,
     /// Data that should be an envelope.
@@ -138,6 +139,11 @@ impl PayloadCipher {
     /// # Errors
     /// [`CipherError::Random`], [`CipherError::TooLarge`]: the payload must not be stored.
     pub fn seal(&self, payload: &[u8]) -> Result<Vec<u8>, CipherError> {
+        Ok(self.encrypt(payload, b"")?.to_bytes())
+    }
+
+    /// `purpose` is authenticated with the data.
+    fn encrypt(&self, payload: &[u8], purpose: &[u8]) -> Result<Envelope, CipherError> {
         let mut iv = [0; IV_LEN];
         if let Some(next) = &self.counted_iv {
             iv = u128::from(next.fetch_add(1, Ordering::Relaxed)).to_le_bytes();
@@ -151,10 +157,10 @@ impl PayloadCipher {
         let mut data = payload.to_vec();
         let tag = self
             .aead
-            .encrypt_inout_detached(&nonce(&iv), b"", data.as_mut_slice().into())
+            .encrypt_inout_detached(&nonce(&iv), purpose, data.as_mut_slice().into())
             .map_err(|_| CipherError::TooLarge(payload.len()))?;
         let auth_tag = tag.into();
-        Ok(Envelope { encrypted: data, iv, auth_tag }.to_bytes())
+        Ok(Envelope { encrypted: data, iv, auth_tag })
     }
 
     /// The payload of an envelope.
@@ -162,10 +168,18 @@ impl PayloadCipher {
     /// # Errors
     /// [`CipherError::Envelope`], [`CipherError::Tag`]: nothing may be shown in its place.
     pub fn open(&self, envelope: &[u8]) -> Result<Vec<u8>, CipherError> {
-        let Envelope { encrypted: mut data, iv, auth_tag } =
-            Envelope::parse(envelope).map_err(CipherError::Envelope)?;
+        self.decrypt(Envelope::parse(envelope).map_err(CipherError::Envelope)?, b"")
+    }
+
+    fn decrypt(&self, envelope: Envelope, purpose: &[u8]) -> Result<Vec<u8>, CipherError> {
+        let Envelope { encrypted: mut data, iv, auth_tag } = envelope;
         self.aead
-            .decrypt_inout_detached(&nonce(&iv), b"", data.as_mut_slice().into(), &auth_tag.into())
+            .decrypt_inout_detached(
+                &nonce(&iv),
+                purpose,
+                data.as_mut_slice().into(),
+                &auth_tag.into(),
+            )
             .map_err(|_| CipherError::Tag)?;
         Ok(data)
     }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use metrics::Counter;
 use parking_lot::RwLock;
-use queen_record::ids::Tenant;
+use queen_record::ids::{PartitionId, Tenant};
 use queen_state::State;
 
 use super::{CipherError, EncryptionKey, PayloadCipher};
@@ -14,7 +14,9 @@ use super::{CipherError, EncryptionKey, PayloadCipher};
 pub struct Vault {
     cipher: Option<PayloadCipher>,
     counters: VaultCounters,
-    warned: AtomicBool,
+    /// Whether any queue has been encrypted. Until then, a node without a key need not lock the state.
+    is_in_use: AtomicBool,
+    others_may_have_key: AtomicBool,
     keys_differ: AtomicBool,
 }
 
@@ -35,7 +37,8 @@ impl Vault {
         Self {
             cipher,
             counters,
-            warned: AtomicBool::new(false),
+            is_in_use: AtomicBool::new(false),
+            others_may_have_key: AtomicBool::new(false),
             keys_differ: AtomicBool::new(false),
         }
     }
@@ -72,16 +75,49 @@ impl Vault {
         self.keys_differ.store(differ, Ordering::Release);
     }
 
-    /// The door in: decides by the options in `state`.
-    pub fn sealing<'a>(&'a self, state: &'a RwLock<State>) -> Sealing<'a> {
-        Sealing(self.cipher.as_ref().map(|cipher| (self, cipher, state)))
+    pub(crate) fn cipher(&self) -> Option<&PayloadCipher> {
+        self.cipher.as_ref()
     }
 
-    /// What is done with payloads of a queue whose options are at hand.
-    pub fn sealing_of(&self, queue: Option<&queen_state::Queue>) -> QueueSealing<'_> {
-        let cipher = self.cipher.as_ref();
-        let is_due = queue.is_some_and(|queue| queue.options.encryption_enabled);
-        QueueSealing(cipher.filter(|_| is_due).map(|cipher| (self, cipher)))
+    /// Whether this node has a key, or another member may have one. If not, no queue has ever had
+    /// one, because a directory that has had a key does not start without it.
+    pub fn has_had_key(&self) -> bool {
+        self.has_key() || self.others_may_have_key.load(Ordering::Acquire)
+    }
+
+    /// Sets the second half of [`Vault::has_had_key`].
+    pub fn set_others_may_have_key(&self, may_have: bool) {
+        self.others_may_have_key.store(may_have, Ordering::Release);
+    }
+
+    /// Call it when the state has, or gets, its first encrypted queue.
+    pub fn set_in_use(&self) {
+        self.is_in_use.store(true, Ordering::Release);
+    }
+
+    /// Whether any queue has been encrypted.
+    pub fn is_in_use(&self) -> bool {
+        self.is_in_use.load(Ordering::Acquire)
+    }
+
+    /// Whether there may be an encrypted queue for which this node can store nothing.
+    pub fn cannot_seal(&self) -> bool {
+        self.keys_differ() || !self.has_key() && self.is_in_use()
+    }
+
+    /// The door in: decides by the options in `state`.
+    pub fn sealing<'a>(&'a self, state: &'a RwLock<State>) -> Sealing<'a> {
+        let source = (self.has_key() || self.is_in_use()).then_some((self, state));
+        Sealing { source, encrypts_new_queues: false }
+    }
+
+    /// The same for one queue of a state that is at hand.
+    pub fn sealing_of(&self, state: &State, tenant: Tenant, queue: &str) -> QueueSealing<'_> {
+        let is_due = match state.queue(tenant, queue) {
+            Some(queue) => queue.options.encryption_enabled,
+            None => self.has_had_key() && state.was_encrypted(tenant, queue),
+        };
+        QueueSealing(is_due.then_some(self))
     }
 
     /// The door out: stored data as its payload.
@@ -104,43 +140,57 @@ impl Vault {
         counter.increment(1);
         opened.map(Cow::Owned)
     }
-
-    /// Says once that a queue wants encryption and gets none.
-    pub fn warn_of_plain_text(&self, queue: &str) {
-        if !self.has_key() && !self.warned.swap(true, Ordering::Relaxed) {
-            tracing::warn!(
-                queue,
-                "encryptionEnabled is set, but this node has no QUEEN_ENCRYPTION_KEY: payloads are stored in plain text"
-            );
-        }
-    }
 }
 
 /// Decides, queue by queue, whether payloads are sealed. Everything that makes frames asks here.
 ///
 /// An option that changes while a frame is being made counts for the next one: a frame's flag tells what it is.
 #[derive(Clone, Copy)]
-pub struct Sealing<'a>(Option<(&'a Vault, &'a PayloadCipher, &'a RwLock<State>)>);
+pub struct Sealing<'a> {
+    source: Option<(&'a Vault, &'a RwLock<State>)>,
+    encrypts_new_queues: bool,
+}
 
 impl Sealing<'static> {
     /// Of a node without a key.
-    pub const PLAIN: Self = Self(None);
+    pub const PLAIN: Self = Self { source: None, encrypts_new_queues: false };
 }
 
 impl<'a> Sealing<'a> {
-    /// For frames of this queue, by its option as applied now. A queue that does not exist yet has the default.
-    pub fn of(self, tenant: Tenant, queue: &str) -> QueueSealing<'a> {
-        let due = |state: &RwLock<State>| {
-            state.read().queue(tenant, queue).is_some_and(|queue| queue.options.encryption_enabled)
+    /// For data that may derive from an encrypted queue. It is then encrypted for a queue that does
+    /// not exist yet, and the planner creates that queue as an encrypted one.
+    #[must_use]
+    pub fn derived(self, is_from_encrypted: bool) -> Self {
+        Self { encrypts_new_queues: self.encrypts_new_queues || is_from_encrypted, ..self }
+    }
+
+    /// [`Sealing::derived`] for the writes of a job that has read these partitions.
+    #[must_use]
+    pub fn derived_from(self, mut partitions: impl Iterator<Item = PartitionId>) -> Self {
+        let Some((_, state)) = self.source.filter(|(vault, _)| vault.is_in_use()) else {
+            return self;
         };
-        let sealing = self.0.filter(|(.., state)| due(state));
-        QueueSealing(sealing.map(|(vault, cipher, _)| (vault, cipher)))
+        let state = state.read();
+        let queue_of = |id| state.queue_by_number(state.partition(id)?.queue);
+        self.derived(
+            partitions.any(|id| queue_of(id).is_some_and(|it| it.options.encryption_enabled)),
+        )
+    }
+
+    /// For frames of this queue, by its option as applied now.
+    pub fn of(self, tenant: Tenant, queue: &str) -> QueueSealing<'a> {
+        let Some((vault, state)) = self.source else { return QueueSealing(None) };
+        let state = state.read();
+        if self.encrypts_new_queues && state.queue(tenant, queue).is_none() {
+            return QueueSealing(Some(vault));
+        }
+        vault.sealing_of(&state, tenant, queue)
     }
 }
 
 /// What is done with the payloads of one queue.
 #[derive(Clone, Copy)]
-pub struct QueueSealing<'a>(Option<(&'a Vault, &'a PayloadCipher)>);
+pub struct QueueSealing<'a>(Option<&'a Vault>);
 
 /// A payload as a frame holds it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -162,10 +212,10 @@ impl QueueSealing<'_> {
     /// # Errors
     /// Nothing may be stored, least of all the payload as it is.
     pub fn stored<'p>(&self, payload: &'p [u8]) -> Result<Stored<'p>, CipherError> {
-        let Some((vault, cipher)) = self.0 else {
+        let Some(vault) = self.0 else {
             return Ok(Stored { data: Cow::Borrowed(payload), encrypted: false });
         };
-        let sealed = cipher.seal(payload);
+        let sealed = vault.cipher().ok_or(CipherError::NoKey)?.seal(payload);
         let counters = &vault.counters;
         let counter = if sealed.is_ok() { &counters.sealed } else { &counters.failed };
         counter.increment(1);

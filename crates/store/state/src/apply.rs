@@ -418,6 +418,7 @@ impl State {
         self.drop_cancelled_below(id, Offset(u64::MAX));
         self.drop_compaction(id);
         self.drop_purged(id);
+        self.drop_read_by_offset(id);
         self.drop_uncommitted(id);
         self.touch(&RowKey::Partition(id));
         let row = self.partitions.get(id).ok_or("the partition does not exist")?;

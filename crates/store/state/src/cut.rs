@@ -36,6 +36,7 @@ pub(crate) enum RowKey {
     Matches(crate::matches::BlockKey),
     Compaction(PartitionId),
     Purged(PartitionId),
+    ReadByOffset(PartitionId),
     Uncommitted(PartitionId, Offset),
     Transaction(OpenTransactionId),
     Dead(PartitionId, Uuid),
@@ -65,6 +66,10 @@ impl RowKey {
             Self::Copy(id, original) => (Keyspace::Cursors, copies::key(id, original)),
             Self::Compaction(id) => {
                 (Keyspace::Cursors, addressed::key_with(id, Offset(0), compaction::KEY_SUFFIX))
+            }
+            Self::ReadByOffset(id) => {
+                let suffix = crate::offset_reads::KEY_SUFFIX;
+                (Keyspace::Cursors, addressed::key_with(id, Offset(0), suffix))
             }
             Self::Purged(id) => {
                 (Keyspace::Cursors, addressed::key_with(id, Offset(0), crate::purged::KEY_SUFFIX))

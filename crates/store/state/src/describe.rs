@@ -123,6 +123,9 @@ fn of_cursors(key: &[u8], row: &[u8]) -> Result<Vec<Field>, RowError> {
             let (id, marks) = compaction::from_row(key, row)?;
             Ok(vec![partition_of(id), ("compaction", text(format_args!("{marks:?}")))])
         }
+        _ if has_suffix(key, crate::offset_reads::KEY_SUFFIX) => {
+            Ok(vec![partition_of(crate::purged::from_row(key, row)?), ("read", text("by offset"))])
+        }
         _ if has_suffix(key, crate::purged::KEY_SUFFIX) => {
             let id = crate::purged::from_row(key, row)?;
             Ok(vec![partition_of(id), ("purged", text("up to the log start"))])

@@ -61,6 +61,7 @@ impl State {
                 self.change_spans(*id, group, changes)
             }
             ExtensionEffect::Purged { id } => self.mark_purged(*id),
+            ExtensionEffect::ReadByOffset { id } => self.mark_read_by_offset(*id),
             ExtensionEffect::ClockDoubt { now, step_us, lead_us } => {
                 self.apply_doubt(*now, *step_us, *lead_us)
             }
@@ -146,7 +147,9 @@ pub(crate) fn describe(effect: &ExtensionEffect) -> Vec<Field> {
             ("group", text(group)),
             ("spans", text(format_args!("{changes:?}"))),
         ],
-        ExtensionEffect::Purged { id } => vec![("partition", number(id.0))],
+        ExtensionEffect::Purged { id } | ExtensionEffect::ReadByOffset { id } => {
+            vec![("partition", number(id.0))]
+        }
         ExtensionEffect::ClockDoubt { step_us, lead_us, .. } => {
             vec![("stepUs", number(*step_us)), ("leadUs", number(*lead_us))]
         }

@@ -21,6 +21,7 @@ mod cut;
 mod delivery_limits;
 mod describe;
 mod digest;
+mod encrypted;
 mod ephemeral;
 mod extension;
 mod failures;
@@ -39,6 +40,7 @@ mod link;
 mod load;
 mod matches;
 mod names;
+mod offset_reads;
 mod partition;
 mod partition_set;
 mod partition_table;
@@ -75,6 +77,7 @@ pub use describe::{
     describe_row,
 };
 pub use digest::{DIGEST_FORMAT, Digest};
+pub use encrypted::{DELETED_ENCRYPTED_NAMESPACE, deleted_encrypted_key};
 pub use filters::GroupFilter;
 pub use group_log::{GroupLog, Skip, Successor};
 pub use intake::{Intake, Parking, Stop};

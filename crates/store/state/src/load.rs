@@ -70,6 +70,10 @@ impl State {
                 self.compactions.extend([compaction::from_row(key, value)?]);
                 Ok(())
             }
+            Keyspace::Cursors if addressed::has_suffix(key, crate::offset_reads::KEY_SUFFIX) => {
+                self.read_by_offset.insert(crate::purged::from_row(key, value)?);
+                Ok(())
+            }
             Keyspace::Cursors if addressed::has_suffix(key, crate::purged::KEY_SUFFIX) => {
                 self.purged.insert(crate::purged::from_row(key, value)?);
                 Ok(())

@@ -64,7 +64,10 @@ pub fn stored_again(keyspace: Keyspace, key: &[u8], value: &[u8]) -> Result<Vec<
         Keyspace::Cursors if addressed::has_suffix(key, compaction::KEY_SUFFIX) => {
             compaction::row(&compaction::from_row(key, value)?.1)
         }
-        Keyspace::Cursors if addressed::has_suffix(key, crate::purged::KEY_SUFFIX) => {
+        Keyspace::Cursors
+            if addressed::has_suffix(key, crate::purged::KEY_SUFFIX)
+                || addressed::has_suffix(key, crate::offset_reads::KEY_SUFFIX) =>
+        {
             crate::purged::from_row(key, value).map(|_| crate::purged::row())?
         }
         Keyspace::Cursors if addressed::has_suffix(key, RUN_SUFFIX) => {
@@ -125,6 +128,7 @@ impl RowPlace {
             | RowKey::Matches((id, ..))
             | RowKey::Compaction(id)
             | RowKey::Purged(id)
+            | RowKey::ReadByOffset(id)
             | RowKey::Uncommitted(id, _)
             | RowKey::Dead(id, _) => id.0 < self.partition,
             RowKey::Keyed(table, name) => {
@@ -258,6 +262,9 @@ impl State {
         }
         if self.compactions.contains_key(&id) {
             shown = show(RowKey::Compaction(id));
+        }
+        if self.is_read_by_offset(id) {
+            shown = show(RowKey::ReadByOffset(id));
         }
         if self.is_start_purged(id) {
             shown = show(RowKey::Purged(id));

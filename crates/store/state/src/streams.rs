@@ -204,6 +204,16 @@ impl State {
         u64::from_str_radix(space.get(..PARTITION_CHARS)?, 16).ok().map(PartitionId)
     }
 
+    /// Whether any query has state for a partition.
+    pub fn has_query_state(&self, partition: PartitionId) -> bool {
+        let prefix = format!("{:016x}", partition.0);
+        self.streams
+            .rows
+            .spaces_from(NOBODY, &prefix)
+            .next()
+            .is_some_and(|it| it.starts_with(&prefix))
+    }
+
     /// What a query keeps for a partition, from a key on, in the order of the keys' bytes.
     pub fn query_state_from<'a>(
         &'a self,

@@ -63,6 +63,8 @@ pub struct State {
     pub(crate) compactions: BTreeMap<PartitionId, queen_model::CompactionMarks>,
     /// The partitions that were purged up to their log start.
     pub(crate) purged: BTreeSet<PartitionId>,
+    /// The partitions that a client has read by offset.
+    pub(crate) read_by_offset: BTreeSet<PartitionId>,
     /// The live groups that have a filter, and what they receive.
     pub(crate) filtered: BTreeSet<(QueueNumber, GroupNumber)>,
     pub(crate) matches: BTreeMap<matches::BlockKey, matches::Block>,
@@ -122,6 +124,7 @@ impl State {
             gaps: BTreeMap::new(),
             compactions: BTreeMap::new(),
             purged: BTreeSet::new(),
+            read_by_offset: BTreeSet::new(),
             filtered: BTreeSet::new(),
             matches: BTreeMap::new(),
             transactions: Transactions::default(),
@@ -443,6 +446,7 @@ impl State {
             RowKey::Cancelled(id, at) => self.cancelled.get(&(id, at)).map(|it| cancelled::row(it)),
             RowKey::Copy(id, original) => self.copies.get(&(id, original)).map(copies::row),
             RowKey::Compaction(id) => self.compactions.get(&id).map(compaction::row),
+            RowKey::ReadByOffset(id) => self.is_read_by_offset(id).then(crate::purged::row),
             RowKey::Purged(id) => self.is_start_purged(id).then(crate::purged::row),
             RowKey::Gaps(id, block) => self.gaps.get(&(id, block)).map(gaps::row),
             RowKey::Matches(block) => self.matches.get(&block).map(matches::row),

@@ -15,6 +15,11 @@ answers() {
   done
 }
 
+set_encryption() {
+  curl -fsS -o /dev/null --cacert prod/ca.crt --oauth2-bearer "$(token_in prod/operator.env)" \
+    https://a:6632/api/v1/configure --json '{"queue":"no key","options":{"encryptionEnabled":'"$1"'}}'
+}
+
 only_new_tokens_work() {
   answers 401 "$(token_in leaked.env)"
   answers 401 "$(token_in first/operator.env)"
@@ -81,6 +86,12 @@ if prints ' 0.6.' ./released --version; then
   touch paused
   eventually test -e is-paused
   for host in $members; do on $host systemctl stop queen; done
+else
+  set_encryption true
+  pids=$(node_pids)
+  refused 'would refuse their writes: "no key"' queen deploy prod
+  equal "$(node_pids)" "$pids"
+  set_encryption false
 fi
 queen deploy prod
 rm -f paused

@@ -9,6 +9,7 @@
 
 pub mod chaos;
 pub mod clocks;
+pub mod defaults;
 pub mod flush;
 pub mod volumes;
 

@@ -36,7 +36,7 @@ pub struct NodeOptions {
     pub address: SocketAddr,
     /// The node's output is appended to this file.
     pub log: PathBuf,
-    /// The environment. A later entry overrides an earlier one.
+    /// The environment. A later entry overrides an earlier one. An empty `QUEEN_BIND_ADDR` unsets it.
     pub settings: Vec<(String, String)>,
     /// The CA of the node's certificate, if it serves https.
     pub ca: Option<PathBuf>,
@@ -91,6 +91,9 @@ impl NodeOptions {
             .envs(DISK_MARKS.into_iter().filter(|_| !has_mark))
             .env("QUEEN_RAFT_DIR", &self.directory)
             .envs(self.settings.iter().cloned());
+        if command.get_envs().any(|it| it == ("QUEEN_BIND_ADDR".as_ref(), Some("".as_ref()))) {
+            command.env_remove("QUEEN_BIND_ADDR");
+        }
         command
     }
 

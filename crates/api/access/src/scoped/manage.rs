@@ -50,6 +50,23 @@ impl<A: Api> Scoped<'_, A> {
         Ok(self.api.delete_queue(tenant, queue, deadline).await?)
     }
 
+    /// Needs `manage` on the whole queue. Returns whether the queue exists.
+    pub async fn end_encryption(
+        self,
+        tenant: Tenant,
+        queue: String,
+        deadline: Duration,
+    ) -> Result<bool, Error> {
+        self.require(Manage, Resource::queue(&queue).groups(None))?;
+        if self.api.queue_options(tenant, &queue).is_none() {
+            return Ok(false);
+        }
+        let change =
+            QueueChange::new(tenant, queue, queen_model::OptionChanges::end_of_encryption());
+        self.api.configure_queue(change, deadline).await?;
+        Ok(true)
+    }
+
     /// Needs `manage` for the group on the queue, or on all queues.
     pub async fn delete_group(
         self,

@@ -1,7 +1,6 @@
 //! The options of a queue that decide how a request to it is read, or which warning it gets.
 
 use queen_api::Api;
-use queen_api::encryption::EncryptionGap;
 use queen_model::{DelaySource, Preset};
 use queen_record::ids::{PartitionId, Tenant};
 
@@ -10,17 +9,6 @@ use crate::Action::{Consume, Produce, Read};
 use crate::grants::{Names, Resource};
 
 impl<A: Api> Scoped<'_, A> {
-    /// `None` without a grant for some part of the queue.
-    pub fn encryption_gap(self, tenant: Tenant, queue: &str) -> Option<EncryptionGap> {
-        self.api.encryption_gap(tenant, queue).filter(|_| self.uses(queue))
-    }
-
-    /// Whether the queue has `encryptionEnabled`. False without a grant for some part of it.
-    pub fn is_encrypted(self, tenant: Tenant, queue: &str) -> bool {
-        self.uses(queue)
-            && self.api.queue_options(tenant, queue).is_some_and(|it| it.encryption_enabled)
-    }
-
     /// Whether the queue has `unorderedSpread`. False without a grant for some part of it.
     pub fn has_unordered_spread(self, tenant: Tenant, queue: &str) -> bool {
         self.uses(queue)

@@ -25,18 +25,22 @@ fn a_revocation_ends_a_cached_token_of_any_key_and_is_never_dropped() {
 
 #[test]
 fn a_retired_secret_stays_retired_and_a_bad_reload_changes_nothing() {
-    let node = with("HS256", Some("old"), None);
-    let tokens = ["old", "new", "next"].map(|it| token("HS256", &secret(it)));
+    const OLD: &str = "the old secret, which has more than 32 bytes";
+    const NEW: &str = "the new secret, which has more than 32 bytes";
+    const NEXT: &str = "the next secret, which has more than 32 bytes";
+    let node = with("HS256", Some(OLD), None);
+    let tokens = [OLD, NEW, NEXT].map(|it| token("HS256", &secret(it)));
     let accepted = || tokens.each_ref().map(|token| judge(&node, token).is_ok());
-    node.reload(&credentials("new", Some("old"), "")).unwrap();
+    node.reload(&credentials(NEW, Some(OLD), "")).unwrap();
     assert_eq!(accepted(), [true, true, false]);
-    node.reload(&credentials("new", Some("old"), &secret_revocation("old"))).unwrap();
+    node.reload(&credentials(NEW, Some(OLD), &secret_revocation(OLD))).unwrap();
     for bad in [
-        credentials("old", None, ""),
+        credentials(OLD, None, ""),
         credentials(" ", None, ""),
-        credentials("next", Some(RSA_PUBLIC), ""),
-        credentials("next", None, &tokens[1]),
-        credentials("next", None, "token 12ab"),
+        credentials("short", None, ""),
+        credentials(NEXT, Some(RSA_PUBLIC), ""),
+        credentials(NEXT, None, &tokens[1]),
+        credentials(NEXT, None, "token 12ab"),
     ] {
         assert!(!node.reload(&bad).unwrap_err().to_string().contains(&tokens[1]));
         assert_eq!(accepted(), [false, true, false]);

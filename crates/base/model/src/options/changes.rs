@@ -24,6 +24,7 @@ pub enum Patch<T> {
 pub struct OptionChanges {
     /// By name; `None` resets the option. Each value fits its option's field, except [`JOBS`].
     values: BTreeMap<&'static str, Option<OptionValue>>,
+    ends_encryption: bool,
 }
 
 impl OptionChanges {
@@ -39,6 +40,16 @@ impl OptionChanges {
             Some(None) => Patch::Reset,
             Some(Some(value)) => Patch::Set(value.clone()),
         }
+    }
+
+    /// The one change that turns `encryptionEnabled` off in a queue that has had a key.
+    pub fn end_of_encryption() -> Self {
+        Self { ends_encryption: true, ..Self::default() }.encryption_enabled(false)
+    }
+
+    /// Whether this is [`OptionChanges::end_of_encryption`].
+    pub fn ends_encryption(&self) -> bool {
+        self.ends_encryption
     }
 
     /// Whether an option that decides how long messages are kept is set or reset.

@@ -243,7 +243,8 @@ queue_options! {
         name: "task", title: "Task", section: Some(LABELS),
         range: Label(LABEL_BYTES_MAX), is_unset_by_default: true,
     }
-    /// Encrypt payloads at rest, if the node has a key.
+    /// Encrypt payloads and error texts at rest. The node needs a key. Once it is on, it stays on until
+    /// [its own route](encryption.md#ending-encryption) ends it.
     encryption_enabled: Boolean = false => encryption_enabled {
         name: "encryptionEnabled", title: "Encrypt payloads at rest", section: Some(LABELS),
     }

@@ -175,8 +175,9 @@ fn an_import_changes_no_options_unasked_and_stores_nothing_unencrypted() {
     let export = export.replacen(r#""encryptionEnabled":true"#, r#""retryLimit":9"#, 1);
     rig.import("--queue secret", &export).warned("does not get the options");
     assert_eq!(options("secret", json!({})), secret);
-    rig.import("--queue secret --again --replace-options", &export).warned("turned that off");
-    assert_eq!(options("secret", json!({}))["leaseTime"], 7);
+    rig.import("--queue secret --again --replace-options", &export).printed();
+    let replaced = options("secret", json!({}));
+    assert_eq!((&replaced["leaseTime"], &replaced["encryptionEnabled"]), (&json!(7), &json!(true)));
 
     rig.cli("quota --max-partitions 2").printed();
     assert!(rig.import("--queue third", &export).failed().contains("quota_exceeded"));

@@ -89,12 +89,10 @@ fn push_large_null_and_empty_payloads() {
 #[test]
 fn push_encrypted_payload() {
     let key = "ab".repeat(32);
-    for variables in [&[][..], &[("QUEEN_ENCRYPTION_KEY", &*key)][..]] {
-        let mut rig = Rig::with(variables);
-        rig.configure("q", &json!({"encryptionEnabled": true}));
-        rig.push_payload("q", &json!({"secret": 1}));
-        assert_eq!(rig.pop("q", "")[0]["data"], json!({"secret": 1}));
-    }
+    let mut rig = Rig::with(&[("QUEEN_ENCRYPTION_KEY", &key)]);
+    rig.configure("q", &json!({"encryptionEnabled": true}));
+    rig.push_payload("q", &json!({"secret": 1}));
+    assert_eq!(rig.pop("q", "")[0]["data"], json!({"secret": 1}));
 }
 
 #[test]

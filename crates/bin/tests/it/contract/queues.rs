@@ -59,11 +59,12 @@ fn check_options_except(left_out: &str) {
             }
         }
     };
-    let mut rig = Rig::new();
+    let key = [("QUEEN_ENCRYPTION_KEY", &*"ab".repeat(32))];
+    let mut rig = Rig::with(&key);
     check(&rig.configure("q", &options.clone().into()));
-    let mut rig = Rig::over(rig.node.crashed_and_restarted(&[]));
+    let mut rig = Rig::over(rig.node.crashed_and_restarted(&key));
     check(&rig.client.get("/api/v1/resources/queues/q"));
-    check(&rig.restarted(&[]).client.get("/api/v1/resources/queues/q"));
+    check(&rig.restarted(&key).client.get("/api/v1/resources/queues/q"));
 }
 
 #[test]

@@ -22,8 +22,11 @@ pub(super) fn fetch(rig: &mut Rig, queue: &str, offset: u64) -> Value {
         .take()
 }
 
+/// It reads one byte, so it does not count as a reader by offset.
 pub(super) fn start(rig: &mut Rig, queue: &str) -> u64 {
-    fetch(rig, queue, 0)["logStartOffset"].as_u64().unwrap()
+    let entry = json!({"queue": queue, "partition": "p", "offset": 0, "maxBytes": 1});
+    let answer = rig.client.post("/api/v1/fetch", &json!({"entries": [entry], "minBytes": 0}));
+    answer["entries"][0]["logStartOffset"].as_u64().unwrap()
 }
 
 fn wait_start(rig: &mut Rig, queue: &str, expected: u64) {
@@ -195,4 +198,29 @@ fn a_partition_that_is_empty_and_unused_is_removed_and_can_come_back() {
     let again = rig.push("q", "p", 5..6);
     assert_eq!((&again[0]["status"], &again[0]["offset"]), (&json!("queued"), &json!(0)));
     assert_ne!(changed(&mut rig, "q").first().map(|row| &row["id"]), Some(&before[0]["id"]));
+}
+
+#[test]
+fn an_idle_partition_stays_for_its_stream_state_and_for_a_reader_by_offset() {
+    let mut rig = Rig::with(&CLEANING);
+    for queue in ["read", "counted"] {
+        rig.push(queue, "p", 0..2);
+    }
+    assert_eq!(fetch(&mut rig, "read", 0)["highWatermark"], 2);
+    let query = json!({"name": "n", "source_queue": "counted", "config_hash": "h"});
+    let query = rig.client.post("/streams/v1/queries", &query)["query_id"].take();
+    let place = json!({"query_id": query, "partition_id": changed(&mut rig, "counted")[0]["id"]});
+    let mut cycle = place.clone();
+    cycle["state_ops"] = json!([{"type": "upsert", "key": "sum", "value": 7}]);
+    assert_eq!(rig.client.post("/streams/v1/cycle", &cycle)["success"], true);
+
+    let mut rig = rig.restarted(&CLEANING);
+    for queue in ["read", "counted"] {
+        rig.configure(queue, &json!({"maxWaitTimeSeconds": 1, "dedupWindowSeconds": 0}));
+        wait_start(&mut rig, queue, 2);
+    }
+    let_all_pass(&mut rig);
+    assert_eq!(rig.client.post("/streams/v1/state/get", &place)["rows"][0]["value"], 7);
+    assert_eq!(rig.push("read", "p", 2..3)[0]["offset"], 2);
+    assert_eq!(fetch(&mut rig, "probe", 1)["error"], "OFFSET_OUT_OF_RANGE");
 }

@@ -133,7 +133,7 @@ fn usage_names_what_holds_each_part_and_its_command_frees_it() {
         assert!(part["command"] == command && part["diskBytes"].as_u64() > Some(5000), "{part}");
         assert!(run(&rig.node.url(), &["usage"], b"").out.contains(command));
         let words = command
-            .replace(r"'it'\''s paused'", "it's\0paused")
+            .replace(r#""it's paused""#, "it's\0paused")
             .split(' ')
             .skip(1)
             .map(|word| word.replace('\0', " "))

@@ -13,16 +13,18 @@ use crate::program::Program;
 
 #[test]
 fn a_running_node_obeys_a_revocation_and_a_rotation() {
+    const OLD: &str = "the old secret, which has more than 32 bytes";
+    const NEW: &str = "the new secret, which has more than 32 bytes";
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("secret").display().to_string();
     let write = |suffix: &str, text: &str| {
         fs::write(dir.path().join("new"), format!("\u{feff}{text}\r\n")).unwrap();
         fs::rename(dir.path().join("new"), format!("{file}{suffix}")).unwrap();
     };
-    write("", "old");
+    write("", OLD);
     let settings = [AUTH[0], ("JWT_SECRET_FILE", &file), ("QUEEN_TLS_RELOAD_INTERVAL_MS", "20")];
     let mut node = Program::fresh(&settings);
-    let tokens = [("old", "leaked"), ("old", "app"), ("new", "app")]
+    let tokens = [(OLD, "leaked"), (OLD, "app"), (NEW, "app")]
         .map(|(secret, sub)| token(secret, &json!({"sub": sub, "role": "admin"})));
     let statuses = |node: &Program| {
         tokens.each_ref().map(|it| Caller::with_token(node.address(), it).send("GET /status").0)
@@ -32,21 +34,21 @@ fn a_running_node_obeys_a_revocation_and_a_rotation() {
     let line = run(&node.url(), &["token", "hash"], tokens[0].as_bytes()).out;
     write(".revoked", &format!("# This line has no ending.{line}"));
     eventually(|| statuses(&node) == [401, 200, 401]);
-    write(".accept", "old");
-    write("", "new");
+    write(".accept", OLD);
+    write("", NEW);
     eventually(|| statuses(&node) == [401, 200, 200]);
     write("", "");
     node.wait_for_line("so the previous ones stay in use");
     let checked = run(&node.url(), &["check", "--token", &tokens[2]], b"").out;
     assert!(checked.contains("warning: the secrets and revocations could not"), "{checked}");
     assert_eq!(statuses(&node), [401, 200, 200]);
-    write("", "new");
+    write("", NEW);
     let node = node.restarted(&settings);
     assert_eq!(statuses(&node), [401, 200, 200]);
 
-    write(".revoked", &queen_auth::secret_revocation("old"));
+    write(".revoked", &queen_auth::secret_revocation(OLD));
     eventually(|| statuses(&node) == [401, 401, 200]);
-    write("", "old");
+    write("", OLD);
     let refused = Program::start(&dir.path().join("data"), &settings).err().unwrap();
     assert!(refused.contains("JWT_SECRET is retired"), "{refused}");
 }

@@ -133,3 +133,16 @@ fn a_source_that_is_fenced_before_the_promotion_becomes_the_standby() {
     let link = standby.wait_link(|link| link["readers"][0]["behindEntries"] == 0);
     assert!(link["otherCluster"].is_null(), "{link}");
 }
+
+#[test]
+fn a_cluster_that_was_meant_to_follow_confirms_nothing() {
+    let (mut source, mut second) = configured(1, &[]);
+    source.start_healthy();
+    source.push(0..1);
+    second.set("QUEEN_LINK_STANDBY", "");
+    second.restart(0);
+    second.wait_for_line(0, "QUEEN_LINK_STANDBY=true");
+    let pushed = second.call(0, "POST", "/api/v1/push", &item(1));
+    assert_eq!(pushed.0, 503, "{pushed:?}");
+    source.push(1..2);
+}

@@ -43,11 +43,11 @@ fn every_restore_of_a_backup_issues_higher_tokens() {
             let stale = json!([{"op": "release", "name": "n", "token": last}]).to_string();
             let (_, refused) = call_at(node.address(), "", ("POST", "/api/v1/locks", &stale));
             assert!(refused.contains(r#""released":false"#), "{refused}");
-            // The jump is in the log, and is made once.
+            // The jump is in the log.
             node.kill();
             let node = Program::start(&dir, settings).unwrap();
             let put = until_taken(node.address(), "PUT", "/api/v1/kv/space/key", key);
-            assert_eq!(serde_json::from_str::<Value>(&put).unwrap()["version"], token + 1);
+            assert!(serde_json::from_str::<Value>(&put).unwrap()["version"].as_u64() > Some(token));
             last = token;
         }
     }

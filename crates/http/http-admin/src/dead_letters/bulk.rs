@@ -56,7 +56,6 @@ async fn replay<A: Api>(call: &Call<'_, A>) -> Handled {
     let is_group_only = call.query.boolean("failedGroupOnly")?.unwrap_or_else(|| {
         filter.queue.as_ref().is_some_and(|queue| api.replays_to_failed_group(call.tenant, queue))
     });
-    queen_http_core::encryption::check(call, filter.queue.as_deref().into_iter());
     let scope = scope_of(call, &filter, Purpose::Change)?;
     let dry_run = filter.queue.clone().filter(|_| is_dry_run && scope.fields().1.is_some());
     let dry_run = dry_run.map(|queue| Selection::new(call.tenant, queue, scope.clone()));

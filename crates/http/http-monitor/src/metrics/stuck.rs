@@ -11,16 +11,24 @@ const NAMED_MAX: usize = 100;
 /// Pauses that one scrape counts.
 const PAUSES_MAX: usize = 100_000;
 
-pub(super) fn add(series: &mut Series, api: &impl Api) {
+/// A partition's name is often a customer's, so a page that needs no token may have to omit it.
+pub(super) fn add(series: &mut Series, api: &impl Api, names_partitions: bool) {
     let stuck = api.stuck_partitions(None, NAMED_MAX);
     series.single(
         "queen_stuck_partitions",
         "Partitions whose leases keep expiring, counted once per group",
         stuck.total,
     );
-    let rows = stuck.rows.into_iter().map(|row| {
-        let labels = vec![("queue", row.queue), ("partition", row.partition), ("group", row.group)];
-        (row.tenant, labels, row.expired_leases)
+    let mut worst = BTreeMap::new();
+    for row in stuck.rows {
+        let partition = names_partitions.then_some(row.partition);
+        let most = worst.entry((row.tenant, row.queue, partition, row.group)).or_default();
+        *most = row.expired_leases.max(*most);
+    }
+    let rows = worst.into_iter().map(|((tenant, queue, partition, group), expired_leases)| {
+        let labels = [("queue", Some(queue)), ("partition", partition), ("group", Some(group))];
+        let labels = labels.into_iter().filter_map(|(name, value)| Some((name, value?)));
+        (tenant, labels.collect(), expired_leases)
     });
     series.gauge(
         "queen_stuck_partition_expired_leases",

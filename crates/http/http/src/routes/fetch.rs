@@ -36,7 +36,8 @@ routes! {
 /// Fetch messages by offset.
 ///
 /// Reads messages without taking a lease or moving a cursor. With `maxWaitMs` (up to 30000), the request waits until `minBytes` are
-/// available. A partition that has never been written to returns no records.
+/// available. At offset 0, a partition that has never been written to returns no records. A partition that has been fetched is
+/// never [removed as idle](retention-reference.md#partition-cleanup), so its offsets do not start again.
 ///
 /// | error in a result | cause |
 /// | --- | --- |
@@ -60,6 +61,7 @@ async fn fetch<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
     // The dashboard asks for one message, and `queen tail` only watches.
     let is_reader = request.entries.iter().any(|entry| entry.bytes_max > 1)
         && call.headers.get(USER_AGENT).is_none_or(|it| !it.as_bytes().starts_with(b"queen/"));
+    request.keeps_offsets = is_reader;
     let fetched = call.api()?.fetch(request).await?;
     let read = names.iter().zip(&fetched).filter(|(_, it)| is_reader && it.error.is_none());
     let queues: BTreeSet<_> = read.map(|((queue, _), _)| queue).collect();
@@ -97,6 +99,7 @@ pub(crate) fn request(tenant: Tenant, body: &[u8]) -> Result<FetchRequest, ApiEr
         bytes_max,
         wait: Duration::from_millis(wait).min(FETCH_WAIT_MAX),
         bytes_min,
+        keeps_offsets: false,
     })
 }
 

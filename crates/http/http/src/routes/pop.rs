@@ -211,7 +211,6 @@ pub(super) async fn deliver<A: Api>(
     for run in &answer.second_runs {
         warn_of_second_run(&group, run);
     }
-    queen_http_core::encryption::check_pop(call, &queue);
     if answer.records.is_empty() && answer.claims.is_empty() && !queue.is_empty() {
         queues.found_nothing(call.tenant, &queue);
     }

@@ -16,7 +16,7 @@ use queen_http_core::json::Json;
 use queen_http_core::kafka::HiddenPartition;
 use queen_http_core::read::{self, List, Object};
 use queen_http_core::shared::{ITEMS_MAX, wide};
-use queen_http_core::{encryption, fields, routes};
+use queen_http_core::{fields, routes};
 use queen_model::RefusalKind;
 use queen_record::frame::FrameReader;
 use utoipa::ToSchema;
@@ -89,7 +89,6 @@ async fn binary<A: Api>(call: &Call<'_, A>, body: &Bytes) -> Handled {
             let batch = Pushes::Framed(&groups, call.sub);
             let (request, deadline) = (call.request, call.push_deadline());
             let answers = call.api()?.push(call.tenant, batch, request, deadline).await?;
-            encryption::check_pushes(call, batch);
             HiddenPartition::of(call, batch, &[]).warn();
             wait_to_render(call, answers.len(), push.wants_counts()).await;
             Ok(answer(
@@ -121,7 +120,6 @@ async fn store<A: Api>(
     let batch = Pushes::Items(&items);
     let (request, deadline) = (call.request, call.push_deadline());
     let answers = call.api()?.push(call.tenant, batch, request, deadline).await?;
-    encryption::check_pushes(call, batch);
     HiddenPartition::of(call, batch, &[]).warn();
     wait_to_render(call, answers.len(), counts).await;
     Ok(answer(call, named, &answers, room, counts))

@@ -15,6 +15,7 @@ use queen_api::{
     Transaction, TransactionAnswer, escaped_len,
 };
 use queen_history::queues::QueueCount;
+use queen_http_core::ack_status;
 use queen_http_core::budget::Room;
 use queen_http_core::call::Call;
 use queen_http_core::error::{self, Answer, ApiError, Handled};
@@ -24,7 +25,6 @@ use queen_http_core::link::{self, LinkSource};
 use queen_http_core::routes;
 use queen_http_core::shared::wide;
 use queen_http_core::wire::ErrorResponse;
-use queen_http_core::{ack_status, encryption};
 use queen_http_state::kv::{self, KvOps};
 use queen_http_state::timers;
 use queen_http_state::timers::read::TimerOps;
@@ -132,8 +132,6 @@ async fn run_as<A: Api>(
     let (timers, timer_names) = timers::named(timers, call.sub);
     queen_http_core::headers::check_timers(call.header_limits, &timers)?;
     let pushes = Pushes::Items(&items);
-    encryption::check_pushes(call, pushes);
-    encryption::check_timers(call, &timers);
     let hidden = HiddenPartition::of(call, pushes, &timers);
     let mut request = Transaction::new(call.tenant, pushes, call.request);
     (request.acks, request.positions, request.kv, request.timers) = (acks, positions, kv, timers);

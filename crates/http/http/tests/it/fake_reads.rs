@@ -307,7 +307,6 @@ impl Reads for Fake {
         [] kafka_row(Tenant, &str) -> Option<KvRead> = None;
         [] query_source(Tenant, &str) -> Option<String> = None;
         [] query_source_by_id(Tenant, queen_record::ids::Uuid) -> Option<String> = None;
-        [] encryption_gap(Tenant, &str) -> Option<queen_api::encryption::EncryptionGap> = None;
     }
 
     fn numbered_bounds(&self, _: Tenant, _: &str, numbers: &[i32]) -> Vec<Bounds> {

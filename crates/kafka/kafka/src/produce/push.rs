@@ -144,7 +144,7 @@ pub(super) async fn push_each(
     };
     let answers = answers.await;
     let topics = || batches.chunk_by(|one, next| one.topic == next.topic);
-    if answers.as_ref().is_err_and(|it| it.kind() == CallErrorKind::KeysDiffer)
+    if answers.as_ref().is_err_and(|it| it.kind() == CallErrorKind::CannotEncrypt)
         && topics().count() > 1
     {
         // Only the encrypted topics are to be refused.

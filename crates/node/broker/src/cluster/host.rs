@@ -56,6 +56,12 @@ impl Host for NodeHost {
         self.key_fingerprint.as_deref()
     }
 
+    fn set_others_may_have_key(&self, may_have: bool) {
+        if let Some(data) = self.data.upgrade() {
+            data.reader.vault().set_others_may_have_key(may_have);
+        }
+    }
+
     fn set_keys_differ(&self, differ: bool) {
         if let Some(data) = self.data.upgrade() {
             data.reader.vault().set_keys_differ(differ);

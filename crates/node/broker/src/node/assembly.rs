@@ -30,7 +30,6 @@ use crate::clock::ClockCheck;
 use crate::cluster::{NodeHost, StateOwners};
 use crate::core::{Core, Overlap, Seen};
 use crate::damage::{DamageMet, DamageReporter};
-use crate::encryption::EncryptionWatch;
 use crate::ephemeral::Ephemeral;
 use crate::inbox::{Inbox, RoundSize};
 use crate::jobs::{Job, JobParts, NamedJob};
@@ -129,7 +128,6 @@ impl Assembly {
         if options.cluster.is_none() {
             ephemeral.begin(&opened.state);
         }
-        let encryption = EncryptionWatch::new(&opened.state);
         let ends = Ends {
             last: (opened.cut.last, opened.last_term),
             durable: (opened.durable, opened.state.term()),
@@ -212,7 +210,6 @@ impl Assembly {
             damage,
             arrivals,
             ephemeral,
-            encryption,
             backups: Arc::new(backups),
             erasures: Arc::default(),
             tallies,
@@ -228,6 +225,9 @@ impl Assembly {
         let qlog = shared.data.reader.qlog();
         let unverified =
             verify::sealed_files(qlog, storage.verify_bytes, &options.damage_accepted)?;
+        if options.cluster.is_none() && ends.last.0.0 > 0 {
+            cycle.raise_key_versions();
+        }
         let restored = find_restore(&disk, &options)?;
         if let Some(mark) = &restored {
             cycle.skip_key_versions();
@@ -320,7 +320,10 @@ impl Assembly {
             let inbox = shared.node.inbox.clone();
             // An inbox that is closed belongs to a node that has stopped.
             let wake = move || drop(inbox.send_now(Command::Progress));
-            let standby = Standby::new(options.link.clone(), state.clone(), wake);
+            let lifecycle = Arc::downgrade(&shared.node.lifecycle);
+            let fail =
+                move |reason: &str| lifecycle.upgrade().iter().for_each(|it| it.fail(reason));
+            let standby = Standby::new(options.link.clone(), state.clone(), wake, fail);
             shared.node.lifecycle.standby.get_or_init(|| standby.clone()).start(cluster);
             machine = machine.with_mirror(Mirror::new(standby));
         }
@@ -406,9 +409,16 @@ fn open_vault(options: &NodeOptions, state: &State, metrics: &BrokerMetrics) -> 
     let [sealed, opened, failed] = metrics.encryption.clone();
     let vault =
         Vault::new(options.encryption_key.as_ref(), VaultCounters { sealed, opened, failed });
-    let wants_key = |queue: &&Queue| queue.options.encryption_enabled;
-    if let Some(queue) = state.all_queues().find(wants_key) {
-        vault.warn_of_plain_text(&queue.name);
+    vault.set_others_may_have_key(options.cluster.is_some());
+    if state.has_encrypted_names() {
+        vault.set_in_use();
+    }
+    let lacks_key = |queue: &&Queue| queue.options.encryption_enabled && !vault.has_key();
+    if let Some(queue) = state.all_queues().find(lacks_key) {
+        tracing::error!(
+            queue = &*queue.name,
+            "writes to encrypted queues are refused (503), because QUEEN_ENCRYPTION_KEY is not set"
+        );
     }
     vault
 }

@@ -399,15 +399,6 @@ impl Reads for Broker {
         })
     }
 
-    fn encryption_gap(
-        &self,
-        tenant: Tenant,
-        queue: &str,
-    ) -> Option<queen_api::encryption::EncryptionGap> {
-        let data = &self.shared.data;
-        self.shared.encryption.gap(&data.state, data.reader.vault(), (tenant, queue))
-    }
-
     fn query_source_by_id(&self, tenant: Tenant, id: Uuid) -> Option<String> {
         let state = self.shared.data.state.read();
         state.query(id).filter(|query| query.tenant == tenant).map(|query| query.source.to_owned())
@@ -570,6 +561,10 @@ impl Reads for Broker {
             // Read before the pass, which therefore sees the write if it was to a requested partition.
             is_queue_written = waiter.as_ref().is_some_and(Waiter::is_queue_written);
             fetch = self.pass(fetch).await?;
+        }
+        let unmarked = fetch.unmarked(&self.shared.data.views);
+        if !unmarked.is_empty() {
+            Box::pin(self.shared.service.mark_read_by_offset(unmarked)).await;
         }
         Ok(fetch.into_messages())
     }

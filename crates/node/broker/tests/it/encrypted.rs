@@ -28,7 +28,11 @@ fn key(digit: char) -> EncryptionKey {
 }
 
 fn encrypted(wanted: bool) -> OptionChanges {
-    OptionChanges::default().encryption_enabled(wanted)
+    if wanted {
+        OptionChanges::default().encryption_enabled(true)
+    } else {
+        OptionChanges::end_of_encryption()
+    }
 }
 
 async fn rig() -> Rig {
@@ -151,14 +155,14 @@ async fn a_start_without_the_key_or_with_another_is_refused() {
 }
 
 #[tokio::test]
-async fn a_node_that_never_had_a_key_stores_plain_text_and_can_get_one() {
+async fn a_node_that_never_had_a_key_can_get_one() {
     let mut rig = Rig::new();
-    rig.configure("q", encrypted(true)).await;
     rig.push("q", "p", &["1"]).await;
     assert!(rig.disk.contents(Path::new(FILE)).is_none());
     rig.restart();
     assert_eq!(ids(&rig.pop("q", "before", 10).await), ["1"]);
     rig.start_with(Some(key('a')));
+    rig.configure("q", encrypted(true)).await;
     rig.push("q", "p", &["2"]).await;
     rig.configure("q", encrypted(false)).await;
     rig.push("q", "p", &["3"]).await;
@@ -387,6 +391,7 @@ async fn every_way_in_is_encrypted() {
     assert_eq!(places_of(&rig.disk, MARKER), Vec::<String>::new());
 
     rig.restart();
+    rig.configure("open", OptionChanges::default()).await;
     let to = ReplayTo { queue: Some("open".to_owned()), partition: None };
     let api = rig.api();
     let request = ReplayRequest::new(T, letter(&replayed.copy_id), to);

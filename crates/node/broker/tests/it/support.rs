@@ -366,7 +366,14 @@ pub(crate) fn entry(queue: &str, partition: &str, offset: u64) -> FetchEntry {
 
 /// A fetch that does not wait.
 pub(crate) fn fetch(entries: Vec<FetchEntry>) -> FetchRequest {
-    FetchRequest { tenant: T, entries, bytes_max: u64::MAX, wait: Duration::ZERO, bytes_min: 1 }
+    FetchRequest {
+        tenant: T,
+        entries,
+        bytes_max: u64::MAX,
+        wait: Duration::ZERO,
+        bytes_min: 1,
+        keeps_offsets: false,
+    }
 }
 
 pub(crate) fn text(bytes: &[u8]) -> String {

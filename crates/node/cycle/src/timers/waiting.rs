@@ -1,6 +1,6 @@
 //! Due timers whose messages a cap would refuse. They are set aside by partition, so that no plan reads them all again.
 //!
-//! So are those that have yet to be encrypted, while members have different keys.
+//! So are those that have yet to be encrypted, while the leader has no key or members have different ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -87,9 +87,9 @@ impl<'s> Admitted<'s, '_> {
         {
             return true;
         }
-        if self.vault.keys_differ()
+        if self.vault.cannot_seal()
             && !timer.encrypted
-            && self.vault.sealing_of(state.queue(tenant, queue)).is_due()
+            && self.vault.sealing_of(state, tenant, queue).is_due()
         {
             return false;
         }
@@ -116,7 +116,7 @@ pub(super) fn admit<'s>(
     vault: &Vault,
     now: Micros,
 ) -> (Option<Vec<Due<'s>>>, bool) {
-    if cx.overlay.caps().is_empty() && !vault.keys_differ() {
+    if cx.overlay.caps().is_empty() && !vault.cannot_seal() {
         cx.timers.waiting = Waiting::default();
         return (None, false);
     }

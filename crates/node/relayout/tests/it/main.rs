@@ -145,7 +145,8 @@ fn many_logs_become_one_and_one_becomes_many() {
     let (history, now) = (node.history.clone(), node.now());
     drop(node);
     let report = run(&disk, &job(Shards::Count(1), None, setup.segment_bytes)).unwrap();
-    assert_eq!((report.logs, report.queues, report.messages), ((150, 1), 150, 450));
+    // The system log has the entry that raised the cluster version.
+    assert_eq!((report.logs, report.queues, report.messages), ((151, 1), 150, 450));
     let disk = switched(&disk);
     drop(node_on(&disk, &setup, &history, now));
     let report = run(&disk, &job(Shards::None, None, setup.segment_bytes)).unwrap();

@@ -125,7 +125,7 @@ async fn push_filler(service: &Service<impl Node>, keeper: Tenant, partition: &s
         payload: b"{}",
         ..NewMessage::default()
     };
-    let sealing = service.data.reader.vault().sealing(&service.data.state);
+    let sealing = service.sealing();
     let ids = |count| service.node.mint_ids(count);
     let prepared = prepare(keeper, Pushes::Items(&[item]), &ids, 0, sealing);
     let parts = prepared

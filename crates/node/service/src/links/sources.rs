@@ -128,7 +128,14 @@ async fn fetch(
 ) -> Result<Vec<StoredMessage>, CallError> {
     let (queue, partition) = (queue.to_owned(), partition.to_owned());
     let entries = vec![FetchEntry { queue, partition, offset, bytes_max }];
-    let request = FetchRequest { tenant, entries, bytes_max, wait: Duration::ZERO, bytes_min: 0 };
+    let request = FetchRequest {
+        tenant,
+        entries,
+        bytes_max,
+        wait: Duration::ZERO,
+        bytes_min: 0,
+        keeps_offsets: false,
+    };
     let mut fetch = Fetch::new(request);
     let read = log.read(move |data| fetch.pass(&data.views).map(|()| fetch.into_messages()));
     Ok(read.await?.pop().unwrap_or_default().messages)

@@ -188,7 +188,7 @@ impl Step<'_> {
         let now = self.views.clock.now();
         let mut reasons = Reasons::new(now);
         let report = |group: &Group| {
-            let mut report = group_report(backlogs, group, &[(offset, created)], now)?;
+            let mut report = group_report(self.views, backlogs, group, &[(offset, created)], now)?;
             if report.status == DeliveryStatus::Pending {
                 let first = backlogs.of_group(group, now)?.first.min(offset);
                 // An unordered job waits for none that runs or has failed.
@@ -228,7 +228,7 @@ impl Step<'_> {
                 let mut wait = JobWait::new(ahead, reason, last_poll);
                 // The grant that shows this job covers the other: they share partition and group.
                 wait.blocked_by = blocker.filter(is_shown).map(|offset| {
-                    let last_failure = attempts(at, group, offset).last_failure;
+                    let last_failure = attempts(self.views, at, group, offset).last_failure;
                     JobBlocker { offset, last_failure, ..JobBlocker::default() }
                 });
                 report.wait = Some(wait);

@@ -3,7 +3,8 @@
 //! - A1: both ends prove that they know the token, and neither sends it ([`queen_raft_net::proof`]). The dialer proves first, so a stranger
 //!   who connects gets nothing to test guesses against.
 //! - A2: a proof is valid for one connection, one direction and one pair of node IDs.
-//! - A3: no token is sent or accepted in clear. `HELLO` is only for clusters without a token.
+//! - A3: no token is sent or accepted in clear. `HELLO` is only for clusters without a token, and
+//!   for those that are getting one.
 //! - A4: a connection does not outlive the token that it proved by more than a grace period ([`queen_raft_net::tokens`]).
 
 use std::sync::Arc;
@@ -26,6 +27,8 @@ pub struct SecurityOptions {
     /// Whether [`crate::ClusterOptions::listen`] is a default, not the operator's choice. A default of loopback is then widened
     /// if the stored membership gives this node another address.
     pub is_listen_default: bool,
+    /// Whether to refuse a start if other machines could use the port without a token or mutual TLS.
+    pub requires_secret: bool,
     /// Connections from any other Raft group are refused.
     pub group: Group,
 }

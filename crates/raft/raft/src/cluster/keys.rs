@@ -17,6 +17,10 @@ pub(crate) struct Keys {
     peers: BTreeMap<u64, Option<String>>,
     /// Whether any member has reported since the start.
     has_report: bool,
+    /// The members that did not respond when they were last asked.
+    absent: BTreeSet<u64>,
+    /// Whether any other member has reported a key since the start.
+    has_seen_key: bool,
     differ: bool,
 }
 
@@ -24,6 +28,13 @@ impl Keys {
     fn record(&mut self, host: &dyn Host, node: u64, report: Option<&Report>) {
         self.has_report |= report.is_some();
         let fingerprint = report.and_then(|it| it.key_fingerprint.clone());
+        self.has_seen_key |= fingerprint.is_some();
+        if report.is_some() {
+            self.absent.remove(&node);
+        } else {
+            self.absent.insert(node);
+        }
+        host.set_others_may_have_key(self.others_may_have_key());
         if self.peers.get(&node) == Some(&fingerprint) {
             return;
         }
@@ -36,6 +47,10 @@ impl Keys {
         }
         self.peers.insert(node, fingerprint);
         self.compare(host);
+    }
+
+    fn others_may_have_key(&self) -> bool {
+        self.has_seen_key || !self.has_report || !self.absent.is_empty()
     }
 
     fn compare(&mut self, host: &dyn Host) {
@@ -65,10 +80,14 @@ impl Shared {
     }
 
     /// Forgets the keys of the nodes that have left.
-    pub(crate) fn retain_keys(&self, is_member: impl Fn(u64) -> bool) {
+    pub(crate) fn retain_keys(&self, is_member: impl Fn(u64) -> bool, has_others: bool) {
         if let Some(host) = self.reports.host.get() {
             let mut keys = self.reports.keys.lock();
             keys.peers.retain(|node, _| is_member(*node));
+            keys.absent.retain(|node| is_member(*node));
+            host.set_others_may_have_key(
+                keys.has_seen_key || has_others && keys.others_may_have_key(),
+            );
             keys.compare(&**host);
         }
     }

@@ -34,6 +34,9 @@ pub trait Host: Send + Sync {
     /// The fingerprint of the node's encryption key, if it has one.
     fn key_fingerprint(&self) -> Option<&str>;
 
+    /// Says whether another member has an encryption key, or is not known to lack one.
+    fn set_others_may_have_key(&self, may_have: bool);
+
     /// Receives whether two members have different keys, whenever that changes.
     fn set_keys_differ(&self, differ: bool);
 
@@ -203,7 +206,8 @@ impl Caller {
         let unwritten = reports.accepted.swap(0, Ordering::Relaxed).saturating_sub(grown);
         reports.collected.lock().unwritten = unwritten;
         self.set_limits();
-        self.store.retain_keys(|node| view.members.iter().any(|it| it.node == node));
+        let is_member = |node| view.members.iter().any(|it| it.node == node);
+        self.store.retain_keys(is_member, view.members.len() > 1);
         self.store.members()
     }
 

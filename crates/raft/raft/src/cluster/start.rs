@@ -159,6 +159,9 @@ pub enum ClusterError {
         /// The system's error.
         error: std::io::Error,
     },
+    /// The stored membership makes the port reachable, and nothing protects it.
+    #[error("{}", queen_cluster_types::OPEN_RAFT_PORT)]
+    OpenPort,
     /// A thread or a timer of the runtime.
     #[error("cannot start the cluster runtime: {0}")]
     Runtime(std::io::Error),
@@ -235,6 +238,7 @@ struct Opened<'a> {
     alone: Option<Alone>,
     now_ms: i64,
     is_listen_default: bool,
+    requires_secret: bool,
 }
 
 impl<'a> Opened<'a> {
@@ -328,6 +332,7 @@ impl<'a> Opened<'a> {
             alone,
             now_ms,
             is_listen_default: security.is_listen_default,
+            requires_secret: security.requires_secret,
         };
         Ok((opened, writer))
     }
@@ -349,6 +354,7 @@ impl<'a> Opened<'a> {
             alone,
             now_ms,
             is_listen_default,
+            requires_secret,
         } = self;
         if let Some(alone) = alone {
             alone.carry_out(&mut store, &files).await.map_err(ClusterError::Log)?;
@@ -383,6 +389,7 @@ impl<'a> Opened<'a> {
             errands,
             binder,
             is_listen_default,
+            requires_secret,
         };
         let stopped = shared.stopped.subscribe();
         running.begin(&core, stopped.clone()).await?;
@@ -436,6 +443,7 @@ struct Running<'a> {
     errands: Arc<dyn Errands>,
     binder: Binder,
     is_listen_default: bool,
+    requires_secret: bool,
 }
 
 impl Running<'_> {
@@ -461,10 +469,8 @@ impl Running<'_> {
         if let Some(address) = self.address() {
             let is_open =
                 self.caller.tokens.current().is_empty() && !self.caller.transport.requires_tls();
-            if is_open && !address.ip().is_loopback() {
-                tracing::warn!(
-                    "QUEEN_RAFT_TOKEN is not set: anyone who can reach the raft port can vote and write to the log"
-                );
+            if is_open && self.requires_secret && !address.ip().is_loopback() {
+                return Err(ClusterError::OpenPort);
             }
             let listening = self.caller.transport.listen(address).await;
             let listener = listening.map_err(|error| ClusterError::Listen { address, error })?;

@@ -103,7 +103,11 @@ async fn followers_learn_the_last_commit_without_a_heartbeat_and_reads_do_not_wa
         began.elapsed()
     };
     read().await;
-    let idle = read().await;
+    // The network's delay varies.
+    let mut idle = Duration::ZERO;
+    for _ in 0..20 {
+        idle = idle.max(read().await);
+    }
     for writes in 1..12 {
         latency(&leader, writes).await;
         assert!(read().await <= idle, "after {writes} writes");

@@ -5,11 +5,11 @@ use queen_api::{
     Api, FramedGroup, NewMessage, Pushes, Rollback, RollbackReason, Transaction, TransactionAnswer,
 };
 use queen_history::queues::QueueCount;
+use queen_http_core::ack_status;
 use queen_http_core::call::Call;
 use queen_http_core::error::{self, ApiError, Handled};
 use queen_http_core::kafka::HiddenPartition;
 use queen_http_core::options::KvLimits;
-use queen_http_core::{ack_status, encryption};
 use queen_http_state::{kv, timers};
 use queen_record::frame::FrameReader;
 
@@ -79,8 +79,6 @@ pub(super) async fn transaction<A: Api>(
         items.extend(groups.iter().flat_map(|group| unframed(group, call.sub)));
         Pushes::Items(&items)
     };
-    encryption::check_pushes(call, pushes);
-    encryption::check_timers(call, &timers);
     let hidden = HiddenPartition::of(call, pushes, &timers);
     let mut request = Transaction::new(call.tenant, pushes, call.request);
     (request.acks, request.positions, request.kv, request.timers) = (acks, positions, kv, timers);

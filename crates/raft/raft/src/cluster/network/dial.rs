@@ -12,6 +12,7 @@ use tokio::sync::{Semaphore, oneshot};
 use super::connection::{Connection, Remote};
 use super::handshake::{Greeted, Handshake};
 use super::{CallFailed, Caller};
+use crate::cluster::auth::Token;
 use crate::cluster::identity::{NotWelcome, Welcome};
 use crate::cluster::runtime::{blocking, spawn};
 
@@ -96,9 +97,17 @@ impl Caller {
     }
 
     async fn greet(&self, target: u64, address: String) -> Result<Connection, CallFailed> {
-        let token = self.tokens.current();
+        let mut token = self.tokens.current();
         let handshake = Handshake { caller: self, target, address: &address, token: &token };
-        let Greeted { link, meter, greeting, welcome } = handshake.run().await?;
+        let mut greeted = handshake.run().await;
+        if matches!(greeted, Err(CallFailed::Refused { .. }))
+            && let Some(none) = self.tokens.find(Token::is_empty).filter(|_| !token.is_empty())
+        {
+            token = none;
+            let handshake = Handshake { caller: self, target, address: &address, token: &token };
+            greeted = handshake.run().await;
+        }
+        let Greeted { link, meter, greeting, welcome } = greeted?;
         if let Welcome::Known { catalogue, now, .. } = welcome
             && catalogue < FLOOR_VERSION
         {

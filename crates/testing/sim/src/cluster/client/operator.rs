@@ -192,7 +192,15 @@ impl Client {
             let (queue, partition) = (queue.to_owned(), partition.to_owned());
             let entries = vec![FetchEntry { queue, partition, offset, bytes_max }];
             let wait = Duration::ZERO;
-            api.fetch(FetchRequest { tenant, entries, bytes_max, wait, bytes_min: 0 }).await
+            api.fetch(FetchRequest {
+                tenant,
+                entries,
+                bytes_max,
+                wait,
+                bytes_min: 0,
+                keeps_offsets: false,
+            })
+            .await
         };
         self.read("a fetch", fetch).await?.pop()
     }

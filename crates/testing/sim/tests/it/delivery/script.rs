@@ -33,7 +33,8 @@ pub(super) const OPTIONS: &[(&str, &[&str])] = &[
     ("timeline", &["true", "false"]),
     ("declaredGroupsOnly", &["false", "false", "true"]),
     ("retentionSinkHold", &["", "sink"]),
-    ("encryptionEnabled", &["true", "false"]),
+    // `end` stands for the request that ends encryption.
+    ("encryptionEnabled", &["true", "true", "false", "end"]),
 ];
 
 /// The other options, each with the reason why scripts leave it alone.
@@ -189,6 +190,8 @@ pub(super) enum Step {
     Release(Target),
     ReleasePartition(Target),
     ClaimQuiet(Target),
+    /// A fetch marks the partition, which changes no delivery.
+    ReadByOffset(usize),
     /// Tenths of a second.
     Advance(u64),
     /// A group, and one of [`SCOPES`].
@@ -571,7 +574,10 @@ impl Dice {
             7 => Step::Extend(self.target()),
             8 if self.chance(2) => Step::ReleasePartition(self.target()),
             8 => Step::Release(self.target()),
-            9 => Step::ClaimQuiet(self.target()),
+            9 => match self.target() {
+                Target { is_busy: false, partition, .. } => Step::ReadByOffset(partition),
+                target => Step::ClaimQuiet(target),
+            },
             10 | 11 if self.chance(2) => Step::Resume(number),
             10 | 11 => {
                 let (group, scope) = (self.target().group, self.scope());

@@ -178,6 +178,7 @@ impl World {
             Step::Release(target) => self.release(self.choose(target), false),
             Step::ReleasePartition(target) => self.release(self.choose(target), true),
             Step::ClaimQuiet(target) => self.claim_quiet((target.group, target.partition)),
+            Step::ReadByOffset(partition) => self.read_by_offset(partition),
             Step::Advance(_) | Step::OnFullDisk(_) => Ok(()),
             Step::Pause(group, scope) => self.pause((group, scope), true),
             Step::Retry(target, scope) => self.retry(self.choose(target).0, scope),
@@ -279,7 +280,17 @@ impl World {
 
     fn configure(&mut self, options: &[(&str, &str)]) -> Result<(), String> {
         let mut changes = OptionChanges::default().namespace("ns".into()).retry_jitter(0);
-        for (name, text) in options {
+        let encryption = options.iter().find(|it| it.0 == "encryptionEnabled").map(|it| it.1);
+        let is_refused = encryption == Some("true") && !self.node.has_key();
+        if is_refused {
+            let change = changes.clone().encryption_enabled(true);
+            let change = QueueChange::new(self.tenant, QUEUE.into(), change);
+            let result = self.node.try_ask(|reply| Command::ConfigureQueue(change, reply))?;
+            check!(result.is_err(), "encryption was turned on without a key");
+        }
+        let is_left_out = is_refused || encryption == Some("end");
+        for (name, text) in options.iter().filter(|it| !is_left_out || it.0 != "encryptionEnabled")
+        {
             let value = match (text.parse::<i64>(), text.parse::<bool>()) {
                 (Ok(number), _) => OptionValue::Number(number),
                 (_, Ok(value)) => OptionValue::Boolean(value),
@@ -289,9 +300,28 @@ impl World {
         }
         let change = QueueChange::new(self.tenant, QUEUE.into(), changes);
         self.node.ask(|reply| Command::ConfigureQueue(change, reply))?;
+        if encryption == Some("end") {
+            let end =
+                QueueChange::new(self.tenant, QUEUE.into(), OptionChanges::end_of_encryption());
+            self.node.ask(|reply| Command::ConfigureQueue(end, reply))?;
+        }
         let state = self.node.state();
         let queue = state.queue(self.tenant, QUEUE).unwrap();
+        let expected = match encryption {
+            Some("end") => Some(false),
+            Some("true") => Some(!is_refused),
+            _ => self.model.options.encryption_enabled.then_some(true),
+        };
+        let is_encrypted = queue.options.encryption_enabled;
+        check!(expected.is_none_or(|it| it == is_encrypted), "encryption is {is_encrypted}");
         self.model.options = queue.options.clone();
+        Ok(())
+    }
+
+    fn read_by_offset(&mut self, partition: usize) -> Result<(), String> {
+        let Some(id) = self.id_of(partition) else { return Ok(()) };
+        self.node.ask(|reply| Command::MarkReadByOffset(vec![id], reply))?;
+        check!(self.node.state().is_read_by_offset(id), "partition {partition} is not marked");
         Ok(())
     }
 

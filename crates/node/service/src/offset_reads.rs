@@ -1,0 +1,41 @@
+//! Records that partitions are read by offset, which keeps them from being removed as idle.
+
+use std::time::Duration;
+
+use queen_api::{CallError, CallErrorKind, Place};
+use queen_cycle::Command;
+use queen_model::{Feature, Link};
+use queen_record::ids::PartitionId;
+
+use crate::{Node, Service};
+
+/// The fetch waits for the record, once for each partition.
+const DEADLINE: Duration = Duration::from_secs(2);
+
+impl<N: Node> Service<N> {
+    /// A failure does not fail the fetch: the reader's next one tries again.
+    pub async fn mark_read_by_offset(&self, ids: Vec<PartitionId>) {
+        let (is_standby, features) = {
+            let state = self.data.state.read();
+            (state.link().is_some_and(Link::refuses_writes), state.features())
+        };
+        let marked = if is_standby {
+            Ok(())
+        } else if self.node.leader() == Place::Here {
+            self.plan_read_by_offset(ids).await
+        } else if features.has(Feature::OffsetReads) {
+            self.relay_read_by_offset(&ids, DEADLINE).await
+        } else {
+            Ok(())
+        };
+        if let Err(error) = marked
+            && error.kind() != CallErrorKind::Standby
+        {
+            tracing::warn!("cannot record yet that a partition is read by offset: {error}");
+        }
+    }
+
+    pub(crate) async fn plan_read_by_offset(&self, ids: Vec<PartitionId>) -> Result<(), CallError> {
+        self.call(DEADLINE, |reply| Command::MarkReadByOffset(ids, reply)).await
+    }
+}
