@@ -3,14 +3,16 @@
 //! Every message has its transactionId before the first attempt, so a batch that is sent again stores nothing twice.
 
 mod field;
+mod ids;
 mod interrupt;
 mod spellings;
 mod tally;
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{self, IsTerminal, Read};
+use std::io::{self, IsTerminal, Seek, SeekFrom};
 use std::num::NonZeroU32;
+use std::os::fd::AsFd;
 use std::path::PathBuf;
 
 use clap::ValueEnum;
@@ -25,6 +27,7 @@ use crate::input::{Batches, CsvArgs, Format, InputError, Row};
 use crate::node::{Call, CallError, Connection, Node, Parts, Reply};
 use crate::output::print_line;
 use crate::{counted, names, note, payload, queue};
+use ids::Ids;
 use interrupt::Ledger;
 use spellings::Spellings;
 use tally::{Answer, Tally};
@@ -42,6 +45,8 @@ const BATCH: usize = 100;
   queen push orders --partition-field customer --id-field orderId < orders.jsonl
   queen push orders --format csv --number-columns total --file orders.csv
   tail -F app.log | queen push logs --text
+
+A regular file is checked whole before its first message is pushed.
 
 The first push creates the queue and the partition. With --id or --id-field, repeated pushes store a message only once
 within the queue's dedupWindowSeconds (one hour by default). Messages are sent in batches of up to 100. If the node is
@@ -124,11 +129,11 @@ pub(super) fn run(args: &Args) -> Result<(), Failure> {
     let headers = &args.headers.by_name()?;
     let node = Node::new(&args.connection)?;
     let ledger = Ledger::start()?;
-    let mut push =
-        Push { node: &node, args, headers, ledger: &ledger, spellings: Spellings::default() };
+    let (spellings, ids) = Default::default();
+    let mut push = Push { node: &node, args, headers, ledger: &ledger, spellings, ids };
     let pushed = match &args.payload {
         Some(payload) => push.one(payload),
-        None => push.all(open(args)?),
+        None => push.all(&open(args)?),
     };
     let tally = ledger.finish();
     // A bad argument has sent nothing and has nothing to count.
@@ -147,16 +152,15 @@ pub(super) fn run(args: &Args) -> Result<(), Failure> {
     }
 }
 
-fn open(args: &Args) -> Result<Box<dyn Read>, Failure> {
+fn open(args: &Args) -> Result<File, Failure> {
     if let Some(path) = &args.file {
-        let file = File::open(path)
-            .map_err(|error| Failure::said(format!("cannot open {}: {error}", path.display())))?;
-        return Ok(Box::new(file));
+        return File::open(path)
+            .map_err(|error| Failure::said(format!("cannot open {}: {error}", path.display())));
     }
     if io::stdin().is_terminal() {
         note("reading messages from the terminal, one per line; Ctrl-D ends");
     }
-    Ok(Box::new(io::stdin().lock()))
+    Ok(io::stdin().as_fd().try_clone_to_owned().map_err(InputError::Io)?.into())
 }
 
 /// A message in a request.
@@ -187,6 +191,7 @@ struct Push<'a> {
     headers: &'a BTreeMap<&'a str, &'a str>,
     ledger: &'a Ledger,
     spellings: Spellings,
+    ids: Ids,
 }
 
 impl<'a> Push<'a> {
@@ -196,14 +201,20 @@ impl<'a> Push<'a> {
         self.send(&[item.map_err(|problem| Failure::said(format!("the payload {problem}")))?])
     }
 
-    fn all(&mut self, input: impl Read) -> Result<(), Failure> {
+    fn all(&mut self, mut input: &File) -> Result<(), Failure> {
         let format = match self.args.format {
             None if self.args.text => Format::Text,
             None => Format::Auto,
             Some(InputFormat::Json) => Format::Json,
             Some(InputFormat::Array) => Format::Array,
-            Some(InputFormat::Csv) => Format::Csv(&self.args.csv, note),
+            Some(InputFormat::Csv) => Format::Csv(&self.args.csv),
         };
+        if input.metadata().map_err(InputError::Io)?.is_file() {
+            let start = input.stream_position().map_err(InputError::Io)?;
+            let refused = |error| Failure::said(format!("{error} (nothing was pushed)"));
+            self.check(input, format).map_err(refused)?;
+            input.seek(SeekFrom::Start(start)).map_err(InputError::Io)?;
+        }
         let mut batches = Batches::open(input, format)?;
         let (mut count, mut is_array) = (0, false);
         while let Some(rows) = batches.next(BATCH).map_err(stopped)? {
@@ -219,6 +230,17 @@ impl<'a> Push<'a> {
         Ok(())
     }
 
+    /// Reads a file to its end, so that a repaired one can be pushed again from its start.
+    fn check(&mut self, input: &File, format: Format<'_>) -> Result<(), InputError> {
+        let mut batches = Batches::open(input, format)?;
+        while let Some(rows) = batches.next(BATCH)? {
+            for Row { line, payload } in rows {
+                self.item(payload, Some(line)).map_err(|problem| InputError::at(line, problem))?;
+            }
+        }
+        Ok(())
+    }
+
     /// Sends the rows up to the first invalid one.
     fn batch(&mut self, rows: Vec<Row>) -> Result<(), Failure> {
         let mut items = Vec::with_capacity(rows.len());
@@ -227,6 +249,10 @@ impl<'a> Push<'a> {
             items.push(item.map_err(|problem| InputError::at(line, problem))?);
             Ok(())
         });
+        for item in items.iter().filter(|_| self.args.partition_field.is_some()) {
+            let name = item.partition.as_deref().unwrap_or_default();
+            self.spellings.check(name, item.line.unwrap_or(1)).iter().for_each(|it| note(it));
+        }
         if !items.is_empty() {
             self.send(&items)?;
         }
@@ -250,12 +276,11 @@ impl<'a> Push<'a> {
             queen_client::spread_partition(&transaction_id, key, self.args.partitions)
         });
         let partition = spread.or(partition);
-        if let (Some(_), Some(name)) = (partition_field, &partition)
-            && let Some(warning) = self.spellings.check(name, line.unwrap_or(1))
-        {
-            note(&warning);
+        let item = Item { queue, partition, transaction_id, payload, headers: self.headers, line };
+        if id_field.is_some() {
+            self.ids.check(&item)?;
         }
-        Ok(Item { queue, partition, transaction_id, payload, headers: self.headers, line })
+        Ok(item)
     }
 
     fn send(&self, items: &[Item<'_>]) -> Result<(), Failure> {

@@ -36,6 +36,9 @@ pub struct CsvArgs {
     /// Remove white space around column names and fields.
     #[arg(long)]
     trim: bool,
+    /// Push a row that looks like the totals of the rows above it, instead of refusing it.
+    #[arg(long)]
+    accept_totals: bool,
 }
 
 fn delimiter(text: &str) -> Result<u8, &'static str> {
@@ -158,23 +161,13 @@ pub(super) struct Rows<'a> {
     header: Option<Header>,
     unfinished: Option<Record>,
     totals: Totals,
-    warn: fn(&str),
 }
 
 impl<'a> Rows<'a> {
-    pub(super) fn new(lines: Lines<'a>, args: &'a CsvArgs, warn: fn(&str)) -> Self {
+    pub(super) fn new(lines: Lines<'a>, args: &'a CsvArgs) -> Self {
         let delimiter = args.delimiter;
         let totals = Totals::default();
-        Self {
-            lines,
-            args,
-            delimiter,
-            splitter: None,
-            header: None,
-            unfinished: None,
-            totals,
-            warn,
-        }
+        Self { lines, args, delimiter, splitter: None, header: None, unfinished: None, totals }
     }
 
     /// Whether the line precedes the header and is not a record.
@@ -256,8 +249,8 @@ impl<'a> Rows<'a> {
             }
         };
         let payload = header.object(&fields).map_err(invalid)?;
-        if let Some(warning) = self.totals.check(&fields, record.line) {
-            (self.warn)(&warning);
+        if !self.args.accept_totals {
+            self.totals.check(&fields).map_err(invalid)?;
         }
         Ok(Step::Row(Row { line: record.line, payload }))
     }
@@ -410,7 +403,7 @@ mod tests {
     use crate::tests::{assert_fails, read};
 
     fn as_csv(args: &CsvArgs) -> crate::Format<'_> {
-        crate::Format::Csv(args, |_| ())
+        crate::Format::Csv(args)
     }
 
     #[test]
@@ -481,6 +474,7 @@ mod tests {
             columns: vec!["a".into(), " n".into()],
             number_columns: vec!["n".into()],
             trim: true,
+            accept_totals: true,
         };
         let rows = read("Report\nx,y; 1.50\nz;\nz;00123\n", as_csv(&args));
         assert_eq!(rows[..2], [r#"2:{"a":"x,y","n":1.50}"#, r#"3:{"a":"z","n":null}"#]);

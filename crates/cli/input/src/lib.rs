@@ -49,8 +49,8 @@ pub enum Format<'a> {
     Json,
     /// One message for each element of a JSON array.
     Array,
-    /// One JSON object for each row. The function receives warnings.
-    Csv(&'a CsvArgs, fn(&str)),
+    /// One JSON object for each row.
+    Csv(&'a CsvArgs),
     /// One JSON string for each line.
     Text,
 }
@@ -145,9 +145,7 @@ impl<'a> Batches<'a> {
             Format::Auto => Box::new(json::Documents::new(Lines::new(input), false)),
             Format::Json => Box::new(json::Documents::new(Lines::new(input), true)),
             Format::Array => Box::new(array::Elements::new(input)),
-            Format::Csv(args, warn) => {
-                Box::new(csv::Rows::new(Lines::new(input).ending_at_cr(), args, warn))
-            }
+            Format::Csv(args) => Box::new(csv::Rows::new(Lines::new(input).ending_at_cr(), args)),
             Format::Text => Box::new(Text(Lines::new(input))),
         };
         Ok(Self { parser, deferred: None })

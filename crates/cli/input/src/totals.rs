@@ -1,6 +1,6 @@
 //! Recognizes a row of totals in CSV, by its label or because it holds the sum of the rows above it.
 //!
-//! This is a guess, so the result is a warning and the row is still a message. Memory grows only with the columns.
+//! This is a guess, so a flag turns it off. Memory grows only with the columns.
 
 use csv::StringRecord;
 
@@ -9,7 +9,6 @@ const LABELS: &str = "total totals subtotal sub-total sum summe gesamt gesamtsum
                       somme sous-total suma soma summa razem итого всего 合計 合计 总计";
 /// Words that can accompany a label, as in "Grand Total".
 const QUALIFIERS: [&str; 5] = ["grand", "sub", "general", "général", "geral"];
-const WARNINGS_MAX: u32 = 10;
 const SHOWN_CHARS_MAX: usize = 40;
 /// Sums are usually rounded to cents.
 const TOLERANCE: f64 = 0.005;
@@ -49,28 +48,20 @@ impl Column {
 #[derive(Debug, Default)]
 pub(super) struct Totals {
     columns: Vec<Column>,
-    warnings: u32,
 }
 
 impl Totals {
-    /// Returns a warning if this row looks like totals. Other rows are added to the sums.
-    pub(super) fn check(&mut self, fields: &StringRecord, line: u64) -> Option<String> {
-        if self.warnings > WARNINGS_MAX {
-            return None;
-        }
+    /// Refuses a row that looks like totals. Other rows are added to the sums.
+    pub(super) fn check(&mut self, fields: &StringRecord) -> Result<(), String> {
         self.columns.resize(self.columns.len().max(fields.len()), Column::default());
-        let Some(evidence) = self.evidence(fields) else {
-            self.columns.iter_mut().zip(fields).for_each(|(column, field)| column.add(field));
-            return None;
-        };
-        self.warnings += 1;
-        Some(match self.warnings {
-            ..=WARNINGS_MAX => format!(
-                "warning: line {line} looks like a row of totals ({evidence}), but is a message like any other row: \
-                 remove it from the file if it is not data"
-            ),
-            _ => format!("warning: line {line}: further warnings about totals are not shown"),
-        })
+        if let Some(evidence) = self.evidence(fields) {
+            return Err(format!(
+                "looks like a row of totals ({evidence}): remove it, or use --accept-totals if it \
+                 is a message"
+            ));
+        }
+        self.columns.iter_mut().zip(fields).for_each(|(column, field)| column.add(field));
+        Ok(())
     }
 
     fn evidence(&self, fields: &StringRecord) -> Option<String> {
