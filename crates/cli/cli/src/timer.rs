@@ -41,7 +41,7 @@ pub struct Args {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Schedule a message, once or repeatedly. This replaces a pending timer with the same key.
+    /// Schedule a message, once or repeatedly. This replaces a pending timer with the same key. It asks before it ends a schedule.
     Set(Set),
     /// Show a pending timer with its payload.
     Get {
@@ -101,6 +101,8 @@ struct Set {
     text: bool,
     #[command(flatten)]
     headers: crate::headers::HeaderArgs,
+    #[command(flatten)]
+    confirmation: Confirmation,
 }
 
 #[derive(Clone, Debug)]
@@ -213,6 +215,9 @@ fn set(node: &Node, args: &Set) -> Result<(), Failure> {
     {
         note(&format!("warning: queue {queue} does not exist yet: {advice}"));
     }
+    if args.due.is_some() && !args.confirmation.yes {
+        confirm_end_of_schedule(node, args)?;
+    }
     let call = match &args.due {
         None => request(&[("cron", json!(args.cron)), ("timezone", json!(args.timezone))]),
         Some(Due::Delay { ms }) => request(&[("delayMs", json!(ms))]),
@@ -222,6 +227,22 @@ fn set(node: &Node, args: &Set) -> Result<(), Failure> {
     let Response { results: [outcome] } = reply.map_err(CallError::into_write_failure)?.read()?;
     let due = outcome.deliver_at.map(|time| format!(" for {time}")).unwrap_or_default();
     print_line(&format!("{} timer {key}{due}", outcome.status))
+}
+
+/// Asks if the key names a recurring timer. A token that cannot read timers is not asked.
+fn confirm_end_of_schedule(node: &Node, args: &Set) -> Result<(), Failure> {
+    #[derive(Deserialize)]
+    struct Response {
+        cron: Option<String>,
+    }
+    let Name { queue, key } = &args.timer;
+    let call = Call::get(&["api", "v1", "timers", queue, key]);
+    let Some(reply) = names::if_permitted(node.call(&call))? else { return Ok(()) };
+    reply.read::<Response>()?.cron.map_or(Ok(()), |cron| {
+        args.confirmation.ask(&format!(
+            "timer {key} of queue {queue} recurs at {cron:?}, and would fire only once more"
+        ))
+    })
 }
 
 fn not_pending(node: &Node, Name { queue, key }: &Name) -> Failure {

@@ -176,7 +176,7 @@ fn a_timer_takes_a_schedule_or_an_exact_time() {
     assert!(fresh.cli("timer list q").printed().contains("0 9 1 1 * (Asia/Tokyo)"));
     let timer = fresh.cli("timer get q k --json").json();
     assert!(timer["txn"].as_str().unwrap().ends_with("-01-01T00:00:00Z"), "{timer}");
-    let too_far = fresh.cli("timer set q k 1 --at 2199-01-01T00:00:00Z");
+    let too_far = fresh.cli("timer set q far 1 --at 2199-01-01T00:00:00Z");
     assert!(too_far.failed().contains("QUEEN_TIMERS_MAX_HORIZON_S"));
     assert!(fresh.cli("timer set q k 1 --cron @never").failed().contains("invalid cron"));
     for flags in ["", " --in 1h --cron @daily", " --in 1h --timezone UTC"] {
@@ -205,4 +205,14 @@ fn a_mistake_that_would_select_nothing_or_everything_is_reported() {
     }
     assert!(fresh.cli("groups --activity").printed().contains(" New "));
     assert!(fresh.cli("groups").printed().contains(" Dead "));
+}
+
+#[test]
+fn a_one_time_timer_asks_before_it_ends_a_schedule() {
+    let fresh = Fresh::new(&[]);
+    fresh.cli("timer set q nightly 1 --cron @daily").printed();
+    assert!(fresh.cli("timer set q nightly 1 --in 1h").failed().contains("--yes"));
+    assert_eq!(fresh.cli("timer get q nightly --json").json()["cron"], "@daily");
+    fresh.cli("timer set q nightly 1 --in 1h --yes").printed();
+    fresh.cli("timer set q nightly 2 --in 2h").printed();
 }
