@@ -87,7 +87,7 @@ impl Listing {
         queue: &str,
         groups: &BTreeMap<String, Group>,
     ) -> Result<Vec<Change>, String> {
-        let rename = self.rename_caution(queue, groups);
+        let rename = self.rename_risk(queue, groups);
         let mut groups = Vec::from_iter(groups);
         // Retention may remove the messages before a new group's start, so early starts go first.
         groups.sort_by_key(|(_, group)| {
@@ -99,7 +99,7 @@ impl Listing {
             let stored = self.get(queue, name);
             let Some(mut change) = group.plan(queue, name, stored)? else { continue };
             if stored.is_none() && group.start.as_deref().is_some_and(|start| start != "new") {
-                change.cautions.extend(rename.clone());
+                change.risks.extend(rename.clone());
             }
             changes.push(change);
         }
@@ -107,7 +107,7 @@ impl Listing {
     }
 
     /// A new group may be another name for one that has been at work, and that the file lacks.
-    fn rename_caution(&self, queue: &str, groups: &BTreeMap<String, Group>) -> Option<String> {
+    fn rename_risk(&self, queue: &str, groups: &BTreeMap<String, Group>) -> Option<String> {
         let is_replaced = |stored: &&Stored| {
             let is_unused = stored.state.as_deref() == Some("Dead");
             !groups.contains_key(&stored.name) && stored.start().is_some() && !is_unused

@@ -124,14 +124,16 @@ fn a_filter_is_lifted_without_a_loss_and_a_deletion_says_what_it_releases() {
 }
 
 #[test]
-fn a_renamed_group_asks_a_terminal_and_warns_a_script() {
+fn a_renamed_group_needs_a_confirmation() {
     let rig = Fresh::new(&[]);
     let file = |group| format!("queues.q.groups.{group}.start = 'all'\n");
     rig.apply(&[], &file("old")).printed();
     rig.push("q", "p", &["1"]);
     assert_eq!(rig.received("q", "old"), 1);
     rig.apply(&[], &[file("old"), file("added")].concat()).printed();
-    rig.apply(&[], &file("scripted")).warned("if it replaces old,");
+    let refused = rig.apply(&[], &file("scripted"));
+    assert!(refused.failed().contains("--yes") && refused.out.contains("if it replaces old,"));
+    assert!(!rig.state().contains("scripted"));
     for (line, exists) in [("n", false), ("y", true)] {
         rig.apply_and_answer(&file("asked"), line);
         assert_eq!(rig.state().contains("asked"), exists);
