@@ -90,16 +90,6 @@ pub(crate) struct Detail {
     warnings: Vec<String>,
 }
 
-impl Detail {
-    /// Whether a pop starts a new group at the node's default position. The recommended preset
-    /// starts it at the oldest message, and `declaredGroupsOnly` refuses it.
-    pub(crate) fn uses_default_start(&self) -> bool {
-        let options = &self.config.options;
-        options.get("preset").is_none_or(|preset| preset != "recommended")
-            && options.get("declaredGroupsOnly") != Some(&Value::Bool(true))
-    }
-}
-
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Totals {

@@ -48,12 +48,12 @@ impl Source<'_> {
     pub(crate) fn check(&self, node: &Node, deadline: Instant) -> Result<(), Failure> {
         let probe = names::probe(self.queue)?;
         let found = retry::patiently_until(deadline, || names::if_permitted(node.call(&probe)))?;
-        self.warn(node, found.as_ref()).map(drop)
+        self.warn(node, found.as_ref())
     }
 
     /// Warns about a missing queue, a misspelt group and a `--from` without effect. `probe` is the response to
-    /// [`names::probe`]. Returns whether the group is known to be new on an existing queue.
-    pub(crate) fn warn(&self, node: &Node, probe: Option<&Reply>) -> Result<bool, Failure> {
+    /// [`names::probe`].
+    pub(crate) fn warn(&self, node: &Node, probe: Option<&Reply>) -> Result<(), Failure> {
         let queue = self.queue;
         if probe.map(names::is_found).transpose()? == Some(false) {
             let state = match self.partition.or(self.filter) {
@@ -62,15 +62,15 @@ impl Source<'_> {
             };
             let advice = names::suggest_queue(node, queue).map(|text| format!(": {text}"));
             note(&format!("warning: queue {queue} {state}{}", advice.unwrap_or_default()));
-            return Ok(false);
+            return Ok(());
         }
-        let Some(group) = self.group else { return Ok(false) };
+        let Some(group) = self.group else { return Ok(()) };
         // A node under memory pressure refuses listings, and consuming is what relieves it. Any cause that also prevents
         // consuming is reported by the pop.
         let reply = node.call(&names::subscriptions_call().within(LISTING_TIMEOUT));
         let Some(mut rows) = reply.ok().and_then(|reply| reply.read::<Vec<Subscription>>().ok())
         else {
-            return Ok(false);
+            return Ok(());
         };
         rows.retain(|row| row.queue_name == queue);
         let row = rows.iter().find(|row| row.name == group);
@@ -87,6 +87,6 @@ impl Source<'_> {
                 }
             }
         }
-        Ok(row.is_none())
+        Ok(())
     }
 }

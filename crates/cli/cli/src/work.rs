@@ -14,7 +14,7 @@ use crate::failure::Failure;
 use crate::node::{Connection, Node};
 use crate::subscription::Source;
 use crate::time::{self, Position};
-use crate::{names, note, queue};
+use crate::{names, note};
 
 /// The time for a response is the lease's length, within these limits.
 const TIMEOUT_MIN: Duration = Duration::from_secs(10);
@@ -26,7 +26,7 @@ const THREADS_MAX: usize = 1100;
 /// The arguments of `queen work`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = r#"Examples:
-  queen work orders --group billing --from start --stop-timeout 25s --capture-stderr -- ./charge.py
+  queen work orders --group billing --stop-timeout 25s --capture-stderr -- ./charge.py
   queen work orders --group mail --concurrency 8 -- sh -c 'jq -r .email | ./send-receipt'
   queen work orders --group shop --post https://shop.example.com/hooks --secret-file hook.secret
 
@@ -54,7 +54,7 @@ pub struct Args {
     /// Consume only this partition.
     #[arg(long, value_parser = NonEmptyStringValueParser::new())]
     partition: Option<String>,
-    /// Start position for a new consumer group: start, end, a time, or an age such as 10m.
+    /// Start position for a new consumer group: start, end, a time, or an age such as 10m. The default is start.
     #[arg(long, value_name = "start|end|TIME")]
     from: Option<Position>,
     /// Receive only matching messages, for example "data.amount > 100". A new group keeps this filter.
@@ -121,8 +121,7 @@ impl Args {
             .strict_stop()
             .spare_leases(false)
             .start(match &self.from {
-                None => Start::BrokerDefault,
-                Some(Position::Start) => Start::Oldest,
+                None | Some(Position::Start) => Start::Oldest,
                 Some(Position::End) => Start::End,
                 Some(Position::Time(time)) => Start::Time(time.to_string()),
             })
@@ -200,28 +199,17 @@ fn summary(control: &Control) -> String {
 /// Fails for a wrong address, certificate or token, and warns about names and flags. A node that is only unavailable is
 /// not checked further, because the worker waits for it.
 fn check(args: &Args, node: &Node) -> Result<(), Failure> {
-    let Args { queue, group, .. } = args;
     let is_ordered = |name: &str| queen_model::spread_prefix(name).is_none();
     if args.partition.as_deref().is_some_and(is_ordered) && args.concurrency > 1 {
         note(
             "warning: --concurrency has no effect with --partition, because a partition is processed in order",
         );
     }
-    let probe = match names::if_permitted(node.call(&names::probe(queue)?)) {
+    let probe = match names::if_permitted(node.call(&names::probe(&args.queue)?)) {
         Err(error) if error.is_passing || error.status.is_some_and(|status| status >= 500) => {
             return Ok(());
         }
         probe => probe?,
     };
-    if args.source().warn(node, probe.as_ref())?
-        && args.from.is_none()
-        && !names::is_limited(node)
-        && queue::detail(node, queue).is_ok_and(|detail| detail.uses_default_start())
-    {
-        note(&format!(
-            "group {group} is new and starts at the node's default position, normally the end of the queue: \
-             to process older messages, run `queen group seek`"
-        ));
-    }
-    Ok(())
+    args.source().warn(node, probe.as_ref())
 }

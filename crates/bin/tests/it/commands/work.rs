@@ -192,3 +192,10 @@ fn a_drain_waits_for_the_message_in_a_lost_response() {
     assert!(next_ack(&relay).starts_with(ACK_AND_POP));
     assert!(next_ack(&relay).starts_with(ACK));
 }
+
+#[test]
+fn a_new_group_starts_at_the_oldest_message() {
+    let fresh = Fresh::new(&[]);
+    fresh.push("waiting", "p", &["1", "2"]);
+    fresh.cli("work waiting --group new --drain -- true").warned("completed 2,");
+}
