@@ -35,7 +35,7 @@ pub struct Args {
     /// Queue name.
     #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
     queue: String,
-    /// Consumer group; defaults to the queue's default group.
+    /// Consumer group. It is required if the queue has named groups, and nobody pops without one yet.
     #[arg(long, value_parser = clap::builder::NonEmptyStringValueParser::new())]
     group: Option<String>,
     /// Pop only from this partition.

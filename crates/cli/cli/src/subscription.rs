@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 use queen_client::{CONSUMER_HEADER, consumer_name};
 
 use crate::failure::Failure;
-use crate::names::{self, Subscription};
+use crate::names::{self, DEFAULT_GROUP, Subscription};
 use crate::node::{Call, Node, Reply};
 use crate::time::Position;
 use crate::{note, retry};
 
-/// How long a consumer waits for the list of groups, which it needs only for warnings.
+/// How long a consumer waits for the list of groups, which it needs only for checks.
 const LISTING_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The messages that a command consumes.
@@ -51,8 +51,8 @@ impl Source<'_> {
         self.warn(node, found.as_ref())
     }
 
-    /// Warns about a missing queue, a misspelt group and a `--from` without effect. `probe` is the response to
-    /// [`names::probe`].
+    /// Warns about a missing queue, a misspelt group and a `--from` without effect. It fails as
+    /// [`check_no_workers`] does. `probe` is the response to [`names::probe`].
     pub(crate) fn warn(&self, node: &Node, probe: Option<&Reply>) -> Result<(), Failure> {
         let queue = self.queue;
         if probe.map(names::is_found).transpose()? == Some(false) {
@@ -64,7 +64,6 @@ impl Source<'_> {
             note(&format!("warning: queue {queue} {state}{}", advice.unwrap_or_default()));
             return Ok(());
         }
-        let Some(group) = self.group else { return Ok(()) };
         // A node under memory pressure refuses listings, and consuming is what relieves it. Any cause that also prevents
         // consuming is reported by the pop.
         let reply = node.call(&names::subscriptions_call().within(LISTING_TIMEOUT));
@@ -73,6 +72,7 @@ impl Source<'_> {
             return Ok(());
         };
         rows.retain(|row| row.queue_name == queue);
+        let Some(group) = self.group else { return check_no_workers(queue, &rows) };
         let row = rows.iter().find(|row| row.name == group);
         match row {
             Some(row) if self.from.is_some() && row.mode.is_some() => note(&format!(
@@ -88,5 +88,20 @@ impl Source<'_> {
             }
         }
         Ok(())
+    }
+}
+
+/// Refuses to create the default group beside named ones. Nobody would keep it current, so it would
+/// hold back retention and fill a cap.
+fn check_no_workers(queue: &str, groups: &[Subscription]) -> Result<(), Failure> {
+    match groups.first() {
+        Some(group) if groups.iter().all(|it| it.name != DEFAULT_GROUP) => {
+            Err(Failure::said(format!(
+                "queue {queue} is consumed by group {}, and a pop without a group would add another \
+                 that holds back its retention: look with `queen tail`, or name a group with --group",
+                group.name
+            )))
+        }
+        _ => Ok(()),
     }
 }

@@ -83,15 +83,27 @@ fn an_ack_that_is_refused_is_said() {
     let fresh = Fresh::new(&[]);
     fresh.push("q", "p", &["1"]);
     // The ack is carried out twice, and the node knows the second as a repeat.
-    let relay = fresh.node.relay("/api", &[Fate::Pass, Fate::Pass, Fate::Busy(503)]);
+    let relay = fresh.node.relay("/api", &[Fate::Pass, Fate::Pass, Fate::Pass, Fate::Busy(503)]);
     let done = run(&relay.url(), &["pop", "q"], b"");
     assert_eq!(done.code, Some(0), "{done:?}");
     assert!(done.said.contains("is temporarily unavailable (503"), "{done:?}");
     assert_eq!(fresh.run(&["pop", "q"]).out, "");
 
     fresh.push("q", "p", &["2"]);
-    let relay = fresh.node.relay("/api", &[Fate::Pass, Fate::Pass, Fate::Page(500)]);
+    let relay = fresh.node.relay("/api", &[Fate::Pass, Fate::Pass, Fate::Pass, Fate::Page(500)]);
     let done = run(&relay.url(), &["pop", "q"], b"");
     assert!(done.out.ends_with("\t2\n"), "{done:?}");
     assert!(done.failed().contains("printed but not acknowledged"), "{done:?}");
+}
+
+#[test]
+fn a_pop_without_a_group_is_refused_beside_a_workers_group() {
+    let fresh = Fresh::new(&[]);
+    fresh.push("q", "p", &["1", "2", "3"]);
+    fresh.cli("pop q --group billing --from start").printed();
+    let refused = fresh.cli("pop q");
+    assert!(refused.failed().contains("`queen tail`") && refused.failed().contains("--group"));
+    assert_eq!(fresh.cli("groups --json").json().as_array().unwrap().len(), 1);
+    fresh.cli("pop q --group __QUEUE_MODE__").warned("is new");
+    assert!(fresh.cli("pop q").printed().starts_with("p\t1\t"));
 }
