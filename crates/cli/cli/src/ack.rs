@@ -1,5 +1,7 @@
 //! `queen ack`: acknowledges one message by its transactionId, or the messages that `queen pop --keep --json` printed.
 
+mod gaps;
+
 use std::io::{self, IsTerminal};
 
 use clap::ValueEnum;
@@ -25,8 +27,8 @@ const BATCH: usize = 10_000;
   queen ack < held.jsonl
   queen ack order-9137-paid --partition-id 42 --group billing --status dlq --error 'unknown currency'
 
-Acknowledging a message also completes the earlier messages of its partition. Without --lease, the acknowledgment
-overrides the consumer that holds the message, so the command asks first.")]
+Acknowledging a message also completes the earlier messages of its partition, so input that leaves one out is refused.
+Without --lease, the acknowledgment overrides the consumer that holds the message, so the command asks first.")]
 pub struct Args {
     /// The message's transactionId. If omitted, the output of `queen pop --keep --json` is read from standard input.
     #[arg(value_name = "TRANSACTION_ID", requires = "partition_id",
@@ -109,6 +111,8 @@ struct Delivery {
     partition_id: String,
     lease_id: String,
     consumer_group: String,
+    /// The message before it in its partition and lease.
+    previous_transaction_id: Option<String>,
     /// A popped message has none of these. A script may have added them.
     status: Option<serde_json::Value>,
     success: Option<serde_json::Value>,
@@ -262,6 +266,7 @@ fn ack_input(args: &Args, node: &Node, totals: &mut Totals) -> Result<(), Failur
         ));
     }
     let mut batches = Batches::open(io::stdin().lock(), Format::Auto)?;
+    let mut gaps = gaps::Gaps::default();
     while let Some(rows) = batches.next(BATCH)? {
         let deliveries = rows.iter().map(|row| {
             serde_json::from_str(row.payload.get()).map_err(|error| {
@@ -281,6 +286,9 @@ fn ack_input(args: &Args, node: &Node, totals: &mut Totals) -> Result<(), Failur
                 "line {} reports no success, but would be completed: acknowledge such lines separately, with --status failed",
                 row.line
             )));
+        }
+        if matches!(args.status(), Status::Completed | Status::Dlq) {
+            gaps.check(node, &rows, &deliveries)?;
         }
         for run in deliveries.chunk_by(|a, b| a.consumer_group == b.consumer_group) {
             let acks: Vec<Ack<'_>> = run

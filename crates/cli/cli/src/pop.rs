@@ -3,9 +3,11 @@
 //! They are settled after they were printed: what could not be printed comes again when its lease runs out.
 
 use std::borrow::Cow;
+use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 use serde::Deserialize;
+use serde_json::json;
 use serde_json::value::RawValue;
 
 use super::ack::{self, Ack, Outcome, Status};
@@ -14,7 +16,7 @@ use super::node::{Call, Connection, Node, Reply};
 use super::output::{Message, Output};
 use super::subscription::Source;
 use super::time::Position;
-use super::{counted, note, retry};
+use super::{counted, escape, note, retry};
 
 /// One long poll; a longer wait is several.
 const POLL_MAX: Duration = Duration::from_secs(30);
@@ -164,8 +166,15 @@ fn answer(reply: &Reply) -> Result<Answer<'_>, Failure> {
 
 fn print(args: &Args, messages: &[Popped<'_>]) -> Result<(), Failure> {
     let mut output = Output::new();
+    let mut last_of_partition = HashMap::new();
     for Popped { row, fields } in messages {
-        if args.json {
+        let previous = last_of_partition.insert(&fields.partition_id, &fields.transaction_id);
+        if let Some(previous) = previous.filter(|_| args.json && args.keep) {
+            // `queen ack` needs it to tell that a line is missing.
+            let others = row.get().strip_suffix('}').unwrap_or_default();
+            let line = format!(r#"{others},"previousTransactionId":{}}}"#, json!(previous));
+            output.line(&escape::json(&line))?;
+        } else if args.json {
             output.json(row)?;
         } else {
             output.message(&Message {

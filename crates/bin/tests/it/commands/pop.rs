@@ -107,3 +107,22 @@ fn a_pop_without_a_group_is_refused_beside_a_workers_group() {
     fresh.cli("pop q --group __QUEUE_MODE__").warned("is new");
     assert!(fresh.cli("pop q").printed().starts_with("p\t1\t"));
 }
+
+#[test]
+fn an_ack_that_leaves_out_an_earlier_line_is_refused() {
+    let fresh = Fresh::new(&[]);
+    fresh.push("q", "p", &["1", "2", "3", "4"]);
+    let held = fresh.cli("pop q --batch 4 --keep --json");
+    let lines: Vec<_> = held.printed().lines().collect();
+    let ack = |picked: &[usize]| {
+        let input: Vec<_> = picked.iter().map(|at| lines[*at]).collect();
+        run(&fresh.url(), &["ack"], (input.join("\n") + "\n").as_bytes())
+    };
+    for picked in [&[3][..], &[0, 2]] {
+        assert!(ack(picked).failed().contains("would also complete the earlier message"));
+        assert_eq!(fresh.node.get("/api/v1/resources/queues/q")["totals"]["completed"], 0);
+    }
+    for picked in [[0, 1], [2, 3]] {
+        assert_eq!(ack(&picked).printed(), "acknowledged 2 (0 dead-lettered)\n");
+    }
+}
