@@ -216,8 +216,7 @@ pub(crate) struct SubscriptionResponse {
 
 /// Seek a group to a time or to the end.
 ///
-/// Give the target in the body or in the query string. **A request with no target seeks to the end and skips all unread messages.**
-/// The body `{}` is rejected.
+/// Give the target in the body or in the query string. A request without a target is refused.
 ///
 /// A seek to a time moves each cursor to just before the first message at or after that time, but not before the oldest retained
 /// message. Active leases are released, and waiting pops check for messages again.
@@ -288,7 +287,7 @@ fn seek_to(query: &Query<'_>, body: &[u8]) -> Result<(SeekTo, Option<String>), A
         refuse_field("subscriptionTimestamp", wanted.subscription)?;
         let body_time = wanted.timestamp.map(text_of).filter(|text| !text.is_empty());
         time = agreed("timestamp", time, body_time)?;
-        to_end = agreed("toEnd", to_end, wanted.to_end.map(|raw| raw.0 == "true"))?.or(Some(false));
+        to_end = agreed("toEnd", to_end, wanted.to_end.map(|raw| raw.0 == "true"))?;
         if time.is_some() || to_end == Some(true) {
             refuse_unknown(wanted.unknown)?;
             refuse_field("queue", wanted.queue)?;
@@ -296,8 +295,8 @@ fn seek_to(query: &Query<'_>, body: &[u8]) -> Result<(SeekTo, Option<String>), A
         }
     }
     match (time, to_end) {
-        (None, None | Some(true)) => Ok((SeekTo::End, None)),
-        (None, Some(false)) => {
+        (None, Some(true)) => Ok((SeekTo::End, None)),
+        (None, None | Some(false)) => {
             Err(ApiError::unsuccessful("Must specify toEnd=true or a timestamp"))
         }
         (Some(_), Some(true)) => {

@@ -38,6 +38,7 @@ fn a_destructive_route_refuses_what_it_would_ignore() {
     rig.pop("q", &format!("{CONSUME}&batch=1"));
     for (method, path, body) in [
         ("POST", &*format!("{SEEK}?timestmap=2020-01-01"), ""),
+        ("POST", SEEK, ""),
         ("POST", &format!("{SEEK}?timestamp="), ""),
         ("POST", &format!("{SEEK}?toEnd=false"), ""),
         ("POST", &format!("{SEEK}?timestamp=2020-01-01"), r#"{"toEnd":true}"#),

@@ -259,10 +259,8 @@ async fn seeks() {
     };
     let answer = json!({"success":true,"consumerGroup":"g","queueName":"q","partitionName":null,
         "seekToEnd":true,"targetTimestamp":null,"partitionsUpdated":2,"updated":true});
-    for body in ["", r#"{"toEnd":true}"#] {
-        assert_eq!(node.post(path, body).await.json(), answer, "{body}");
-        assert_eq!(node.fake.seeks.lock().unwrap().pop(), Some(seek(None, SeekTo::End)));
-    }
+    assert_eq!(node.post(path, r#"{"toEnd":true}"#).await.json(), answer);
+    assert_eq!(node.fake.seeks.lock().unwrap().pop(), Some(seek(None, SeekTo::End)));
     let pinned = "/api/v1/consumer-groups/g/queues/q/partitions/a%2Fb/seek";
     let reply = node.post(pinned, r#"{"timestamp":"1970-01-01T00:00:02"}"#).await.json();
     assert_eq!((&reply["partitionName"], &reply["seekToEnd"]), (&json!("a/b"), &json!(false)));
@@ -270,7 +268,7 @@ async fn seeks() {
     let asked = node.fake.seeks.lock().unwrap().pop();
     assert_eq!(asked, Some(seek(Some("a/b"), SeekTo::Time(Micros(2_000_000)))));
     let text = "Must specify toEnd=true or a timestamp";
-    for body in ["{}", r#"{"position":4}"#, r#"{"toEnd":false}"#] {
+    for body in ["", "{}", r#"{"position":4}"#, r#"{"toEnd":false}"#] {
         let expected = json!({"success":false,"error":text});
         node.post(path, body).await.assert_json(400, &expected);
     }
@@ -280,5 +278,5 @@ async fn seeks() {
         assert_eq!(node.post(path, body).await.status, 400, "{body}");
     }
     *node.fake.count.lock().unwrap() = 0;
-    assert_eq!(node.post(path, "").await.status, 404);
+    assert_eq!(node.post(path, r#"{"toEnd":true}"#).await.status, 404);
 }
