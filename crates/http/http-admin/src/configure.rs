@@ -8,7 +8,7 @@ use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::read::{self, Fields, Object, Raw, Text, skip};
 use queen_http_core::warning::{quoted, warn, with_suggestion};
 use queen_http_core::wire::{self, Id, Null};
-use queen_http_core::{routes, shared};
+use queen_http_core::{near_miss, routes, shared};
 use queen_model::{
     OptionChanges, OptionKind, OptionRange, OptionValue, Patch, QUEUE_OPTIONS, QueueOption,
 };
@@ -204,6 +204,7 @@ impl<'de> Fields<'de> for Named<'de> {
         let Some(name) = names().find(|known| *known == name) else {
             if self.1 < UNKNOWN_MAX {
                 self.1 += 1;
+                near_miss::check_all(name, names()).map_err(serde::de::Error::custom)?;
                 warn(format!("ignored unknown option {}", with_suggestion(name, names())));
             }
             return skip(map);

@@ -43,7 +43,7 @@ impl<'de> Fields<'de> for PushRequestItem<'de> {
             "data" => self.data = Some(map.next_value()?),
             "traceId" => self.trace_id = map.next_value()?,
             "headers" => self.headers = map.next_value()?,
-            _ => unknown(name, map)?,
+            _ => unknown(name, &["partition", "transactionId", "headers"], map)?,
         }
         Ok(())
     }

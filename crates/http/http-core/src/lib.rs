@@ -28,6 +28,7 @@ pub mod json;
 pub mod kafka;
 pub mod link;
 pub mod metrics;
+pub mod near_miss;
 pub mod options;
 pub mod peers;
 pub mod polls;

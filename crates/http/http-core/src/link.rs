@@ -40,7 +40,7 @@ impl<'de> Fields<'de> for LinkSource<'de> {
             "queue" => self.queue = map.next_value()?,
             "partition" => self.partition = map.next_value()?,
             "consumerGroup" => self.group = map.next_value()?,
-            _ => unknown(name, map)?,
+            _ => unknown(name, &["consumerGroup"], map)?,
         }
         Ok(())
     }

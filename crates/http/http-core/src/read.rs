@@ -277,7 +277,7 @@ macro_rules! fields {
             fn field<A: serde::de::MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
                 match name {
                     $($key $(| $alias)* => self.$member = $($wrap)?(map.next_value()?),)+
-                    _ => $crate::read::unknown(name, map)?,
+                    _ => $crate::read::unknown(name, &[$($key),+], map)?,
                 }
                 Ok(())
             }
@@ -291,10 +291,16 @@ macro_rules! fields {
 }
 
 /// Passes over the value of an unknown field, with a warning unless it is `null`. A destructive route refuses it.
-pub fn unknown<'de, A: MapAccess<'de>>(name: &str, map: &mut A) -> Result<(), A::Error> {
+/// So does any route if it is a [near miss](crate::near_miss) of a name in `known`.
+pub fn unknown<'de, A: MapAccess<'de>>(
+    name: &str,
+    known: &[&str],
+    map: &mut A,
+) -> Result<(), A::Error> {
     if map.next_value::<Raw<'de>>()?.0 == "null" {
         return Ok(());
     }
+    crate::near_miss::check(name, known.iter().copied()).map_err(Error::custom)?;
     warning::ignored(format_args!("unknown field {}", warning::quoted(name))).map_err(Error::custom)
 }
 

@@ -11,6 +11,8 @@ use std::time::Duration;
 use hyper::header::{HeaderName, HeaderValue};
 use tokio::time::Instant;
 
+use crate::near_miss::letters;
+
 const HEADER: HeaderName = HeaderName::from_static("queen-warning");
 /// Warnings of one response, and bytes of each. Together they fit the 4 KiB header buffer of common proxies.
 const WARNINGS_MAX: usize = 12;
@@ -86,13 +88,7 @@ pub fn quoted(text: &str) -> String {
 
 /// An unknown name in quotes, followed by the known name that it resembles, if any.
 pub fn with_suggestion<'k>(name: &str, known: impl Iterator<Item = &'k str>) -> String {
-    let plain = |name: &str| -> String {
-        name.chars()
-            .take(QUOTED_CHARS_MAX)
-            .filter(char::is_ascii_alphanumeric)
-            .map(|letter| letter.to_ascii_lowercase())
-            .collect()
-    };
+    let plain = |name: &str| letters(&name[..name.floor_char_boundary(QUOTED_CHARS_MAX)]);
     let wanted = plain(name);
     let distances = known.map(|known| (strsim::osa_distance(&wanted, &plain(known)), known));
     match distances.min().filter(|(distance, _)| *distance <= wanted.len() / 4) {

@@ -1,6 +1,7 @@
 //! Checks a request against the description of its route, so that no parameter or body is ignored silently.
 
 use queen_http_core::error::ApiError;
+use queen_http_core::near_miss;
 use queen_http_core::query::Query;
 use queen_http_core::route::Route;
 use queen_http_core::warning::{ignored, with_suggestion};
@@ -13,7 +14,7 @@ const CACHE_BUSTER: &str = "_";
 /// Warns about what the route would ignore.
 ///
 /// # Errors
-/// 400 instead of the warning, on a destructive route.
+/// 400 instead of the warning, on a destructive route or for a [`near_miss`].
 pub(crate) fn check(route: &Route, query: &Query<'_>, body: &[u8]) -> Result<(), ApiError> {
     if route.rules.any_query {
         return Ok(());
@@ -24,6 +25,7 @@ pub(crate) fn check(route: &Route, query: &Query<'_>, body: &[u8]) -> Result<(),
             return ignored("excess query parameters").map_err(ApiError::bad_request);
         }
         if name != CACHE_BUSTER && known().all(|known| known != name) {
+            near_miss::check(name, known()).map_err(ApiError::bad_request)?;
             let name = with_suggestion(name, known());
             ignored(format_args!("unknown query parameter {name}"))
                 .map_err(ApiError::bad_request)?;

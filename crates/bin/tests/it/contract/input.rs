@@ -60,7 +60,7 @@ fn a_destructive_route_refuses_what_it_would_ignore() {
 fn input_without_effect_is_named_in_a_warning() {
     let mut rig = Rig::new();
     for (options, expected) in [
-        (json!({"leasetime": 5}), "\"leasetime\" (did you mean leaseTime?)"),
+        (json!({"leaseTimeMs": 5}), "\"leaseTimeMs\" (did you mean leaseTime?)"),
         (json!({"retryLimit": -1}), "retryLimit"),
         (json!({"ttl": 1}), "ttl"),
         (json!({"maxSize": 1}), "maxSize"),
@@ -74,11 +74,10 @@ fn input_without_effect_is_named_in_a_warning() {
         rig.client.get("/api/v1/resources/queues/q")["warnings"].as_array().unwrap().len(),
         4
     );
-    rig.client
-        .post("/api/v1/push", &json!({"items": [{"queue": "r", "partiton": "p", "payload": 1}]}));
-    assert_warns(&rig, "partiton");
+    rig.client.post("/api/v1/push", &json!({"items": [{"queue": "r", "note": "p", "payload": 1}]}));
+    assert_warns(&rig, "note");
     for (query, expected) in [
-        ("consumer_group=g", "did you mean consumerGroup"),
+        ("timeuot=5", "did you mean timeout"),
         ("batch=0", "batch"),
         ("consumerGroup=g&subscriptionFrom=yesterday", "\"yesterday\""),
         ("consumerGroup=g&subscriptionMode=newest", "\"newest\""),
@@ -91,6 +90,43 @@ fn input_without_effect_is_named_in_a_warning() {
     rig.configure("fresh", &defaults);
     assert_eq!(rig.client.warnings, [""; 0]);
     assert!(rig.node.stop().contains("request warning: ttl has no effect"));
+}
+
+#[test]
+fn a_near_miss_that_would_change_the_result_is_refused() {
+    let mut rig = Rig::with_messages("q", 0..1);
+    let item = |name: &str| json!([{"queue": "q", "payload": 1, name: "x"}]);
+    let operation = json!({"type": "push", "items": item("transactionID")});
+    let ack = json!({"transactionId": "x", "partitionId": "1", "group": "g"});
+    let timer = json!([{"op": "schedule", "queue": "q", "timerKey": "k", "delayMs": 0, "txn": "t",
+        "payload": "MQ==", "Partition": "p"}]);
+    let put = json!({"value": 1, "ttlSeconds": 60, "expected": 7});
+    let options = json!({"queue": "q", "options": {"encryption_enabled": true}});
+    for (method, path, body, meant) in [
+        ("POST", "push", json!({"items": item("transaction_id")}), "transactionId"),
+        ("POST", "push", json!({"items": item("partiton")}), "partition"),
+        ("POST", "transaction", json!({"operations": [operation]}), "transactionId"),
+        (
+            "POST",
+            "transaction",
+            json!({"operations": [], "idempotency_key": "k"}),
+            "idempotencyKey",
+        ),
+        ("POST", "ack", ack, "consumerGroup"),
+        ("POST", "timers", timer, "partition"),
+        ("PUT", "kv/ns/key", put, "expect"),
+        ("POST", "configure", options, "encryptionEnabled"),
+        ("GET", "pop/queue/q?group=g", json!({}), "consumerGroup"),
+        ("GET", "pop/queue/q?consumerGroup=g&subscription_mode=all", json!({}), "subscriptionMode"),
+    ] {
+        let (status, error) =
+            rig.client.send(method, &format!("/api/v1/{path}"), &body.to_string());
+        assert!(
+            status == 400 && error.to_string().contains(&format!("use {meant}.")),
+            "{path}: {error}"
+        );
+    }
+    assert_eq!(numbers(&rig.pop("q", CONSUME)), [0]);
 }
 
 #[test]

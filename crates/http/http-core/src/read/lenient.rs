@@ -61,7 +61,7 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for KnownFields<V> {
         while let Some(Text(name)) = map.next_key()? {
             match self.names.iter().find(|known| **known == name) {
                 Some(known) => drop(fields.insert(known, map.next_value()?)),
-                None => unknown(&name, &mut map)?,
+                None => unknown(&name, self.names, &mut map)?,
             }
         }
         let mut current = "";

@@ -148,7 +148,7 @@ fn report_field<'de, A: MapAccess<'de>>(
     match name {
         "error" => report.note_error(map.next_value()?),
         _ if Report::reads(name) => report.field(name, map)?,
-        _ => read::unknown(name, map)?,
+        _ => read::unknown(name, &[], map)?,
     }
     if report.unknown_word().is_some() || report.stated() == Some(AckStatus::DeadLetter) {
         return Err(A::Error::custom("status must be completed, failed or retry"));

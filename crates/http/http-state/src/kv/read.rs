@@ -222,7 +222,7 @@ impl<'de> Fields<'de> for KvOperation<'de> {
             "delta" => &mut self.delta,
             "min" => &mut self.min,
             "max" => &mut self.max,
-            _ => return read::unknown(name, map),
+            _ => return read::unknown(name, &["expect", "required", "min", "max"], map),
         };
         *slot = Some(map.next_value()?);
         Ok(())

@@ -123,7 +123,7 @@ impl<'de> Fields<'de> for LockOperation<'de> {
             "limit" => &mut self.limit,
             "token" => &mut self.token,
             "slot" => &mut self.slot,
-            _ => return read::unknown(name, map),
+            _ => return read::unknown(name, &["owner"], map),
         };
         *slot = Some(map.next_value()?);
         Ok(())

@@ -337,7 +337,7 @@ impl<'de> Fields<'de> for CycleAck<'de> {
             "transactionId" => self.names_no_message = map.next_value::<Raw<'_>>()?.0 == r#""""#,
             "count" => self.count = map.next_value()?,
             _ if Report::reads(name) => self.report.field(name, map)?,
-            _ => read::unknown(name, map)?,
+            _ => read::unknown(name, &["leaseId"], map)?,
         }
         Ok(())
     }

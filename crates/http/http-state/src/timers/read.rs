@@ -178,7 +178,7 @@ impl<'de> Fields<'de> for TimerOperation<'de> {
             _ => {
                 let letters = name.replace(['_', '-'], "").to_lowercase();
                 self.has_misspelled_zone |= matches!(&*letters, "timezone" | "tz" | "zone");
-                return read::unknown(name, map);
+                return read::unknown(name, &["partition", "headers", "cron"], map);
             }
         };
         *slot = Some(map.next_value()?);

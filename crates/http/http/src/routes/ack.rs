@@ -309,7 +309,7 @@ impl<'de> Fields<'de> for Acknowledgment<'de> {
                 self.report.note_error(self.error);
             }
             _ if Report::reads(name) => self.report.field(name, map)?,
-            _ => read::unknown(name, map)?,
+            _ => read::unknown(name, &["leaseId", "consumerGroup", "delayMs", "delayKey"], map)?,
         }
         Ok(())
     }

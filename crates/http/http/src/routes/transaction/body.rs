@@ -434,7 +434,7 @@ impl<'de> Fields<'de> for SetPosition<'de> {
             "offset" => self.offset = Some(map.next_value()?),
             "metadata" => self.metadata = map.next_value()?,
             "subscriptionMode" => self.mode = map.next_value()?,
-            _ => unknown(name, map)?,
+            _ => unknown(name, &["partition", "subscriptionMode"], map)?,
         }
         Ok(())
     }
