@@ -310,7 +310,8 @@ impl Events {
             event.failures = (kind == Kind::Failed).then_some(earlier.saturating_add(1));
             event.retry_at = retry_at.filter(|_| settlement.decided.leaves(*offset));
             self.add(event);
-            if kind == Kind::Retried && error.is_none() {
+            // The cursor stores one error, and that of an earlier message can replace it.
+            if kind == Kind::Retried && (error.is_none() || *offset > subject.part.wanted()) {
                 self.follow((subject.partition, subject.group.clone(), *offset), None);
             }
         }
