@@ -171,7 +171,11 @@ func (l *lane) invoke(ctx context.Context, batch []*Delivery) error {
 			l.beCareful()
 		}
 	}()
-	return surround(job, l.client.options.Middleware, l.handle, batch)
+	if err := surround(job, l.client.options.Middleware, l.handle, batch); err != nil {
+		return err
+	}
+	// A cancelled handler may have returned before the end of its work.
+	return context.Cause(l.ctx)
 }
 
 // settle acts on the outcome of a handler, and reports whether the lane continues.
@@ -182,9 +186,6 @@ func (l *lane) settle(batch []*Delivery, added writes, err error) bool {
 	isWithdrawn, first := l.finish(), l.jobs[0]
 	if err != nil || added.count() > 0 {
 		l.beCareful()
-	}
-	if len(batch) == 1 && err == nil && !isWithdrawn && l.ctx.Err() != nil {
-		l.noteReturn(first)
 	}
 	switch {
 	case len(batch) == 0 || (isWithdrawn && len(batch) == 1):
@@ -335,15 +336,4 @@ func (l *lane) note(text string, job *Delivery, err error) {
 		attributes = append(attributes, "error", err)
 	}
 	l.log.Warn("queen: "+text, attributes...)
-}
-
-// noteReturn warns of a cancelled handler that has reported success.
-func (l *lane) noteReturn(job *Delivery) {
-	cause := context.Cause(l.ctx)
-	if cause == ErrStopTimeout {
-		cause = fmt.Errorf("%w (%v)", cause, l.options.StopTimeout)
-	}
-	const text = "the handler was cancelled but has returned nil, so the job counts as completed: " +
-		"a handler that leaves work undone must return an error"
-	l.note(text, job, cause)
 }

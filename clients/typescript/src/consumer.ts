@@ -392,18 +392,15 @@ export class Consumer<T> implements Owner {
     const { timeLimitMs } = this.#plan;
     // A handler that blocks the event loop returns before its signal can be aborted.
     const outcome = timeLimitMs && now() >= beganAt + timeLimitMs ? failure(overTime(timeLimitMs, reported.error)) : reported;
-    // The handler of a cancelled batch may have returned before its last job.
-    if ((outcome.status !== "completed" || followers?.length) && (isWithdrawn || lane.cancellation !== undefined)) {
+    // A cancelled handler may have returned before the end of its work.
+    const isUnfinished = outcome.status !== "completed" || delivery.isInterrupted || followers?.length;
+    if (isUnfinished && (isWithdrawn || lane.cancellation !== undefined)) {
       if (isWithdrawn) this.#report(message, "began a batch of which a message was cancelled, so the others are released");
       else this.#report(message, `will be redelivered: the job was cancelled, because ${lane.cancellation}`);
       this.#finish(lane);
       return this.#changed();
     }
     if (outcome.status !== "completed") return this.#reject(lane, outcome, followers);
-    if (lane.cancellation !== undefined) {
-      const advice = "a handler that leaves work undone must throw";
-      this.#report(message, `counts as completed: its handler has returned, although it was cancelled because ${lane.cancellation}; ${advice}`);
-    }
     const isOnlyResult = Boolean(this.#plan.resultTtlSeconds) && writes.pushes.length + writes.keys.length === 1 && !writes.timers;
     const last = followers?.at(-1) ?? message;
     const ack = { lane, message: last, outcome, freesSlot: last === lane.messages.at(-1), followers, isOnlyResult };

@@ -48,6 +48,7 @@ export async function invoke<T>(given: Handler<T> | BatchHandler<T>, delivery: D
       : (given as Handler<T>);
     const isPlain = settings.handleMiddleware.length === 0 && !isTraced(settings.tracing);
     const value = orOutcome(await (isPlain ? handler(job) : surrounded(handler, job, delivery)));
+    delivery.hasReturned = true;
     if (writes.pending.length > 0) await finishPushes(writes);
     if (resultTtlSeconds) {
       writes.keys.push(...keyWrite("put", RESULTS, resultKey(group, message.id), { value }, { ttlSeconds: resultTtlSeconds }, true));

@@ -39,6 +39,9 @@ export interface Message {
 export class Delivery {
   readonly writes = noWrites(true);
   overTimeAt: number | undefined;
+  hasReturned = false;
+  /** Whether the signal was aborted before the handler returned. */
+  isInterrupted = false;
   /** Created on demand, because that takes longer than the rest of a job. */
   #controller: AbortController | undefined;
 
@@ -57,6 +60,7 @@ export class Delivery {
   }
 
   abort(reason: unknown): void {
+    this.isInterrupted ||= !this.hasReturned;
     (this.#controller ??= new AbortController()).abort(reason);
   }
 }
@@ -117,8 +121,9 @@ export class Job<T = unknown> extends Transaction {
   }
 
   /**
-   * Aborted when the lease is lost or about to expire, and at the stop timeout. The handler should then throw: returning reports success.
-   * It is also aborted at the time limit, after which the message fails either way, and when the worker learns that the message is cancelled.
+   * Aborted when the lease is lost or about to expire, at the stop timeout, at the time limit, and
+   * when the worker learns that the message is cancelled. The job's writes are then dropped, and
+   * returning no longer reports success.
    */
   get signal(): AbortSignal {
     return this.#context.signal;

@@ -102,7 +102,7 @@ class Job(Transaction):
         vars(self)["_event"] = event
 
     def raise_if_cancelled(self) -> None:
-        """Ends a cancelled handler. Returning instead would report the message as completed."""
+        """Ends a cancelled handler."""
         if self.cancelled.is_set():
             raise Cancelled(f"{self} was cancelled")
 

@@ -11,7 +11,7 @@ from ._acks import Ack, Acks
 from ._core import Core
 from ._errors import Conflict, Forbidden, Full, Invalid, NotFound, QueenError, Unavailable
 from ._handover import Overdue
-from ._job import RUNNING, DeadLetter, Job, Retry, SplitBatch, TimeLimitExceeded, WaitForRoom
+from ._job import RUNNING, Cancelled, DeadLetter, Job, Retry, SplitBatch, TimeLimitExceeded, WaitForRoom
 from ._lease import Claim, Lease
 from ._lost_pops import LostPops
 from ._options import WorkerSettings
@@ -39,10 +39,6 @@ _REFUSED_PARTITIONS = 3
 _REFUSAL_DELAY = 1.0
 # After a cap has refused a job's writes, that delay doubles with each delivery, so many times at most.
 _FULL_DOUBLINGS_MAX = 6
-_RETURNED = (
-    "the handler of %r was cancelled %s, but has returned, so the job counts as completed:"
-    " a handler that leaves work undone must raise an exception"
-)
 
 
 class Consumer:
@@ -347,6 +343,9 @@ class Consumer:
             claim.lease.slot.started(claim.began + (self._settings.time_limit or math.inf))
         RUNNING.set(job)
         outcome = await self._invoke(job)
+        # Decided here, because a cancellation during the wait below does not undo a finished job.
+        if outcome is None and claim.is_cancelled:
+            outcome = Cancelled(f"{job} was cancelled")
         if claim.lease.slot:
             claim.lease.slot.ended()
             claim.interrupt = None
@@ -394,10 +393,6 @@ class Consumer:
             self._finish(claim)
             self._offer_slots()
             return
-        if claim.is_cancelled:
-            timeout = self._settings.stop_timeout
-            reason = f"at the stop timeout of {timeout} s" if self._timed_out else "because its lease is ending"
-            warn(self._runtime, _RETURNED, job, reason)
         self._settle(claim, outcome)
 
     def _pass_withdrawn(self, claim: Claim) -> None:

@@ -70,7 +70,7 @@ pub enum Event<'a> {
     /// A handler has outlasted the stop timeout. Its partition is neither released nor renewed.
     #[non_exhaustive]
     StillRunning { message: &'a Message },
-    /// A cancelled handler has returned `Ok`, so its message is completed. `stop_timeout` is set if that has cancelled it.
+    /// Never reported: a cancelled handler cannot complete its job.
     #[non_exhaustive]
     CompletedAfterCancellation { message: &'a Message, stop_timeout: Option<Duration> },
 }
@@ -79,7 +79,9 @@ impl fmt::Display for Event<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Retrying { error } => write!(f, "{error}; retrying"),
-            Self::Cancelled { message } => write!(f, "{message} was cancelled"),
+            Self::Cancelled { message } | Self::CompletedAfterCancellation { message, .. } => {
+                write!(f, "{message} was cancelled")
+            }
             Self::Recovered => f.write_str("the broker is responding again"),
             Self::Failed { message, error, is_dead_letter } => {
                 let result = if *is_dead_letter { " and is now a dead letter" } else { "" };
@@ -118,17 +120,6 @@ impl fmt::Display for Event<'_> {
                 "warning: the handler of {message} is still running after the stop timeout, so \
                  the message waits for its lease"
             ),
-            Self::CompletedAfterCancellation { message, stop_timeout } => {
-                write!(f, "warning: the handler of {message} was cancelled ")?;
-                match stop_timeout {
-                    Some(timeout) => write!(f, "at the stop timeout of {timeout:?}")?,
-                    None => f.write_str("by an abort or because its lease is ending")?,
-                }
-                f.write_str(
-                    ", but has returned Ok, so the job counts as completed: a handler that \
-                     leaves work undone must return an error",
-                )
-            }
             Self::WaitingForBacklog { reason } => {
                 write!(f, "waiting for the remaining messages: {reason}")
             }

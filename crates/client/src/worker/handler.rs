@@ -76,8 +76,9 @@ impl<E: Into<Box<dyn std::error::Error + Send + Sync>>> From<E> for JobError {
 
 /// Processes messages. Every async function from a [`Job`] to `Result<(), JobError>` is a handler.
 ///
-/// Such a function's future is dropped at [`Job::deadline`], and its failure after a cancellation is not acknowledged.
-/// A type that implements this trait must see to both itself.
+/// Such a function's future is dropped at [`Job::deadline`], and its result after a cancellation
+/// is not acknowledged. A type that implements this trait must see to both itself, but its `Ok`
+/// never completes a job once [`Job::is_cancelled`] or [`Job::cancelled`] has reported that.
 pub trait Handler: Send + Sync + 'static {
     /// Checks that the handler can work, before each poll and each job, and every second of a poll.
     /// An error acts like [`JobError::Fault`].
@@ -106,7 +107,7 @@ where
                 biased;
                 result = self(job.clone()) => match result {
                     Err(JobError::Fault(reason)) => Err(JobError::Fault(reason)),
-                    Err(_) if job.is_cancelled() => Err(JobError::Cancelled),
+                    _ if job.is_cancelled() => Err(JobError::Cancelled),
                     result => result,
                 },
                 () = expired => Err(JobError::Cancelled),

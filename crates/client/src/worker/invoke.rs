@@ -88,6 +88,10 @@ pub(super) async fn run(
             .await;
         job.close();
         let result = result.unwrap_or_else(|panic| Err(JobError::Failed(panicked(&*panic))));
+        // A cancelled handler may have returned before the end of its work.
+        let result = result.and_then(|()| {
+            if job.was_seen_cancelled() { Err(JobError::Cancelled) } else { Ok(()) }
+        });
         let result = result.map_err(|error| match error {
             JobError::Fault(_) => error,
             _ if worker.control.is_timed_out() => JobError::Cancelled,

@@ -199,15 +199,6 @@ async fn run_lane<'a>(
             Err(JobError::Released | JobError::Fault(_)) => result,
             // The handler of a cancelled batch may have returned before its last job.
             Ok(()) if covered > 0 && job.is_lease_ending() => Err(JobError::Cancelled),
-            Ok(()) if job.withdrawn_at().is_none() && job.was_seen_cancelled() => {
-                let stop_timeout =
-                    worker.options.stop_timeout.filter(|_| worker.control.is_timed_out());
-                worker.emit(&Event::CompletedAfterCancellation {
-                    message: job.message(),
-                    stop_timeout,
-                });
-                result
-            }
             _ if job.withdrawn_at().is_none() => result,
             _ if covered == 0 => {
                 pipeline.flush(worker).await;

@@ -215,12 +215,15 @@ mod tests {
     use crate::push::Push;
 
     /// Calls `end` where another thread could: after the handler's wait was polled, and before its deadline is checked.
-    async fn wait_for_cancellation(end: fn(&Job)) -> Result<(), JobError> {
+    async fn check_cancellation(end: fn(&Job)) {
         let handler = move |job: Job| async move {
             join(job.cancelled(), async { end(&job) }).await;
+            job.set_result(&"seen");
             Ok(())
         };
-        handler.handle(crate::testing::job(Push::new("orders", &1).partition("p"), 1)?).await
+        let job = crate::testing::job(Push::new("orders", &1).partition("p"), 1).unwrap();
+        assert_eq!(handler.handle(job.clone()).await, Err(JobError::Cancelled));
+        assert_eq!(job.take_result().unwrap(), "seen");
     }
 
     fn lose(job: &Job, notifies: bool) {
@@ -229,16 +232,16 @@ mod tests {
 
     #[tokio::test]
     async fn a_handler_sees_a_lost_lease_before_it_is_dropped() {
-        assert_eq!(wait_for_cancellation(|job| lose(job, true)).await, Ok(()));
+        check_cancellation(|job| lose(job, true)).await;
     }
 
     #[tokio::test]
     async fn a_handler_sees_a_lost_lease_whose_notification_is_late() {
-        assert_eq!(wait_for_cancellation(|job| lose(job, false)).await, Ok(()));
+        check_cancellation(|job| lose(job, false)).await;
     }
 
     #[tokio::test]
     async fn a_handler_sees_an_abort_before_it_is_dropped() {
-        assert_eq!(wait_for_cancellation(|job| job.control().abort()).await, Ok(()));
+        check_cancellation(|job| job.control().abort()).await;
     }
 }

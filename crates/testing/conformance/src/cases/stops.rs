@@ -14,6 +14,7 @@ pub(super) const CASES: &[(&str, Check)] = &[
     ("handler beyond the stop timeout", handler_beyond_the_stop_timeout),
     ("stop timeout in an outage", stop_timeout_in_an_outage),
     ("return at the stop timeout", return_at_the_stop_timeout),
+    ("return before the stop timeout", return_before_the_stop_timeout),
     ("return without a renewal", return_without_a_renewal),
     ("shared lease at the stop timeout", shared_lease_at_the_stop_timeout),
     ("shared lease at a stop", shared_lease_at_a_stop),
@@ -50,12 +51,10 @@ fn handler_beyond_the_stop_timeout(case: &mut Case<'_>) -> Result<()> {
     driver.wait_for("stopped")?;
     // Rust drops a handler that ignores its cancellation, so none goes on.
     if case.library.name == "rust" {
-        return same(case.pop_rest()?, [[1, 1], [2, 1]]);
+        return same(case.pop_rest()?, [[1, 1], [2, 1], [3, 1]]);
     }
     ensure!(driver.log().contains("still running"), "{}", driver.log_tail());
-    same(case.pop_rest()?, [[1, 1]])?;
-    ensure!(case.relay.seen("/ack").iter().any(|it| it.body.to_string().contains("m3")), "no ack");
-    Ok(())
+    same(case.pop_rest()?, [[1, 1], [3, 1]])
 }
 
 fn stop_timeout_in_an_outage(case: &mut Case<'_>) -> Result<()> {
@@ -66,20 +65,26 @@ fn stop_timeout_in_an_outage(case: &mut Case<'_>) -> Result<()> {
     driver.stop()
 }
 
-/// Fails unless a line of the log says that the job `m1` counts as completed, and has `reason`.
-fn warns_of_completion(driver: &Driver, reason: &str) -> Result<()> {
-    let words = ["m1", "counts as completed", reason];
-    let is_logged = driver.log().lines().any(|line| words.iter().all(|it| line.contains(it)));
-    ensure!(is_logged, "no warning has {words:?}: {}", driver.log_tail());
-    Ok(())
-}
-
 fn return_at_the_stop_timeout(case: &mut Case<'_>) -> Result<()> {
     let mut driver = worker(case)?;
-    start(case, &mut driver, 1, json!({"do": "return"}))?;
+    start(case, &mut driver, 1, json!({"do": "return", "writes": [case.increment("k")]}))?;
     driver.stop()?;
-    case.drained()?;
-    warns_of_completion(&driver, "stop timeout")
+    same(case.value("k")?, Value::Null)?;
+    same(case.pop_rest()?, [[1, 1]])
+}
+
+/// The first job's commit is on its way when the stop timeout cancels the second.
+fn return_before_the_stop_timeout(case: &mut Case<'_>) -> Result<()> {
+    let commit = case.relay.hold("/transaction");
+    let mut driver = worker(case)?;
+    case.store("p1", 1, json!({"writes": [case.increment("k")]}))?;
+    case.relay.wait_for("/transaction", 1)?;
+    start(case, &mut driver, 2, json!({}))?;
+    driver.end_input();
+    has(&driver.event("end", 2)?, &json!({"cancelled": true}))?;
+    commit.open();
+    driver.stop()?;
+    same(case.value("k")?, 1)
 }
 
 /// The broker renews the lease, but the worker does not learn that.
@@ -89,7 +94,10 @@ fn return_without_a_renewal(case: &mut Case<'_>) -> Result<()> {
     start(case, &mut driver, 1, json!({"do": "return"}))?;
     has(&driver.event("end", 1)?, &json!({"cancelled": true}))?;
     driver.stop()?;
-    warns_of_completion(&driver, "lease")
+    // The message may have been delivered again, and completed by a second run.
+    let is_completed = !case.relay.seen("/ack").is_empty();
+    ensure!(!is_completed || driver.of("start").count() > 1, "the cancelled job was completed");
+    Ok(())
 }
 
 /// One pop takes twelve jobs. The first ignores its cancellation.
