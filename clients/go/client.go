@@ -98,7 +98,8 @@ func New(urls []string, options Options) (*Client, error) {
 
 // Close stops the client's workers gracefully, waits for the buffered pushes, and closes the connections.
 // If ctx ends first, it returns that error, and the work continues. A handler must not wait for it.
-// It does not report failed pushes: see [Client.Flush].
+// It returns an error if a submitted push has failed, and neither [Receipt.Wait] nor [Client.Flush]
+// has reported that.
 func (c *Client) Close(ctx context.Context) error {
 	c.mu.Lock()
 	c.beginClose()
@@ -114,7 +115,7 @@ func (c *Client) Close(ctx context.Context) error {
 	}()
 	select {
 	case <-done:
-		return nil
+		return c.producer.unread.take()
 	case <-ctx.Done():
 		return ctx.Err()
 	}

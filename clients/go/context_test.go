@@ -69,7 +69,12 @@ func newFrozen(t *testing.T) *frozen {
 	ok(t, err)
 	f.lock, err = f.Lock(t.Context(), "held", queen.LockOptions{TTL: time.Hour})
 	ok(t, err)
-	t.Cleanup(func() { ok(t, f.Close(context.Background())) })
+	t.Cleanup(func() {
+		// The end of the test refuses the submitted pushes that still hang.
+		if err := f.Close(context.Background()); !errors.Is(err, queen.ErrInvalid) {
+			ok(t, err)
+		}
+	})
 	return f
 }
 

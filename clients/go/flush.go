@@ -45,6 +45,7 @@ func (c *Client) Flush(ctx context.Context) error {
 	}
 	err := fmt.Errorf("queen: %d of the submitted pushes failed, the first with: %w", s.failures, s.firstFailure)
 	s.failures, s.firstFailure = 0, nil
+	p.unread.clear()
 	return err
 }
 

@@ -29,6 +29,8 @@ type Receipt struct {
 	done   chan struct{}
 	pushed Pushed
 	err    error
+	// markRead is set with the err of a submitted push.
+	markRead func()
 
 	// The producer's mutex guards the rest.
 	// admitted is closed when a push that had to wait has room.
@@ -60,6 +62,7 @@ type producer struct {
 	// isSenderDue is true while a sender has yet to take its first batch.
 	isSenderDue, isClosed bool
 	submissions           submissions
+	unread                unread
 }
 
 func newProducer(t *transport) *producer {
@@ -397,6 +400,7 @@ func (p *producer) fail(r *Receipt, shared *Error) {
 	err.MayHaveTakenEffect, err.ID = r.isUncertain, r.id
 	if r.isLogged && r.hasRoom {
 		p.submissions.failed(&err)
+		r.markRead = p.unread.add(&err)
 		// A log handler may push, so it must not run under the mutex.
 		p.senders++
 		go p.report(r.key.queue, &err)

@@ -56,7 +56,7 @@ func (c *Client) push(ctx context.Context, message Message) (Pushed, error) {
 
 // Submit is like [Client.Push], but waits only for room in the buffer. Use it to push quickly from one goroutine: a
 // partition keeps the order of the calls. A failure is logged, and [Client.Close] waits for the message.
-// [Client.Flush] reports the failures.
+// [Client.Flush] reports the failures, and Close reports those that nobody has read.
 func (c *Client) Submit(ctx context.Context, message Message) (*Receipt, error) {
 	return c.submit(ctx, message, true)
 }
@@ -82,6 +82,9 @@ func (c *Client) submit(ctx context.Context, message Message, isLogged bool) (*R
 func (r *Receipt) Wait(ctx context.Context) (Pushed, error) {
 	select {
 	case <-r.done:
+		if r.markRead != nil {
+			r.markRead()
+		}
 		return r.pushed, r.err
 	case <-ctx.Done():
 		return Pushed{}, ctx.Err()

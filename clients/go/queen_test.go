@@ -57,6 +57,7 @@ func TestFlushReportsFailedSubmissionsOnce(t *testing.T) {
 		t.Errorf("the error is %v", err)
 	}
 	ok(t, client.Flush(ctx))
+	ok(t, client.Close(ctx))
 }
 
 func TestEachStyleKeepsOrderAndCommitsOnce(t *testing.T) {

@@ -360,6 +360,8 @@ async def main():
         is_buffered = asyncio.Event()
         if command["op"] == "bench":
             await bench(client, command)
+        elif command.get("unread"):
+            await message(command, client.submit)
         elif command["op"] == "push":
             pushes.append(asyncio.create_task(report(command, push(client, command, is_buffered), is_buffered)))
             await is_buffered.wait()
@@ -372,7 +374,10 @@ async def main():
     if worker:
         await asyncio.wait([running])
     emit("stopped")
-    await use(client.close)
+    try:
+        await use(client.close)
+    except queen.QueenError as error:
+        emit("unread", **describe(error))
     await asyncio.gather(*pushes)
 
 

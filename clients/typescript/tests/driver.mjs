@@ -212,6 +212,11 @@ const calls = [];
 for await (const line of createInterface({ input: process.stdin })) {
   const command = JSON.parse(line);
   const { op, n } = command;
+  if (command.unread) {
+    if (process.listenerCount("unhandledRejection") === 0) process.on("unhandledRejection", (error) => emit("unread", describe(error)));
+    void commands.push(command);
+    continue;
+  }
   const ended = commands[op](command).then(
     (fields) => emit("done", { ...fields, op, n }),
     (error) => emit("failed", { ...describe(error), op, n }),
@@ -225,4 +230,4 @@ emit("closing");
 await Promise.allSettled([worker?.run()]);
 emit("stopped");
 await client.close();
-process.stdout.write("", () => setImmediate(() => process.exit(0)));
+setImmediate(() => process.stdout.write("", () => process.exit(0)));

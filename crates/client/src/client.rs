@@ -151,8 +151,12 @@ impl Client {
     }
 
     /// Waits for the buffered pushes. Later pushes fail, also on clones.
-    pub async fn close(&self) {
-        self.producer.close().await;
+    ///
+    /// # Errors
+    /// An enqueued push has failed, and nobody has read its receipt. The error is that of one such
+    /// push, and its message has their number.
+    pub async fn close(&self) -> Result<(), Error> {
+        self.producer.close().await
     }
 
     /// Creates a queue, or changes the given options of an existing one. They have the names of the HTTP API.

@@ -6,6 +6,7 @@ mod batch;
 mod buffer;
 mod item;
 pub(crate) mod receipt;
+mod unread;
 
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
@@ -22,6 +23,7 @@ use crate::{lock, new_id};
 use buffer::Buffer;
 use item::{Item, Key, behind};
 use receipt::{Pushed, Receipt};
+use unread::UnreadFailures;
 
 pub(crate) struct Producer {
     connection: Arc<Connection>,
@@ -30,12 +32,19 @@ pub(crate) struct Producer {
     /// The free bytes of the buffer.
     room: Arc<Semaphore>,
     buffer: Mutex<Buffer>,
+    unread: Arc<Mutex<UnreadFailures>>,
 }
 
 impl Producer {
     pub(crate) fn new(connection: Arc<Connection>) -> Self {
         let room = Arc::new(Semaphore::new(connection.options.buffer_bytes as usize));
-        Self { connection, entrance: tokio::sync::Mutex::new(()), room, buffer: Mutex::default() }
+        Self {
+            connection,
+            entrance: tokio::sync::Mutex::new(()),
+            room,
+            buffer: Mutex::default(),
+            unread: Arc::default(),
+        }
     }
 
     /// Dropping the future withdraws the message, unless it has been sent.
@@ -51,13 +60,14 @@ impl Producer {
 
     pub(crate) async fn enqueue(self: &Arc<Self>, push: Push) -> Result<Receipt, Error> {
         let (item, receipt) = self.prepare(push)?;
-        self.enter(item).await.map(|_| receipt)
+        self.enter(item.reported_to(Arc::clone(&self.unread))).await.map(|_| receipt)
     }
 
-    pub(crate) async fn close(&self) {
+    pub(crate) async fn close(&self) -> Result<(), Error> {
         let _entrance = self.entrance.lock().await;
         let _all = self.room.acquire_many(self.connection.options.buffer_bytes).await;
         self.room.close();
+        lock(&self.unread).take()
     }
 
     fn prepare(&self, push: Push) -> Result<(Item, Receipt), Error> {

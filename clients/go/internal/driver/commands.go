@@ -19,7 +19,7 @@ type command struct {
 	Op, Queue, Partition, ID, Debounce, Key string
 	N, Of, Callers                          int
 	Data                                    json.RawMessage
-	Spread, Alone, Guarded, Replay          bool
+	Spread, Alone, Guarded, Replay, Unread  bool
 	WithdrawMs, TTLSeconds                  int
 	Seconds                                 float64
 	MessageID                               string
@@ -45,7 +45,7 @@ func obey(pushes *sync.WaitGroup) {
 			start(&calls, func() { c.report(c.call()) })
 		} else if receipt, err := client.Submit(context.Background(), c.message()); err != nil {
 			c.report(nil, err)
-		} else {
+		} else if !c.Unread {
 			start(pushes, func() { c.report(c.stored(receipt.Wait(context.Background()))) })
 		}
 	}

@@ -158,7 +158,9 @@ func main() {
 	emit("closing", fields{})
 	worker.Wait()
 	emit("stopped", fields{})
-	must(client.Close(context.Background()))
+	if err := client.Close(context.Background()); err != nil {
+		emit("unread", describe(err))
+	}
 	pushes.Wait()
 }
 

@@ -2,8 +2,8 @@
 
 import asyncio
 import weakref
-from collections.abc import Awaitable, Callable, Mapping, Sequence
-from typing import Self, Unpack
+from collections.abc import Awaitable, Callable, Generator, Mapping, Sequence
+from typing import Any, Self, Unpack
 
 from . import _environment, _state
 from ._async_worker import AsyncWorker
@@ -17,6 +17,7 @@ from ._options import ClientOptions, ClientSettings, WorkerOptions, WorkerSettin
 from ._pushes import Push, Pushed, Pushes
 from ._tokens import Token
 from ._transaction import Transaction, with_hooks
+from ._unread import Unread, Watched
 
 
 class AsyncClient(Calls):
@@ -111,7 +112,14 @@ class AsyncClient(Calls):
         return AsyncWorker(self._cores, self._workers, settings, Handler(handler, settings, self._settings.hooks))
 
     async def close(self) -> None:
-        """Stops the workers gracefully, waits for the buffered pushes, and closes the connections."""
+        """Stops the workers gracefully, waits for the buffered pushes, and closes the connections.
+
+        It then raises an error if a `submit` has failed, and nobody has read that failure.
+        """
+        await self._close()
+        self._loops.unread.raise_if_any()
+
+    async def _close(self) -> None:
         workers = list(self._workers)
         if any(worker._is_in_handler() for worker in workers):
             raise RuntimeError(CLOSE_IN_HANDLER)
@@ -125,12 +133,13 @@ class AsyncClient(Calls):
     async def __aenter__(self) -> Self:
         return self
 
-    async def __aexit__(self, *_: object) -> None:
-        await self.close()
+    async def __aexit__(self, *raised: object) -> None:
+        # Failed pushes are logged, and must not replace the block's own exception.
+        await (self._close() if any(raised) else self.close())
 
     async def _add(self, push: Push) -> asyncio.Future[Pushed]:
         pushes = self._cores().pushes
-        result = _Pending()
+        result = _Submitted(pushes.unread) if push.is_submitted else _Pending()
         # The buffer owns the push, so a future that the caller keeps does not keep the payload.
         result.push, result.pushes = weakref.ref(push), pushes
         await pushes.add(push, result, result.cancel)
@@ -149,3 +158,30 @@ class _Pending(asyncio.Future[Pushed]):
         if is_cancelled and (push := self.push()) and not self.get_loop().is_closed():
             self.get_loop().call_soon(self.pushes.discard, push)
         return is_cancelled
+
+
+class _Submitted(_Pending, Watched):
+    """The result of a `submit`."""
+
+    def __init__(self, unread: Unread) -> None:
+        super().__init__()
+        self._unread = unread
+
+    def set_exception(self, exception: type | BaseException, /) -> None:
+        super().set_exception(exception)
+        self._note_failure(exception)
+
+    def result(self) -> Pushed:
+        self._note_read()
+        return super().result()
+
+    def exception(self) -> BaseException | None:
+        self._note_read()
+        return super().exception()
+
+    def __await__(self) -> Generator[Any, None, Pushed]:
+        # asyncio does not call `result` for a future that is already done.
+        try:
+            return (yield from super().__await__())
+        finally:
+            self._note_read()

@@ -8,14 +8,15 @@ from ._pushes import Pushes
 from ._results import Results
 from ._runtime import Runtime
 from ._transport import Transport
+from ._unread import Unread
 
 
 class Core:
-    def __init__(self, runtime: Runtime, settings: ClientSettings) -> None:
+    def __init__(self, runtime: Runtime, settings: ClientSettings, unread: Unread) -> None:
         self.runtime = runtime
         self.settings = settings
         self.transport = Transport(runtime, settings.endpoints, settings.token, settings.timeout, settings.deadline)
-        self.pushes = Pushes(self.transport, settings.batch_size, settings.buffer_size, settings.buffer_bytes)
+        self.pushes = Pushes(self.transport, settings.batch_size, settings.buffer_size, settings.buffer_bytes, unread)
         self.results = Results(self.transport)
         self.lost_locks = LostLocks(self.transport)
 

@@ -11,13 +11,14 @@ from ._core import Core
 from ._errors import Closed
 from ._options import ClientSettings
 from ._runtime import log
+from ._unread import Unread
 
 
 class _Binding:
     """Before `asyncio.run` returns, its core sends its buffer and closes its connections."""
 
-    def __init__(self, settings: ClientSettings) -> None:
-        self.core = Core(AsyncioRuntime(), settings)
+    def __init__(self, settings: ClientSettings, unread: Unread) -> None:
+        self.core = Core(AsyncioRuntime(), settings, unread)
         self._loop = asyncio.get_running_loop()
         self._pid = os.getpid()
         self._is_closed = False
@@ -72,6 +73,7 @@ def _finish_all() -> None:
 
 class Loops:
     def __init__(self, settings: ClientSettings) -> None:
+        self.unread = Unread()
         self._settings = settings
         self._bindings: dict[tuple[int, asyncio.AbstractEventLoop], _Binding] = {}
         self._is_closed = False
@@ -87,7 +89,7 @@ class Loops:
             for ended in [it for it in list(self._bindings) if it[1].is_closed()]:
                 if binding := self._bindings.pop(ended, None):
                     binding.finish()
-            self._bindings[key] = _Binding(self._settings)
+            self._bindings[key] = _Binding(self._settings, self.unread)
         return self._bindings[key]
 
     async def close(self) -> None:

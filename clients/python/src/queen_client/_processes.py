@@ -9,6 +9,7 @@ from ._blocking import BlockingRuntime
 from ._core import Core
 from ._errors import Closed
 from ._options import ClientSettings
+from ._unread import Unread
 
 T = TypeVar("T")
 
@@ -16,8 +17,8 @@ T = TypeVar("T")
 class ThreadCore(Core):
     runtime: BlockingRuntime
 
-    def __init__(self, settings: ClientSettings) -> None:
-        super().__init__(BlockingRuntime(has_failover=len(settings.endpoints) > 1), settings)
+    def __init__(self, settings: ClientSettings, unread: Unread) -> None:
+        super().__init__(BlockingRuntime(has_failover=len(settings.endpoints) > 1), settings, unread)
 
 
 class Processes:
@@ -27,6 +28,7 @@ class Processes:
     """
 
     def __init__(self, settings: ClientSettings) -> None:
+        self.unread = Unread()
         self._settings = settings
         self._cores: dict[tuple[int, object, int], ThreadCore] = {}
         self._is_closed = False
@@ -37,7 +39,7 @@ class Processes:
             raise Closed("the client is closed")
         pid, locks = os.getpid(), threading.Lock
         for key in (pid, locks, 0), (pid, locks, 1):
-            core = self._cores.get(key) or self._cores.setdefault(key, ThreadCore(self._settings))
+            core = self._cores.get(key) or self._cores.setdefault(key, ThreadCore(self._settings, self.unread))
             if not core.runtime.is_inside():
                 return core
         raise RuntimeError("a call of the client has interrupted two others in the same thread")

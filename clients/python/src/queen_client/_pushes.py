@@ -15,6 +15,7 @@ from ._errors import FULL_CODES, Closed, Forbidden, Full, Invalid, QueenError, U
 from ._message import Hooks, Message
 from ._runtime import Signal, log, warn
 from ._transport import Backoff, Progress, Request, Transport
+from ._unread import Unread
 from ._version import VersionCheck
 
 _REQUESTS_MAX = 2
@@ -118,7 +119,10 @@ class _Reply:
 
 
 class Pushes:
-    def __init__(self, transport: Transport, batch_size: int, buffer_size: int, buffer_bytes: int) -> None:
+    def __init__(
+        self, transport: Transport, batch_size: int, buffer_size: int, buffer_bytes: int, unread: Unread
+    ) -> None:
+        self.unread = unread
         self._transport = transport
         self._runtime = transport.runtime
         self._batch_size = batch_size
@@ -213,6 +217,7 @@ class Pushes:
         error, failures = self._first_failure, self._failures
         self._first_failure, self._failures = None, 0
         if error:
+            self.unread.clear()
             error.add_note(f"{failures} of the submitted pushes failed, and this is the first")
             raise error
 
@@ -478,7 +483,7 @@ class Pushes:
             self._unreported[push.key[0], str(outcome)] += 1
             if isinstance(push.result, asyncio.Future):
                 # Keeps asyncio from logging each failure once more.
-                push.result.exception()
+                asyncio.Future.exception(push.result)
 
     def _report_failures(self) -> None:
         failures, self._unreported = self._unreported, Counter()

@@ -5,15 +5,17 @@ from concurrent.futures import Future
 
 from ._blocking import BlockingRuntime
 from ._pushes import Push, Pushed, Pushes
+from ._unread import Watched
 
 
-class Submitted(Future[Pushed]):
+class Submitted(Future[Pushed], Watched):
     """It changes only under the runtime's lock, and its callbacks run after that has been released."""
 
     def __init__(self, runtime: BlockingRuntime, pushes: Pushes, push: Push) -> None:
         super().__init__()
         self._runtime = runtime
         self._pushes = pushes
+        self._unread = pushes.unread
         self._push: Push | None = push
 
     def cancel(self) -> bool:
@@ -38,7 +40,17 @@ class Submitted(Future[Pushed]):
 
     def set_exception(self, exception: BaseException | None) -> None:
         self._push = None
+        self._note_failure(exception)
         super().set_exception(exception)
+
+    def result(self, timeout: float | None = None) -> Pushed:
+        self.exception(timeout)
+        return super().result()
+
+    def exception(self, timeout: float | None = None) -> BaseException | None:
+        error = super().exception(timeout)
+        self._note_read()
+        return error
 
     def add_done_callback(self, fn: Callable[[Future[Pushed]], object]) -> None:
         def call(future: Future[Pushed]) -> None:

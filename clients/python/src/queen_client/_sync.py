@@ -230,7 +230,14 @@ class Client(_Blocking[Calls]):
         return Worker(self._cores, self._workers, settings, Handler(handler, settings, self._settings.hooks))
 
     def close(self) -> None:
-        """Stops the workers gracefully, waits for the buffered pushes, and closes the connections."""
+        """Stops the workers gracefully, waits for the buffered pushes, and closes the connections.
+
+        It then raises an error if a `submit` has failed, and nobody has read that failure.
+        """
+        self._close()
+        self._cores.unread.raise_if_any()
+
+    def _close(self) -> None:
         workers = [worker for worker in list(self._workers) if worker._pid == os.getpid()]
         if any(threading.get_ident() in worker._handling for worker in workers):
             raise RuntimeError(CLOSE_IN_HANDLER)
@@ -244,8 +251,12 @@ class Client(_Blocking[Calls]):
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(self, *_: object) -> None:
-        self.close()
+    def __exit__(self, *raised: object) -> None:
+        # Failed pushes are logged, and must not replace the block's own exception.
+        if any(raised):
+            self._close()
+        else:
+            self.close()
 
 
 def _check_plain(handler: object) -> None:

@@ -111,7 +111,7 @@ async fn a_full_buffer_makes_callers_wait_and_closing_empties_it() {
     assert!(stored() >= 1);
     let error = client.push(Push::new("q", &"x".repeat(1000))).await.unwrap_err();
     assert_eq!(error.kind, ErrorKind::Invalid);
-    client.close().await;
+    client.close().await.unwrap();
     assert_eq!(stored(), 2);
     assert_eq!(client.push(Push::new("q", &3)).await.unwrap_err().kind, ErrorKind::Invalid);
 }

@@ -21,6 +21,7 @@ static PUSHED: Mutex<BTreeMap<i64, Pushed>> = Mutex::new(BTreeMap::new());
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
+#[expect(clippy::struct_excessive_bools, reason = "they are the fields of the protocol")]
 struct Command {
     op: String,
     n: i64,
@@ -30,6 +31,7 @@ struct Command {
     id: Option<String>,
     data: Value,
     alone: bool,
+    unread: bool,
     withdraw_ms: Option<u64>,
     debounce: Option<String>,
     key: String,
@@ -126,6 +128,8 @@ pub(crate) async fn obey(
         let (command, driver): (Command, _) = (serde_json::from_str(&line?)?, Arc::clone(&driver));
         if command.op == "bench" {
             bench(&driver.client, &driver.queue, command.callers, command.seconds).await?;
+        } else if command.unread {
+            drop(driver.client.enqueue(command.message(&driver)).await?);
         } else if command.op == "push" && !command.alone && command.withdraw_ms.is_none() {
             let receipt = driver.client.enqueue(command.message(&driver)).await;
             pushes.spawn(async move {

@@ -196,7 +196,9 @@ async fn main() -> Result<ExitCode, Failure> {
     }
     let _pushes = commands.await??;
     emit("stopped", json!({}));
-    driver.client.close().await;
+    if let Err(error) = driver.client.close().await {
+        emit("unread", describe(&error));
+    }
     // The tasks that report the last pushes are ready to run.
     tokio::task::yield_now().await;
     Ok(ExitCode::SUCCESS)

@@ -1,10 +1,11 @@
 //! An encoded push, from the call to its result.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::receipt::{Pushed, Receipt, Reply, Unread};
+use super::unread::UnreadFailures;
 use crate::clock::Moment;
 use crate::error::{Error, ErrorKind};
 use crate::push::Push;
@@ -27,6 +28,8 @@ pub(super) struct Item {
     is_id_generated: bool,
     is_withdrawable: bool,
     reply: Reply,
+    /// Set if the caller may never read the result.
+    unread: Option<Arc<Mutex<UnreadFailures>>>,
 }
 
 impl Item {
@@ -44,6 +47,7 @@ impl Item {
             room: None,
             is_withdrawable: false,
             reply,
+            unread: None,
         };
         (item, receipt)
     }
@@ -51,6 +55,11 @@ impl Item {
     /// Makes dropping the receipt withdraw the item.
     pub(super) fn withdrawable(self) -> Self {
         Self { is_withdrawable: true, ..self }
+    }
+
+    /// Makes a failure count in `unread` until the receipt is read.
+    pub(super) fn reported_to(self, unread: Arc<Mutex<UnreadFailures>>) -> Self {
+        Self { unread: Some(unread), ..self }
     }
 
     /// An item that may be stored is repeated until its outcome is known, or later ones could overtake it.
@@ -69,7 +78,8 @@ impl Item {
     pub(super) fn fail(self, error: &Error) {
         let error = Error { may_have_taken_effect: self.may_be_stored, ..error.clone() };
         // Without a receipt, dropping the failure logs it.
-        drop(self.reply.send(Err(Unread::new(self.key.0.clone(), error.of_push(&self.id)))));
+        let failure = Unread::new(self.key.0.clone(), error.of_push(&self.id), self.unread);
+        drop(self.reply.send(Err(failure)));
     }
 }
 

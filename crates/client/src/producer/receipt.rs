@@ -1,12 +1,14 @@
 //! The result of a push, on its way to the caller.
 
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 
 use tokio::sync::oneshot;
 
+use super::unread::UnreadFailures;
 use crate::error::Error;
+use crate::lock;
 
 /// A durable message.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,7 +26,8 @@ pub struct Pushed {
     pub(crate) place: Arc<(String, String)>,
 }
 
-/// The result of a buffered push. If it is dropped unread, the message is still sent, and a failure is logged.
+/// The result of a buffered push. If it is dropped unread, the message is still sent. A failure is
+/// then logged, and [`Client::close`](crate::Client::close) returns it.
 #[derive(Debug)]
 #[must_use = "only the receipt tells whether the message was stored"]
 pub struct Receipt(oneshot::Receiver<Result<Pushed, Unread>>);
@@ -59,22 +62,35 @@ pub(super) struct Unread {
     queue: String,
     error: Error,
     is_read: bool,
+    /// Where it counts as unread, and its number there.
+    counted: Option<(Arc<Mutex<UnreadFailures>>, u64)>,
 }
 
 impl Unread {
-    pub(super) fn new(queue: String, error: Error) -> Self {
-        Self { queue, error, is_read: false }
+    pub(super) fn new(
+        queue: String,
+        error: Error,
+        unread: Option<Arc<Mutex<UnreadFailures>>>,
+    ) -> Self {
+        let counted = unread.map(|unread| {
+            let number = lock(&unread).add(&error);
+            (unread, number)
+        });
+        Self { queue, error, is_read: false, counted }
     }
 
     fn read(mut self) -> Error {
         self.is_read = true;
+        if let Some((unread, number)) = &self.counted {
+            lock(unread).remove(*number);
+        }
         self.error.clone()
     }
 }
 
 impl Drop for Unread {
     fn drop(&mut self) {
-        let Self { queue, error, is_read } = self;
+        let Self { queue, error, is_read, .. } = self;
         if !*is_read {
             tracing::warn!(
                 queue,

@@ -116,7 +116,7 @@ async fn a_cancelled_push_leaves_the_buffer() {
     assert!(client.push(Push::new("q", "cancelled")).now_or_never().is_none());
     drop(client.enqueue(Push::new("q", "kept")).now_or_never().unwrap().unwrap());
     hold.pass();
-    client.close().await;
+    client.close().await.unwrap();
     assert_eq!(payloads(&node, "q"), json!(["held", "kept"]));
 }
 
@@ -131,7 +131,7 @@ async fn a_push_that_is_cancelled_in_an_outage_is_not_repeated() {
         () = hold.attempted() => hold.pass(),
     }
     kept.await.unwrap();
-    client.close().await;
+    client.close().await.unwrap();
     assert_eq!(payloads(&node, "q"), json!(["kept"]));
 }
 
@@ -143,7 +143,7 @@ async fn a_failure_that_nobody_reads_is_logged() {
     drop(client.enqueue(invalid("dropped-before")).await.unwrap());
     let receipt = client.enqueue(invalid("dropped-after")).await.unwrap();
     client.push(invalid("was-read")).await.unwrap_err();
-    client.close().await;
+    client.close().await.unwrap_err();
     drop(receipt);
     assert_eq!(["dropped-before", "dropped-after", "was-read"].map(|id| log.count(id)), [1, 1, 0]);
 }

@@ -1,8 +1,9 @@
 //! Rules P1 to P10: the buffer of pushes.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 
+use super::lookups::mentions;
 use super::requests::push;
 use super::{Case, Check, has, same, table, with};
 use crate::driver::Driver;
@@ -14,6 +15,8 @@ pub(super) const CASES: &[(&str, Check)] = &[
     ("refused push", refused_push),
     ("deadline", deadline),
     ("close", close),
+    ("close with unread failures", close_with_unread_failures),
+    ("close with read failures", close_with_read_failures),
     ("withdrawn push", withdrawn_push),
     ("spread", spread),
     ("timer keys", timer_keys),
@@ -102,6 +105,33 @@ fn close(case: &mut Case<'_>) -> Result<()> {
     gate.open();
     driver.stop()?;
     same(case.stored("", "p")?, [vec![first], behind].concat())
+}
+
+fn close_with_unread_failures(case: &mut Case<'_>) -> Result<()> {
+    case.limit_backlog("", 10)?;
+    let mut driver = case.producer(json!({}))?;
+    buffered(&mut driver, vec![with(push("p"), json!({"unread": true})); 100])?;
+    driver.stop()?;
+    same(case.stored("", "p")?.len(), 10)?;
+    let reports: Vec<_> = driver.of("unread").collect();
+    let first = reports.first().context("no failure was reported")?;
+    has(first, &json!({"type": "full", "code": "backlog_full"}))?;
+    // Node.js reports each one, as an unhandled rejection.
+    if reports.len() > 1 {
+        return same(reports.len(), 90);
+    }
+    mentions(&first["message"], "90 of the")
+}
+
+fn close_with_read_failures(case: &mut Case<'_>) -> Result<()> {
+    case.limit_backlog("", 1)?;
+    let mut driver = case.producer(json!({}))?;
+    driver.call(push("p"))?;
+    for alone in [false, true] {
+        has(&driver.call(with(push("p"), json!({"alone": alone})))?, &json!({"type": "full"}))?;
+    }
+    driver.stop()?;
+    same(driver.of("unread").count(), 0)
 }
 
 fn withdrawn_push(case: &mut Case<'_>) -> Result<()> {
