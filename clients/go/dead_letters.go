@@ -36,9 +36,11 @@ func (c *Client) DeadLetters(ctx context.Context, queue string, offset int) ([]F
 	return c.lettersPage(ctx, url.Values{"queue": {queue}}, offset)
 }
 
-// A DeadLetterFilter selects the dead letters of a queue. Group and Partition are optional.
+// A DeadLetterFilter selects the dead letters of a queue. The other fields are optional.
 type DeadLetterFilter struct {
 	Queue, Group, Partition string
+	// Key selects the partitions of one customer. The queue needs a separator.
+	Key string
 }
 
 func (f DeadLetterFilter) query() url.Values {
@@ -48,6 +50,9 @@ func (f DeadLetterFilter) query() url.Values {
 	}
 	if f.Partition != "" {
 		query.Set("partition", f.Partition)
+	}
+	if f.Key != "" {
+		query.Set("key", f.Key)
 	}
 	return query
 }

@@ -262,8 +262,8 @@ def summary(job):
     return {"partition": job.partition, "status": job.status, "groups": groups, "timeline": timeline}
 
 
-async def list_letters(client, replays):
-    letters, ids = client.dead_letters.iterate(QUEUE, group=GROUP), []
+async def list_letters(client, replays, key):
+    letters, ids = client.dead_letters.iterate(QUEUE, group=GROUP, key=key), []
     while letter := await use(anext if IS_ASYNC else next, letters, None):
         ids.append(letter.transaction_id)
         if replays:
@@ -277,9 +277,9 @@ async def call(client, command):
             jobs = await use(client.find_job, QUEUE, command["id"], partition=command.get("partition"))
             return {"jobs": [summary(job) for job in jobs]}
         case "letters":
-            return {"ids": await list_letters(client, command.get("replay"))}
+            return {"ids": await list_letters(client, command.get("replay"), command.get("key"))}
         case "replayAll":
-            return {"count": await use(client.dead_letters.replay_all, QUEUE, group=GROUP)}
+            return {"count": await use(client.dead_letters.replay_all, QUEUE, group=GROUP, key=command.get("key"))}
         case "later":
             return {"key": await message(command, client.push_later, delay=3600)}
         case "cancel":

@@ -29,6 +29,8 @@ export interface DeadLetterEntry<T = unknown> {
 export interface DeadLetterFilter {
   group?: string;
   partition?: string;
+  /** Only the partitions of this customer. The queue needs a separator. */
+  key?: string;
   /** Only failures at or after this time. */
   from?: Date;
   /** Only failures before this time. */
@@ -40,8 +42,8 @@ export interface ReplayOptions {
   failedGroupOnly?: boolean;
 }
 
-function queryOf(queue: string, { group, partition, from, to }: DeadLetterFilter): Query {
-  return { queue: text("queue", queue), consumerGroup: group, partition, from, to };
+function queryOf(queue: string, { group, partition, key, from, to }: DeadLetterFilter): Query {
+  return { queue: text("queue", queue), consumerGroup: group, partition, key: key === undefined ? undefined : text("key", key), from, to };
 }
 
 export class DeadLetters {

@@ -150,15 +150,15 @@ const commands = {
     return { key: await client.pushLater(queue, data, { partition, spread, key, partitions, debounce, transactionId: id, delayMs: HOUR_MS }) };
   },
   find: async ({ id, partition }) => ({ jobs: (await client.findJob(queue, id, { partition })).map(summary) }),
-  async letters({ replay }) {
+  async letters({ replay, key }) {
     const ids = [];
-    for await (const letter of client.deadLetters.iterate(queue, { group })) {
+    for await (const letter of client.deadLetters.iterate(queue, { group, key })) {
       ids.push(letter.transactionId);
       if (replay) await client.deadLetters.replay(letter.id);
     }
     return { ids };
   },
-  replayAll: async () => ({ count: await client.deadLetters.replayAll(queue, { group }) }),
+  replayAll: async ({ key }) => ({ count: await client.deadLetters.replayAll(queue, { group, key }) }),
   cancel: ({ partition, id }) => client.cancel(queue, partition, id),
   result: async ({ of, messageId }) => ({ value: await client.result({ ...pushed.get(of), ...(messageId && { messageId }) }, group) }),
   configureKeys: ({ settings }) => client.configureKeys(queue, settings),

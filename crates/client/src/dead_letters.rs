@@ -41,16 +41,24 @@ pub struct DeadLetters<'a> {
     client: &'a Client,
     queue: &'a str,
     group: &'a str,
+    key: Option<&'a str>,
 }
 
 impl Client {
     /// The dead letters of a group.
     pub fn dead_letters<'a>(&'a self, queue: &'a str, group: &'a str) -> DeadLetters<'a> {
-        DeadLetters { client: self, queue, group }
+        DeadLetters { client: self, queue, group, key: None }
     }
 }
 
 impl<'a> DeadLetters<'a> {
+    /// Restricts listings and [`DeadLetters::replay_all`] to the partitions of one customer's key.
+    /// The queue needs a separator.
+    #[must_use]
+    pub fn key(self, key: &'a str) -> Self {
+        Self { key: Some(key), ..self }
+    }
+
     /// A page of up to 100 dead letters, newest first, after skipping `offset` of them.
     pub async fn list(self, offset: usize) -> Result<Vec<DeadLetter>, Error> {
         self.page(Request::get(&["dlq"]), offset).await
@@ -142,7 +150,11 @@ impl<'a> DeadLetters<'a> {
     }
 
     fn select(self, request: Request) -> Request {
-        request.with("queue", self.queue).with("consumerGroup", self.group)
+        let request = request.with("queue", self.queue).with("consumerGroup", self.group);
+        match self.key {
+            Some(key) => request.with("key", key),
+            None => request,
+        }
     }
 }
 

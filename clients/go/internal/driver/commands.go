@@ -131,7 +131,7 @@ func (c command) call() (fields, error) {
 	case "letters":
 		return c.letters(ctx)
 	case "replayAll":
-		count, err := client.ReplayAll(ctx, queen.DeadLetterFilter{Queue: given.Queue, Group: given.Group})
+		count, err := client.ReplayAll(ctx, queen.DeadLetterFilter{Queue: given.Queue, Group: given.Group, Key: c.Key})
 		return fields{"count": count}, err
 	case "cancel":
 		cancelled, err := client.Cancel(ctx, given.Queue, c.Partition, c.ID)
@@ -198,7 +198,7 @@ func summary(job queen.JobReport) fields {
 
 func (c command) letters(ctx context.Context) (fields, error) {
 	ids := []string{}
-	for letter, err := range client.AllDeadLetters(ctx, queen.DeadLetterFilter{Queue: given.Queue, Group: given.Group}) {
+	for letter, err := range client.AllDeadLetters(ctx, queen.DeadLetterFilter{Queue: given.Queue, Group: given.Group, Key: c.Key}) {
 		if err == nil && c.Replay {
 			err = client.Replay(ctx, letter.LetterID)
 		}

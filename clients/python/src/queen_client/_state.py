@@ -232,23 +232,28 @@ class AsyncTimers(_Api):
 
 class AsyncDeadLetters(_Api):
     async def list(
-        self, queue: str, *, group: str | None = None, limit: int = 100, offset: int = 0
+        self, queue: str, *, group: str | None = None, key: str | None = None, limit: int = 100, offset: int = 0
     ) -> list[FailedMessage]:
         """Returns one page of dead letters, the most recent first."""
-        path = with_query(route("dlq"), {**_selection(queue, group), "limit": limit, "offset": offset})
+        path = with_query(route("dlq"), {**_selection(queue, group, key), "limit": limit, "offset": offset})
         return await self._transport.call(Request("GET", path, None, _parse_dead_letters))
 
-    async def iterate(self, queue: str, *, group: str | None = None) -> AsyncIterator[FailedMessage]:
+    async def iterate(
+        self, queue: str, *, group: str | None = None, key: str | None = None
+    ) -> AsyncIterator[FailedMessage]:
         """Yields every dead letter, the most recent first. `replay_all` replays them in order."""
         before = None
-        while letters := await self._older(queue, group, before):
+        while letters := await self._older(queue, group, key, before):
             before = letters[-1].failed_at
             for letter in letters:
                 yield letter
 
-    async def _older(self, queue: str, group: str | None, before: datetime | None) -> Sequence[FailedMessage]:
+    async def _older(
+        self, queue: str, group: str | None, key: str | None, before: datetime | None
+    ) -> Sequence[FailedMessage]:
         """The next dead letters. Those that failed at the same time are never split (rule J4)."""
-        query: Query = {**_selection(queue, group), "to": before.isoformat() if before else None, "limit": _PAGE_MAX}
+        end = before.isoformat() if before else None
+        query: Query = {**_selection(queue, group, key), "to": end, "limit": _PAGE_MAX}
         letters: list[FailedMessage] = []
         offset = 0
         while True:
@@ -274,13 +279,16 @@ class AsyncDeadLetters(_Api):
             if not error.may_have_taken_effect:
                 raise
 
-    async def replay_all(self, queue: str, *, group: str | None = None, failed_group_only: bool | None = None) -> int:
+    async def replay_all(
+        self, queue: str, *, group: str | None = None, key: str | None = None, failed_group_only: bool | None = None
+    ) -> int:
         """Replays the dead letters that exist now, each partition in order, and returns their number.
 
-        `group` selects dead letters. With `failed_group_only`, each is delivered only to the group in which it failed.
+        `group` and a customer's `key` select dead letters. For `key`, the queue needs a separator.
+        With `failed_group_only`, each is delivered only to the group in which it failed.
         Its default is true in a queue with the `recommended` preset or compaction, and otherwise false.
         """
-        options: Query = {**_selection(queue, group), "failedGroupOnly": failed_group_only}
+        options: Query = {**_selection(queue, group, key), "failedGroupOnly": failed_group_only}
 
         async def send(**query: str | bool) -> tuple[int, int, str]:
             path = with_query(route("dlq", "replay"), {**options, **query})
@@ -294,8 +302,12 @@ class AsyncDeadLetters(_Api):
         return matched
 
 
-def _selection(queue: str, group: str | None) -> dict[str, str]:
-    return present(queue=name("queue", queue), consumerGroup=None if group is None else name("group", group))
+def _selection(queue: str, group: str | None, key: str | None) -> dict[str, str]:
+    return present(
+        queue=name("queue", queue),
+        consumerGroup=None if group is None else name("group", group),
+        key=None if key is None else name("key", key),
+    )
 
 
 def _parse_dead_letters(body: Any) -> list[FailedMessage]:

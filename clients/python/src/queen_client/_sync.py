@@ -66,10 +66,10 @@ class DeadLetters(_Blocking[AsyncDeadLetters]):
     replay = _blocking(AsyncDeadLetters.replay)
     replay_all = _blocking(AsyncDeadLetters.replay_all)
 
-    def iterate(self, queue: str, *, group: str | None = None) -> Iterator[FailedMessage]:
+    def iterate(self, queue: str, *, group: str | None = None, key: str | None = None) -> Iterator[FailedMessage]:
         """Yields every dead letter, the most recent first. `replay_all` replays them in order."""
         before = None
-        while letters := self._cores.run(self._inner._older(queue, group, before)):
+        while letters := self._cores.run(self._inner._older(queue, group, key, before)):
             before = letters[-1].failed_at
             yield from letters
 

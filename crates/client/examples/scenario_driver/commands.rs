@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use queen_client::{
-    Client, Error, ErrorKind, Expiry, JobReport, KeyLimits, KeySettings, Push, Pushed, Share,
-    Transaction, When,
+    Client, DeadLetters, Error, ErrorKind, Expiry, JobReport, KeyLimits, KeySettings, Push, Pushed,
+    Share, Transaction, When,
 };
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -69,6 +69,11 @@ impl Command {
             message = message.payload(&"x".repeat(bytes));
         }
         if self.spread { message.spread() } else { message }
+    }
+
+    fn letters<'a>(&'a self, driver: &'a Driver) -> DeadLetters<'a> {
+        let letters = driver.client.dead_letters(&driver.queue, &driver.group);
+        if self.key.is_empty() { letters } else { letters.key(&self.key) }
     }
 
     fn limits(&self) -> KeyLimits {
@@ -168,9 +173,11 @@ async fn call(driver: &Arc<Driver>, command: &Command) -> Result<Value, Error> {
             let jobs = client.find_job(queue, command.partition.as_deref(), id).await?;
             return Ok(json!({"jobs": jobs.into_iter().map(summary).collect::<Value>()}));
         }
-        "letters" => return list_letters(driver, command.replay == Some(true)).await,
+        "letters" => {
+            return list_letters(command.letters(driver), command.replay == Some(true)).await;
+        }
         "replayAll" => {
-            return Ok(json!({"count": client.dead_letters(queue, group).replay_all().await?}));
+            return Ok(json!({"count": command.letters(driver).replay_all().await?}));
         }
         "cancel" => {
             let [partition, id] =
@@ -248,8 +255,7 @@ fn summary(job: JobReport) -> Value {
         "groups": groups.collect::<Value>(), "timeline": timeline.collect::<Value>()})
 }
 
-async fn list_letters(driver: &Driver, replays: bool) -> Result<Value, Error> {
-    let letters = driver.client.dead_letters(&driver.queue, &driver.group);
+async fn list_letters(letters: DeadLetters<'_>, replays: bool) -> Result<Value, Error> {
     let mut listing = letters.iterate();
     let mut ids = Vec::new();
     while let Some(letter) = listing.next().await? {

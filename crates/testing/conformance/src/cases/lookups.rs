@@ -13,6 +13,7 @@ pub(super) const CASES: &[(&str, Check)] = &[
     ("timeline", timeline),
     ("retry with a cause", retry_with_a_cause),
     ("many dead letters", many_dead_letters),
+    ("dead letters of a key", dead_letters_of_a_key),
     ("worker warnings", worker_warnings),
     ("undeclared group", undeclared_group),
 ];
@@ -157,6 +158,20 @@ fn many_dead_letters(case: &mut Case<'_>) -> Result<()> {
         has(&driver.call(json!({"op": "letters", "replay": replay}))?, &json!({"ids": ids}))?;
     }
     Ok(())
+}
+
+fn dead_letters_of_a_key(case: &mut Case<'_>) -> Result<()> {
+    let mut driver = case.producer(json!({}))?;
+    driver.call(json!({"op": "configureKeys", "settings": {"separator": "/"}}))?;
+    for (n, partition) in (1..).zip(["acme/1", "acme2/1", "other/1"]) {
+        case.store(partition, n, json!({}))?;
+        let messages = pop_next(case, "workers")?;
+        ack(case, "workers", &messages, "dlq")?;
+    }
+    has(&driver.call(json!({"op": "replayAll", "key": "acme"}))?, &json!({"count": 1}))?;
+    same(case.stored("", "acme/1")?, [1, 1])?;
+    same(case.letters()?.len(), 2)?;
+    has(&driver.call(json!({"op": "letters", "key": "acme2"}))?, &json!({"ids": ["m2"]}))
 }
 
 fn worker_warnings(case: &mut Case<'_>) -> Result<()> {
