@@ -123,9 +123,13 @@ func (c *Client) Close(ctx context.Context) error {
 
 // Configure creates a queue, or changes the given options of it. They have the names of the HTTP API.
 // The preset "jobs" makes spread jobs independent, and shares the workers' time between their keys.
+// An unknown option is invalid, and so is a retention without retentionEnabled.
 func (c *Client) Configure(ctx context.Context, queue string, options map[string]any) error {
 	if options == nil {
 		options = map[string]any{}
+	}
+	if err := c.checkQueueOptions(ctx, queue, options); err != nil {
+		return err
 	}
 	var response struct{ Configured json.RawMessage }
 	body := map[string]any{"queue": queue, "options": options}

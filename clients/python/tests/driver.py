@@ -287,6 +287,8 @@ async def call(client, command):
         case "result":
             awaited = dataclasses.replace(pushed[command["of"]], **given(command, message_id="messageId"))
             return {"value": await use(client.result, awaited, GROUP)}
+        case "configure":
+            await use(client.configure, QUEUE, command["options"])
         case "configureKeys":
             names = {"maxInFlight": "max_in_flight", "ratePerSecond": "rate_per_second", "maxBacklog": "max_backlog"}
             settings = {names.get(field, field): value for field, value in command["settings"].items()}

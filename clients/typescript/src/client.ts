@@ -8,11 +8,13 @@ import { integer, json, type PushOptions, type Query, text, withQuery } from "./
 import type { Job } from "./job.js";
 import type { KeyBacklog, KeyLimits, KeyOptions, KeySettings, Purged } from "./keys.js";
 import { changeLimits, configureKeys, keyBacklog, purgeKey, scopeOf, switchKey } from "./keys.js";
+import { checkOptions } from "./known-options.js";
 import { Kv } from "./kv.js";
 import { Locks } from "./locks.js";
-import { type ClientOptions, type QueueOptions, settingsOf } from "./options.js";
+import { type ClientOptions, settingsOf } from "./options.js";
 import { pushing } from "./outgoing.js";
 import { Producer, type Pushed } from "./producer.js";
+import { checkQueueOptions, type QueueOptions } from "./queue-options.js";
 import { findJob, type FindOptions, type JobReport, trace, type TraceOptions } from "./reports.js";
 import { resultKey, Results } from "./results.js";
 import { TIMER_MAX_MS } from "./time.js";
@@ -24,6 +26,8 @@ import { type CommitOptions, Transaction } from "./writes.js";
 
 /** Longer than an idle worker needs to stop. */
 const CLOSE_HINT_MS = 5000;
+const RESULT_OPTIONS = new Set(["timeoutMs"]);
+const REQUEST_OPTIONS = new Set(["query", "body", "idempotent"]);
 
 export interface RequestOptions {
   query?: Query;
@@ -104,6 +108,7 @@ export class Client {
    * With only a `messageId`, it learns of a failure only if the worker has stored that.
    */
   async result<T = unknown>(pushed: { messageId: string } | Pushed, group: string, options: { timeoutMs?: number } = {}): Promise<T> {
+    checkOptions("result", options, RESULT_OPTIONS);
     const key = resultKey(text("group", group), text("messageId", pushed?.messageId));
     const { queue, partition, offset } = pushed as Partial<Pushed>;
     const place = queue && partition && offset !== undefined ? { queue, partition, offset, messageId: pushed.messageId, consumerGroup: group } : undefined;
@@ -216,18 +221,19 @@ export class Client {
     return worker;
   }
 
-  /** Creates a queue, or changes the given options of it. */
+  /**
+   * Creates a queue, or changes the given options of it. An unknown option is invalid, and so is a
+   * retention without `retentionEnabled`.
+   */
   async configure(queue: string, options: QueueOptions = {}): Promise<void> {
-    for (const [name, value] of Object.entries(options)) {
-      // JSON would turn it into null, which resets the option.
-      if (typeof value === "number" && !Number.isFinite(value)) throw new InvalidError(`invalid ${name} ${value}: use a finite number`);
-    }
+    await checkQueueOptions(this.#transport, queue, options);
     const body = json("options", { queue: text("queue", queue), options });
     await this.#transport.send({ path: "/api/v1/configure", body, accepts: having("configured") });
   }
 
   /** Calls any route that responds with JSON, such as `/api/v1/resources/queues`. A 204 resolves to `undefined`. */
   async request<T = unknown>(method: "GET" | "POST" | "PUT" | "PATCH" | "DELETE", path: string, options: RequestOptions = {}): Promise<T> {
+    checkOptions("request", options, REQUEST_OPTIONS);
     const { query = {}, idempotent = method === "GET" } = options;
     if (!["GET", "POST", "PUT", "PATCH", "DELETE"].includes(method)) {
       throw new InvalidError(`invalid method ${method}: use GET, POST, PUT, PATCH or DELETE`);

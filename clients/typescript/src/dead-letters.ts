@@ -4,10 +4,15 @@
 
 import { NotFoundError } from "./errors.js";
 import { type MessageHeaders, type Query, segment, text, withQuery } from "./input.js";
+import { checkOptions } from "./known-options.js";
 import { payloadTexts } from "./payloads.js";
 import { having, type Transport } from "./transport.js";
 
 const PAGE_MAX = 1000;
+const FILTER_OPTIONS = new Set(["group", "partition", "key", "from", "to"]);
+const LIST_OPTIONS = new Set([...FILTER_OPTIONS, "limit", "offset"]);
+const REPLAY_OPTIONS = new Set(["failedGroupOnly"]);
+const REPLAY_ALL_OPTIONS = new Set([...FILTER_OPTIONS, ...REPLAY_OPTIONS]);
 
 export interface DeadLetterEntry<T = unknown> {
   /** The argument of `replay`. */
@@ -59,11 +64,13 @@ export class DeadLetters {
     queue: string,
     options: DeadLetterFilter & { limit?: number; offset?: number } = {},
   ): Promise<DeadLetterEntry<T>[]> {
+    checkOptions("list", options, LIST_OPTIONS);
     return this.#page<T>({ ...queryOf(queue, options), limit: options.limit, offset: options.offset });
   }
 
   /** Every match, with the most recent failure first. `replayAll` replays them in order. */
   async *iterate<T = unknown>(queue: string, filter: DeadLetterFilter = {}): AsyncIterableIterator<DeadLetterEntry<T>> {
+    checkOptions("iterate", filter, FILTER_OPTIONS);
     for (let query = queryOf(queue, filter); ; ) {
       const letters = await this.#newest<T>(query);
       if (letters.length === 0) return;
@@ -105,8 +112,9 @@ export class DeadLetters {
   }
 
   /** Appends a copy of the message to its partition, and deletes the dead letter. */
-  async replay(id: string, { failedGroupOnly }: ReplayOptions = {}): Promise<void> {
-    const [path, body] = [`/api/v1/dlq/${segment("id", id)}/replay`, JSON.stringify({ failedGroupOnly })];
+  async replay(id: string, options: ReplayOptions = {}): Promise<void> {
+    checkOptions("replay", options, REPLAY_OPTIONS);
+    const [path, body] = [`/api/v1/dlq/${segment("id", id)}/replay`, JSON.stringify({ failedGroupOnly: options.failedGroupOnly })];
     try {
       await this.#transport.send({ path, body, accepts: having("replayedAs") });
     } catch (error) {
@@ -117,6 +125,7 @@ export class DeadLetters {
 
   /** Replays the current matches, each partition in order, and resolves to their number. */
   async replayAll(queue: string, options: DeadLetterFilter & ReplayOptions = {}): Promise<number> {
+    checkOptions("replayAll", options, REPLAY_ALL_OPTIONS);
     const send = async (more: Query) => {
       const query = { ...queryOf(queue, options), failedGroupOnly: options.failedGroupOnly, ...more };
       const call = { path: withQuery("/api/v1/dlq/replay", query), accepts: having("remaining") };

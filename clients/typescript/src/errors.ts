@@ -133,6 +133,8 @@ export class Retry extends Error {
     if (!(delayMs >= 0 && delayMs <= 2 ** 31 - 1)) {
       throw new InvalidError(`invalid delayMs ${delayMs}: use a number from 0 to 2147483647`);
     }
+    const [unknown] = Object.entries(options).find(([name, value]) => name !== "wholeKey" && name !== "cause" && value !== undefined) ?? [];
+    if (unknown !== undefined) throw new InvalidError(`unknown Retry option ${JSON.stringify(unknown)}: use wholeKey or cause`);
     this.delayMs = Math.ceil(delayMs);
     this.wholeKey = Boolean(options.wholeKey);
   }

@@ -2,6 +2,7 @@
 
 import { InvalidError } from "./errors.js";
 import { integer, json, objectWith, segment, text } from "./input.js";
+import { checkOptions } from "./known-options.js";
 import { Lock } from "./locks.js";
 import { commit } from "./transaction.js";
 import { having, type Transport } from "./transport.js";
@@ -38,6 +39,12 @@ export interface Written<T = unknown> {
   version: number;
 }
 
+const OPTIONS = {
+  put: new Set(["ttlSeconds", "forever", "expect", "guard"]),
+  incr: new Set(["ttlSeconds", "forever", "min", "max", "guard"]),
+  delete: new Set(["expect", "guard"]),
+};
+
 /** Encodes a write, preceded by its guard, unless that is renewed in the background. If a `required` write cannot be applied, its transaction is rolled back. */
 export function keyWrite(
   op: "put" | "incr" | "delete",
@@ -47,6 +54,7 @@ export function keyWrite(
   options: Partial<PutOptions & IncrOptions> = {},
   required = false,
 ): string[] {
+  checkOptions(op, options, OPTIONS[op]);
   const { ttlSeconds, forever, expect, min, max, guard } = options;
   if (op !== "delete" && (ttlSeconds === undefined) !== (forever === true)) {
     throw new InvalidError("a write of a key needs either ttlSeconds or forever: true");

@@ -3,6 +3,7 @@
 import { randomUUID } from "node:crypto";
 import { ConflictError, describe, UnavailableError } from "./errors.js";
 import { integer, text } from "./input.js";
+import { checkOptions } from "./known-options.js";
 import { noteGrant, noteRefusal } from "./lock-waits.js";
 import { now, sleepUntil, TIMER_MAX_MS } from "./time.js";
 import { detached } from "./tracing.js";
@@ -13,6 +14,8 @@ import type { Writes } from "./writes.js";
 const RENEW_AFTER = 1 / 3;
 const LOST_AFTER = 0.8;
 const GIVE_BACK_MS = 5000;
+
+const OPTIONS = new Set(["ttlSeconds", "limit", "owner", "renew", "job"]);
 
 export interface LockOptions {
   ttlSeconds: number;
@@ -199,7 +202,8 @@ export class Locks {
 
   /** Does not wait: resolves to `undefined` if every permit is held. */
   async acquire(name: string, options: LockOptions): Promise<Lock | undefined> {
-    const ttlSeconds = integer("ttlSeconds", options?.ttlSeconds, 1);
+    checkOptions("lock", options, OPTIONS);
+    const ttlSeconds = integer("ttlSeconds", options.ttlSeconds, 1);
     const [limit, owner] = [integer("limit", options.limit ?? 1, 1), text("owner", options.owner ?? randomUUID())];
     const { job } = options;
     // A handler that is already cancelled takes the lock to clean up.

@@ -1,7 +1,8 @@
-// The options of a client and of a queue.
+// The options of a client.
 
 import { describe, InvalidError } from "./errors.js";
 import { integer } from "./input.js";
+import { checkOptions } from "./known-options.js";
 import type { Middleware } from "./outgoing.js";
 import { TIMER_MAX_MS } from "./time.js";
 
@@ -55,8 +56,6 @@ export interface Settings extends Required<Omit<ClientOptions, Optional | "middl
   handleMiddleware: Middleware[];
   log(message: string): void;
   warnOnce(message: string): void;
-  /** Warns of each option that is not known. */
-  checkOptions(subject: string, options: object, known: ReadonlySet<string>): void;
 }
 
 const WARNINGS_MAX = 256;
@@ -64,17 +63,6 @@ const FUNCTIONS = ["token", "fetch", "encode", "decode"] as const;
 const OPTIONS = new Set([
   ...FUNCTIONS,
   ...["timeoutMs", "attemptTimeoutMs", "batchSize", "bufferSize", "bufferBytes", "tracing", "logger", "tls", "middleware"],
-]);
-/** What to use instead of the options of other libraries. */
-const ADVICE = new Map([
-  ["jobId", "transactionId"],
-  ["groupId", "partition"],
-  ["delay", "pushLater with delayMs"],
-  ["delayMs", "pushLater"],
-  ["debounce", "pushLater"],
-  ["attempts", "the queue's retryLimit"],
-  ["backoff", "the queue's retryDelay and retryBackoff"],
-  ["lockDuration", "leaseSeconds"],
 ]);
 
 function isMiddleware(value: unknown): boolean {
@@ -122,66 +110,8 @@ export function settingsOf(options: ClientOptions): Settings {
       warnings.add(message);
       settings.log(message);
     },
-    checkOptions(subject, given, known) {
-      if (typeof given !== "object" || given === null) throw new InvalidError(`invalid ${subject} options: use an object`);
-      for (const name in given) {
-        if (known.has(name)) continue;
-        const advice = ADVICE.has(name) ? `: use ${ADVICE.get(name)}` : "";
-        settings.warnOnce(`the ${subject} option ${JSON.stringify(name)} is unknown and has no effect${advice}`);
-      }
-    },
   };
-  settings.checkOptions("client", options, OPTIONS);
-  if (tls) settings.checkOptions("tls", tls, new Set(Object.keys(settings.tls!)));
+  checkOptions("client", options, OPTIONS);
+  if (tls) checkOptions("tls", tls, new Set(Object.keys(settings.tls!)));
   return settings;
 }
-
-interface QueueValues {
-  /**
-   * `recommended` retries with backoff and limits deliveries. `jobs` also sets `unorderedSpread`, and lets the keys of a queue
-   * without limits share the workers' time.
-   */
-  preset: "none" | "recommended" | "jobs";
-  /** In seconds. A worker of this library uses its own `leaseSeconds`. */
-  leaseTime: number;
-  retryLimit: number;
-  /** In milliseconds. */
-  retryDelay: number;
-  retryBackoff: number;
-  /** In milliseconds. */
-  retryDelayMax: number;
-  retryJitter: number;
-  maxDeliveries: number;
-  onRetriesExhausted: "dlq" | "hold";
-  deadLetterQueue: boolean;
-  dlqAfterMaxRetries: boolean;
-  /** 0 disables deduplication, so that a repeated push can be stored twice. */
-  dedupWindowSeconds: number;
-  /** Whether the jobs of a `spread` partition run and are retried independently. */
-  unorderedSpread: boolean;
-  /** In seconds. */
-  delayedProcessing: number;
-  /** In seconds. */
-  windowBuffer: number;
-  retentionEnabled: boolean;
-  retentionSeconds: number;
-  completedRetentionSeconds: number;
-  consumedRetentionSeconds?: number;
-  maxWaitTimeSeconds: number;
-  retentionBytes: number;
-  compaction: boolean;
-  compactionLagSeconds: number;
-  tombstoneRetentionSeconds: number;
-  retentionSinkHold: string;
-  retentionSinkHoldMaxSeconds: number;
-  namespace: string;
-  task: string;
-  encryptionEnabled: boolean;
-  /** Whether the broker records each job's failures, for `findJob`. */
-  timeline: boolean;
-  /** Whether a pop is refused if nobody has declared its group. */
-  declaredGroupsOnly: boolean;
-}
-
-/** The options of `POST /api/v1/configure`. An omitted option keeps its value, and `null` resets it. */
-export type QueueOptions = { [Name in keyof QueueValues]?: QueueValues[Name] | null };

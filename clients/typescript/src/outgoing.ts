@@ -4,13 +4,15 @@ import { randomUUID } from "node:crypto";
 import { describe, InvalidError } from "./errors.js";
 import { integer, json, messageHeaders, type MessageHeaders, type PushOptions, text } from "./input.js";
 import type { Job } from "./job.js";
+import { checkOptions } from "./known-options.js";
 import type { Settings } from "./options.js";
 import { inProducerSpan, isTraced } from "./tracing.js";
 
 const SPREAD_PARTITIONS = 1024;
 const KEY_PARTITIONS = 64;
 const HEADERS_FIELD = '"headers":';
-const PUSH_OPTIONS = new Set(["partition", "transactionId", "headers", "spread", "key", "partitions", "signal"]);
+const WRITE_OPTIONS = new Set(["partition", "transactionId", "headers", "spread", "key", "partitions"]);
+const PUSH_OPTIONS = new Set([...WRITE_OPTIONS, "signal"]);
 
 /** A message that is about to be pushed. Middleware may change it before it calls `next`. */
 export interface OutgoingMessage {
@@ -47,9 +49,9 @@ export function pushing<T>(
   add: (item: Item, fieldsWithoutId: string) => T,
   isSent = false,
 ): T | Promise<Awaited<T>> {
-  settings.checkOptions("push", options, PUSH_OPTIONS);
+  checkOptions("push", options, isSent ? PUSH_OPTIONS : WRITE_OPTIONS);
   const transactionId = options.transactionId === undefined ? randomUUID() : text("transactionId", options.transactionId);
-  const message = { queue, data, partition: partitionOf(settings, options, transactionId), headers: options.headers! };
+  const message = { queue, data, partition: partitionOf(options, transactionId), headers: options.headers! };
   const encodeAndAdd = () => {
     const fields = messageFields(settings, message, settings.tracing);
     const encoded = `{"transactionId":${JSON.stringify(transactionId)},${fields}}`;
@@ -95,9 +97,9 @@ function payload({ encode }: Settings, data: unknown): string {
 }
 
 /** FNV-1a, as in the other libraries, so that every push of an ID reaches the partition that deduplicates it. @internal */
-export function partitionOf(settings: Settings, { partition, spread, key, partitions }: PushOptions, identity: string): string {
+export function partitionOf({ partition, spread, key, partitions }: PushOptions, identity: string): string {
   if (!spread && (key !== undefined || partitions !== undefined)) {
-    settings.warnOnce('the options "key" and "partitions" have no effect without spread: true; for jobs in order, use the partition "KEY/NAME"');
+    throw new InvalidError('the options "key" and "partitions" need spread: true; for jobs in order, use the partition "KEY/NAME"');
   }
   if (!spread) return partition === undefined ? "Default" : partition;
   if (partition !== undefined) throw new InvalidError("give either partition or spread");

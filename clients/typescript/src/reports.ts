@@ -3,6 +3,7 @@
 import { describe } from "./errors.js";
 import { json, text, withQuery } from "./input.js";
 import type { Job } from "./job.js";
+import { checkOptions } from "./known-options.js";
 import { CONSUMER_NAME, having, type Transport } from "./transport.js";
 
 /** One match of a lookup. Times are in RFC 3339. A field that does not apply is `null`. */
@@ -103,7 +104,7 @@ const TRACE_OPTIONS = new Set(["names"]);
 
 /** @internal */
 export async function findJob(transport: Transport, queue: string, transactionId: string, options: FindOptions): Promise<JobReport[]> {
-  transport.settings.checkOptions("findJob", options, FIND_OPTIONS);
+  checkOptions("findJob", options, FIND_OPTIONS);
   const partition = options.partition === undefined ? undefined : text("partition", options.partition);
   const query = { queue: text("queue", queue), transactionId: text("transactionId", transactionId), partition };
   const jobs: JobReport[] = [];
@@ -121,7 +122,7 @@ export async function findJob(transport: Transport, queue: string, transactionId
 export async function trace(transport: Transport, job: Job, eventType: string, data: unknown, options: TraceOptions): Promise<boolean> {
   const { transactionId, partitionId, messageId, group: consumerGroup } = job;
   try {
-    transport.settings.checkOptions("trace", options, TRACE_OPTIONS);
+    checkOptions("trace", options, TRACE_OPTIONS);
     const about = { transactionId, partitionId, messageId, consumerGroup, worker: CONSUMER_NAME };
     const body = json("data", { ...about, eventType, data, traceNames: options.names });
     await transport.send({ path: "/api/v1/traces", body, accepts: having("traceId"), repeat: "unsent" });

@@ -8,6 +8,7 @@ import { join } from "node:path";
 import { InvalidError } from "./errors.js";
 import { json, type MessageHeaders } from "./input.js";
 import { Delivery, Job, Payloads } from "./job.js";
+import { checkOptions } from "./known-options.js";
 import { settingsOf } from "./options.js";
 import type { OutgoingMessage } from "./outgoing.js";
 import { now } from "./time.js";
@@ -15,6 +16,8 @@ import type { Writes } from "./writes.js";
 
 const START_TIMEOUT_MS = 60_000;
 const LOG_LENGTH_MAX = 2000;
+const JOB_OPTIONS = new Set(["queue", "group", "partition", "attempt", "headers", "transactionId", "signal"]);
+const BROKER_OPTIONS = new Set(["binary", "settings"]);
 
 export interface JobOptions {
   queue?: string;
@@ -38,6 +41,7 @@ const made = new WeakMap<object, Writes>();
 
 /** A job to pass to a handler. Its `data` has been through JSON, as that of a delivered message has. */
 export function makeJob<T = unknown>(data: T, options: JobOptions = {}): Job<T> {
+  checkOptions("makeJob", options, JOB_OPTIONS);
   const { queue = "test", group = "test", partition = "Default", attempt = 1, headers, transactionId = randomUUID(), signal } = options;
   const text = json("data", data);
   const identity = { id: randomUUID(), transactionId, partition, partitionId: "0", offset: 0, createdAt: new Date().toISOString() };
@@ -73,7 +77,9 @@ export interface Broker {
 }
 
 /** Starts a node on a free loopback port, with an empty temporary directory. */
-export async function startBroker({ binary = process.env.QUEEN_BIN || "queen", settings }: BrokerOptions = {}): Promise<Broker> {
+export async function startBroker(options: BrokerOptions = {}): Promise<Broker> {
+  checkOptions("startBroker", options, BROKER_OPTIONS);
+  const { binary = process.env.QUEEN_BIN || "queen", settings } = options;
   const directory = await mkdtemp(join(tmpdir(), "queen-"));
   // The application's own variables, such as PORT, must not configure the node.
   const own = { PORT: "0", QUEEN_BIND_ADDR: "127.0.0.1", QUEEN_RAFT_DIR: join(directory, "data"), QUEEN_RAFT_DISK_HIGH_PCT: "100" };

@@ -3,6 +3,7 @@
 import { randomUUID } from "node:crypto";
 import { InvalidError } from "./errors.js";
 import { integer, type PushOptions, text, time } from "./input.js";
+import { checkOptions } from "./known-options.js";
 import type { Settings } from "./options.js";
 import { around, messageFields, partitionOf } from "./outgoing.js";
 import { commit } from "./transaction.js";
@@ -10,7 +11,7 @@ import type { Transport } from "./transport.js";
 
 /** After a delay, at a time, or at each occurrence of a cron schedule. */
 export type Schedule = { delayMs: number } | { at: Date } | { cron: string; timezone?: string };
-export type TimerOptions = Schedule & PushOptions;
+export type TimerOptions = Schedule & Omit<PushOptions, "signal">;
 
 /** With `debounce`, the message replaces a pending one that has the same queue, partition and name. */
 export type LaterOptions = ({ delayMs: number } | { at: Date }) & { debounce?: string } & Omit<PushOptions, "signal">;
@@ -30,12 +31,12 @@ export function pushingLater<T>(
   options: LaterOptions,
   add: (timer: string, key: string, queue: string) => T,
 ): T | Promise<Awaited<T>> {
-  settings.checkOptions("pushLater", options, LATER_OPTIONS);
+  checkOptions("pushLater", options, LATER_OPTIONS);
   const { delayMs, at, debounce } = options as AnyOptions;
   const generated = randomUUID();
   const transactionId = options.transactionId ?? generated;
   if ((delayMs === undefined) === (at === undefined)) throw new InvalidError("give exactly one of delayMs and at");
-  const partition = partitionOf(settings, options, debounce === undefined ? transactionId : text("debounce", debounce));
+  const partition = partitionOf(options, debounce === undefined ? transactionId : text("debounce", debounce));
   // A token that is limited to some partitions needs a key of this form, without a further slash.
   const key = `${partition}/${debounce === undefined ? generated : `debounce:${debounce.replace(/[%/]/g, encodeURIComponent)}`}`;
   const placed = { ...options, transactionId, partition, spread: false, key: undefined, partitions: undefined };
@@ -56,6 +57,7 @@ export function scheduling<T>(
     throw new InvalidError("a timer needs exactly one of delayMs, at and cron");
   }
   const isOnce = cron === undefined;
+  if (isOnce && timezone !== undefined) throw new InvalidError("timezone needs cron: remove it");
   const fields = JSON.stringify({
     op: "schedule",
     timerKey: text("key", key),
@@ -66,11 +68,7 @@ export function scheduling<T>(
     txn: transactionId ?? (isOnce ? randomUUID() : undefined),
     payloadEncoding: "json",
   });
-  // One object may describe the whole timer. Its key may then have a slash, unlike a customer's.
-  const isTimerKey = options.key === key && key.includes("/");
-  if (isTimerKey) settings.warnOnce('the timer option "key" has no effect, because it contains "/"');
-  const placement = isTimerKey ? { ...options, key: undefined } : options;
-  const message = { queue, data, partition: partitionOf(settings, placement, transactionId ?? key), headers: headers! };
+  const message = { queue, data, partition: partitionOf(options, transactionId ?? key), headers: headers! };
   // The occurrences of a schedule would all join one trace.
   const tracing = isOnce && settings.tracing;
   return around(settings, message, () => add(`${fields.slice(0, -1)},${messageFields(settings, message, tracing)}}`, message.queue));
@@ -98,7 +96,7 @@ export class Timers {
   /** Sets the timer `key` of a queue, or replaces it. */
   async schedule(queue: string, key: string, data: unknown, options: TimerOptions): Promise<Scheduled> {
     const { settings } = this.#transport;
-    settings.checkOptions("timer", options, TIMER_OPTIONS);
+    checkOptions("timer", options, TIMER_OPTIONS);
     const send = (timer: string) => commit<{ status: string; deliverAt: string }>(this.#transport, "timers", [timer]);
     const result = await scheduling(settings, queue, key, data, options, send);
     return { at: new Date(result.deliverAt), replaced: result.status === "rescheduled" };

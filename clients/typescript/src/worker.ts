@@ -5,6 +5,7 @@ import { Consumer, POP_MESSAGES_MAX } from "./consumer.js";
 import { InvalidError } from "./errors.js";
 import { type BatchHandler, GENERATOR, type Handler } from "./handler.js";
 import { integer, segment, text, time, withQuery } from "./input.js";
+import { checkOptions } from "./known-options.js";
 import { detached } from "./tracing.js";
 import type { Transport } from "./transport.js";
 
@@ -59,7 +60,7 @@ export class Worker<T = unknown> {
 
   /** @internal */
   constructor(host: Host, queue: string, group: string, handler: Handler<T> | BatchHandler<T>, options: WorkerOptions, isBatch: boolean) {
-    host.transport.settings.checkOptions("worker", options, OPTIONS);
+    checkOptions("worker", options, OPTIONS);
     const { concurrency = 1, leaseSeconds = 30, from = "earliest", where, timeLimitMs, resultTtlSeconds, pipelineAcks = false } = options;
     const { prefetch = isBatch || pipelineAcks ? BATCH_PREFETCH : 1, spareLeases = true } = options;
     if (typeof spareLeases !== "boolean") throw new InvalidError("invalid spareLeases: use true or false");

@@ -3,6 +3,7 @@
 import { randomUUID } from "node:crypto";
 import { InvalidError } from "./errors.js";
 import { type PushOptions, text } from "./input.js";
+import { checkOptions } from "./known-options.js";
 import { type DeleteOptions, type Guarded, type IncrOptions, keyWrite, merged, type PutOptions } from "./kv.js";
 import { Lock } from "./locks.js";
 import type { Settings } from "./options.js";
@@ -60,7 +61,7 @@ export class Transaction {
   }
 
   /** If the partition already has the `transactionId`, the transaction is rolled back. */
-  push(queue: string, data: unknown, options: PushOptions = {}): void {
+  push(queue: string, data: unknown, options: Omit<PushOptions, "signal"> = {}): void {
     const { pushes, isJob } = this.#open();
     // Without generated IDs, a restarted program builds the same bytes for its idempotency key.
     const add = (item: Item, fields: string) => void pushes.push(item.hasGeneratedId && !isJob ? `{${fields}}` : item.json);
@@ -76,7 +77,7 @@ export class Transaction {
   /** Like `client.timers.schedule`. */
   schedule(queue: string, key: string, data: unknown, options: TimerOptions): void {
     const add = this.#timerCall();
-    this.#settings.checkOptions("timer", options, TIMER_OPTIONS);
+    checkOptions("timer", options, TIMER_OPTIONS);
     this.#track(scheduling(this.#settings, queue, key, data, options, (timer, target) => add(target, key, timer)));
   }
 
@@ -104,7 +105,7 @@ export class Transaction {
     if (!(transaction instanceof Transaction)) throw new InvalidError("invalid transaction: use client.transaction()");
     const writes = transaction.#writes;
     if (writes.isJob) throw new InvalidError("a job is committed with its ack, when its handler returns");
-    transport.settings.checkOptions("commit", options, COMMIT_OPTIONS);
+    checkOptions("commit", options, COMMIT_OPTIONS);
     const key = JSON.stringify(text("idempotencyKey", options.idempotencyKey ?? randomUUID()));
     writes.isClosed = true;
     // They stay in the list, so that a failed middleware also fails a second commit.

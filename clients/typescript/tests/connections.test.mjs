@@ -65,8 +65,8 @@ for (const [name, Client] of Object.entries(CLIENTS)) {
     });
 
     it("log each of the broker's warnings", async () => {
-      const logs = [];
-      await new Client(url, { logger: { warn: (line) => logs.push(line) } }).configure(randomUUID(), { "one, two": 1, three: 1 });
+      const [logs, body] = [[], { queue: randomUUID(), options: { "one, two": 1, three: 1 } }];
+      await new Client(url, { logger: { warn: (line) => logs.push(line) } }).request("POST", "/api/v1/configure", { body });
       assert.equal(logs.length, 2, logs.join("\n"));
     });
   });

@@ -161,6 +161,7 @@ const commands = {
   replayAll: async ({ key }) => ({ count: await client.deadLetters.replayAll(queue, { group, key }) }),
   cancel: ({ partition, id }) => client.cancel(queue, partition, id),
   result: async ({ of, messageId }) => ({ value: await client.result({ ...pushed.get(of), ...(messageId && { messageId }) }, group) }),
+  configure: ({ options }) => client.configure(queue, options),
   configureKeys: ({ settings }) => client.configureKeys(queue, settings),
   limitKey: ({ key, maxInFlight, ratePerSecond, maxBacklog }) => client.limitKey(queue, key, { maxInFlight, ratePerSecond, maxBacklog }),
   unlimitKey: ({ key }) => client.unlimitKey(queue, key),

@@ -6,14 +6,12 @@ import { InvalidError } from "queen-client";
 import { limits, setup, stored, until } from "./support.mjs";
 
 describe("a key", limits, () => {
-  it("only causes a warning without spread, or if it can only be a timer's", async (t) => {
-    const { client, queue, logs } = setup(t);
+  it("is refused without spread, or if it can only be a timer's", async (t) => {
+    const { client, queue, requests } = setup(t);
     for (const spec of [{ key: "daily", delayMs: 0 }, { key: "reports/daily", delayMs: 0, spread: true }]) {
-      await client.timers.schedule(queue, spec.key, 1, spec);
+      await assert.rejects(client.timers.schedule(queue, spec.key, 1, spec), InvalidError);
     }
-    await client.pushLater(queue, 2, { key: "daily", delayMs: 0 });
-    assert.equal((await client.push(queue, 3, { key: 7, partitions: 2 })).partition, "Default");
-    assert.equal(logs.filter((line) => line.includes("no effect")).length, 2);
+    assert.deepEqual(requests, []);
   });
 
   it("is an option of every kind of push", async (t) => {

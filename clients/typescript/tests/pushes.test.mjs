@@ -55,18 +55,6 @@ describe("a cancelled push", limits, () => {
   });
 });
 
-describe("an unknown option", limits, () => {
-  it("causes one warning that names the right one", async (t) => {
-    const { client, queue, logs } = direct(t);
-    await Promise.all(range(2).map((n) => client.push(queue, n, { jobId: "a" })));
-    client.worker(queue, "g", () => {}, { lockDuration: 1 });
-    assert.deepEqual(logs, [
-      'queen: the push option "jobId" is unknown and has no effect: use transactionId',
-      'queen: the worker option "lockDuration" is unknown and has no effect: use leaseSeconds',
-    ]);
-  });
-});
-
 describe("spread", limits, () => {
   it("lets jobs run at once", async (t) => {
     const [test, all] = [direct(t), gate()];

@@ -13,6 +13,7 @@ use crate::middleware::{Chain, Middleware};
 use crate::producer::Producer;
 use crate::producer::receipt::{Pushed, Receipt};
 use crate::push::Push;
+use crate::queue_options;
 use crate::results::Results;
 use crate::token::Callback;
 use crate::transport::{Request, Transport};
@@ -163,12 +164,15 @@ impl Client {
     ///
     /// `{"preset": "jobs"}` makes [spread](Push::spread) jobs independent, and shares the workers'
     /// time between their [keys](Push::key).
+    ///
+    /// An unknown option is invalid, and so is a retention without `retentionEnabled`.
     pub async fn configure(&self, queue: &str, options: &Value) -> Result<(), Error> {
         #[derive(serde::Deserialize)]
         struct Response {
             #[serde(rename = "configured")]
             _configured: IgnoredAny,
         }
+        queue_options::check(&self.connection, queue, options).await?;
         let body = json!({"queue": queue, "options": options});
         self.connection.call::<Response>(&Request::post(&["configure"]).json(&body)).await.map(drop)
     }

@@ -29,6 +29,7 @@ mod middleware;
 mod platform;
 mod producer;
 mod push;
+mod queue_options;
 mod reports;
 mod results;
 pub mod testing;

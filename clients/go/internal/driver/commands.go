@@ -27,6 +27,7 @@ type command struct {
 	MaxInFlight, MaxBacklog                 *int
 	RatePerSecond                           *float64
 	Settings                                map[string]json.RawMessage
+	Options                                 map[string]any
 }
 
 // pushed has the results of pushes, by the numbers of their commands.
@@ -142,6 +143,8 @@ func (c command) call() (fields, error) {
 		message.MessageID = cmp.Or(c.MessageID, message.MessageID)
 		value, err := queen.Result[any](ctx, client, message, given.Group)
 		return fields{"value": value}, err
+	case "configure":
+		return fields{}, client.Configure(ctx, given.Queue, c.Options)
 	case "configureKeys":
 		return fields{}, client.ConfigureKeys(ctx, given.Queue, c.keySettings())
 	case "limitKey":

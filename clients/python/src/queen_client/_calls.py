@@ -7,7 +7,7 @@ from datetime import datetime
 from typing import Any
 from urllib.parse import parse_qsl
 
-from . import _results, _state, _transaction
+from . import _queue_options, _results, _state, _transaction
 from ._encoding import DEFAULT_PARTITION, Query, encode, name, route, seconds, with_query
 from ._errors import Invalid, NotFound, QueenError
 from ._http import consumer_name, escape
@@ -163,8 +163,10 @@ class Calls(KeyCalls):
         """Creates a queue or changes its options, which have the names of the HTTP API. Returns all its options.
 
         `{"preset": "jobs"}` makes spread jobs independent, and shares the workers' time between their keys.
+        An unknown option is `Invalid`, and so is a retention without `retentionEnabled`.
         """
         body = encode({"queue": name("queue", queue), "options": dict(options or {})})
+        await _queue_options.check(self._transport, queue, options or {})
         return await self._transport.call(Request("POST", route("configure"), body, lambda body: dict(body["options"])))
 
     async def request(

@@ -48,6 +48,7 @@ struct Command {
     max_in_flight: Option<u32>,
     max_backlog: Option<u64>,
     settings: BTreeMap<String, Value>,
+    options: Value,
 }
 
 impl Command {
@@ -179,6 +180,7 @@ async fn call(driver: &Arc<Driver>, command: &Command) -> Result<Value, Error> {
         "replayAll" => {
             return Ok(json!({"count": command.letters(driver).replay_all().await?}));
         }
+        "configure" => client.configure(queue, &command.options).await?,
         "cancel" => {
             let [partition, id] =
                 [&command.partition, &command.id].map(|it| it.as_deref().unwrap_or(""));

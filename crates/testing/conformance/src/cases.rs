@@ -8,6 +8,7 @@ mod keys;
 mod leases;
 mod lookups;
 mod lost_pops;
+mod options;
 mod polls;
 mod pushes;
 mod requests;
@@ -58,6 +59,7 @@ fn cases() -> impl Iterator<Item = (&'static str, Check)> {
         keys::CASES,
         unordered::CASES,
         batch_retries::CASES,
+        options::CASES,
     ]
     .concat()
     .into_iter()

@@ -37,11 +37,7 @@ fn spread_key(case: &mut Case<'_>) -> Result<()> {
     ] {
         for op in ["push", "later"] {
             let refused = driver.call(with(options.clone(), json!({"op": op})))?;
-            // It only warns, because programs pass objects that have a `key` of their own.
-            let is_lenient = case.library.name == "typescript" && options["spread"] != true;
-            let expected =
-                if is_lenient { json!({"event": "done"}) } else { json!({"type": "invalid"}) };
-            has(&refused, &expected).with_context(|| options.to_string())?;
+            has(&refused, &json!({"type": "invalid"})).with_context(|| options.to_string())?;
         }
     }
     Ok(())
