@@ -17,6 +17,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"queen.invalid/queen.git/clients/go/internal/exact"
 )
 
 // Options configure a [Client]. A zero field selects its default.
@@ -39,8 +41,9 @@ type Options struct {
 	Logger *slog.Logger
 	// Middleware surrounds pushes and handlers, the outermost first.
 	Middleware []Middleware
-	// UseNumber decodes a number in an interface value as a [json.Number], which keeps its digits.
-	// The default, float64, rounds above 2^53. It applies to payloads, Get, Result and Do.
+	// UseNumber decodes every number in an interface value as a [json.Number]. By default only an
+	// integer from 2^53 is one, and the others are float64. It applies to payloads, Get,
+	// Result and Do.
 	UseNumber bool
 }
 
@@ -160,7 +163,7 @@ func (c *Client) Do(ctx context.Context, method, path string, body, response any
 // unmarshal decodes one JSON value for the application.
 func (c *Client) unmarshal(text []byte, value any) error {
 	if !c.options.UseNumber {
-		return json.Unmarshal(text, value)
+		return exact.Unmarshal(text, value)
 	}
 	decoder := json.NewDecoder(bytes.NewReader(text))
 	decoder.UseNumber()

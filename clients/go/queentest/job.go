@@ -8,6 +8,7 @@ import (
 
 	queen "queen.invalid/queen.git/clients/go"
 	"queen.invalid/queen.git/clients/go/internal/bridge"
+	"queen.invalid/queen.git/clients/go/internal/exact"
 )
 
 // NewJob returns the first delivery of a message, to pass to a handler. Set its Attempt for a later
@@ -19,7 +20,7 @@ func NewJob[T any](t testing.TB, message queen.Message) *queen.Job[T] {
 		t.Fatalf("invalid message: %v", err)
 	}
 	job := &queen.Job[T]{Delivery: delivery.(*queen.Delivery)}
-	if err := json.Unmarshal(job.JSON, &job.Data); err != nil {
+	if err := exact.Unmarshal(job.JSON, &job.Data); err != nil {
 		t.Fatalf("the payload cannot be decoded: %v", err)
 	}
 	return job
@@ -51,7 +52,7 @@ func WritesOf[T any](t testing.TB, job *queen.Job[T]) Writes {
 	}
 	body, result, err := bridge.Writes(job.Delivery)
 	if err == nil {
-		err = json.Unmarshal(body, &transaction)
+		err = exact.Unmarshal(body, &transaction)
 	}
 	if err != nil {
 		t.Fatalf("the job has an invalid write: %v", err)

@@ -21,7 +21,7 @@ export interface DeadLetterEntry<T = unknown> {
   partition: string;
   consumerGroup: string;
   transactionId: string;
-  /** If the `decode` option refuses the payload, this is the result of `JSON.parse`. */
+  /** If the `decode` option refuses the payload, it is decoded as without that option. */
   data: T;
   /** The payload's exact text. */
   json?: string;

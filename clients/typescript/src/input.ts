@@ -1,6 +1,7 @@
 // Validates and encodes arguments, so that a bad one fails its own call before anything is sent.
 
 import { describe, InvalidError } from "./errors.js";
+import { stringifyExact } from "./exact-json.js";
 import { withTraceContext } from "./tracing.js";
 
 export type MessageHeaders = Record<string, string>;
@@ -57,7 +58,7 @@ export function time(name: string, value: Date): string {
 export function json(name: string, value: unknown): string {
   let encoded: string | undefined;
   try {
-    encoded = JSON.stringify(value);
+    encoded = stringifyExact(value);
   } catch (cause) {
     throw new InvalidError(`${name} cannot be encoded as JSON: ${describe(cause)}`, { cause });
   }

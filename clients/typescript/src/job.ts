@@ -72,7 +72,7 @@ export class Delivery {
 export class Job<T = unknown> extends Transaction {
   readonly #context: Delivery;
   readonly #message: Message;
-  /** The payload. The library does not check that it is a `T`. */
+  /** The payload, with a `bigint` for each integer from 2^53. Nothing checks that it is a `T`. */
   readonly data: T;
   readonly headers: Readonly<MessageHeaders>;
   readonly queue: string;
@@ -114,7 +114,7 @@ export class Job<T = unknown> extends Transaction {
     return !isClosed && Boolean(locks?.length);
   }
 
-  /** The payload's exact text. `data` rounds integers above 2^53. */
+  /** The payload's exact text. */
   get json(): string {
     const { payloads, index } = this.#message.source;
     return payloads.text(index);

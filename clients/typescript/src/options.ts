@@ -33,9 +33,12 @@ export interface ClientOptions {
   tls?: TlsOptions;
   /** Code around pushes and handlers, the outermost first. */
   middleware?: readonly Middleware[];
-  /** Turns a payload into JSON text. Default: `JSON.stringify`. */
+  /** Turns a payload into JSON text. Default: like `JSON.stringify`, with `bigint`. */
   encode?: (data: unknown) => string;
-  /** Turns JSON text into a payload. If it throws, that message fails. Default: `JSON.parse`. */
+  /**
+   * Turns JSON text into a payload. If it throws, that message fails. Default: like `JSON.parse`,
+   * with a `bigint` for each integer from 2^53.
+   */
   decode?: (json: string) => unknown;
 }
 

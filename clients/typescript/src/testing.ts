@@ -6,6 +6,7 @@ import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { InvalidError } from "./errors.js";
+import { parseExact } from "./exact-json.js";
 import { json, type MessageHeaders } from "./input.js";
 import { Delivery, Job, Payloads } from "./job.js";
 import { checkOptions } from "./known-options.js";
@@ -46,7 +47,7 @@ export function makeJob<T = unknown>(data: T, options: JobOptions = {}): Job<T> 
   const text = json("data", data);
   const identity = { id: randomUUID(), transactionId, partition, partitionId: "0", offset: 0, createdAt: new Date().toISOString() };
   const source = { payloads: new Payloads(`{"messages":[{"data":${text}}]}`), index: 0 };
-  const message = { ...identity, data: JSON.parse(text) as unknown, headers, deliveryAttempt: attempt, source };
+  const message = { ...identity, data: parseExact(text), headers, deliveryAttempt: attempt, source };
   const delivery = new Delivery(message, queue, group, settingsOf({ tracing: false }), now());
   if (signal?.aborted) delivery.abort(signal.reason);
   signal?.addEventListener("abort", () => delivery.abort(signal.reason));
@@ -58,7 +59,7 @@ export function makeJob<T = unknown>(data: T, options: JobOptions = {}): Job<T> 
 export function writesOf(job: Job): JobWrites {
   const writes = made.get(job);
   if (!writes) throw new InvalidError("writesOf needs a job from makeJob");
-  const parse = (texts: string[]) => texts.map((text) => JSON.parse(text) as Record<string, unknown>);
+  const parse = (texts: string[]) => texts.map((text) => parseExact(text) as Record<string, unknown>);
   const pushes = parse(writes.pushes).map(({ queue, payload, partition, headers = {} }) => ({ queue, data: payload, partition, headers }));
   return { pushes: pushes as OutgoingMessage[], keys: parse(writes.keys), timers: parse([...(writes.timers?.values() ?? [])]) };
 }

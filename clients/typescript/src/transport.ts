@@ -3,6 +3,7 @@
 import { hostname } from "node:os";
 import { Contact, Transfer } from "./contact.js";
 import { describe, InvalidError, isFull, refusal, UnavailableError } from "./errors.js";
+import { parseExact } from "./exact-json.js";
 import { type Connector, connectorFor, type Exchange, type HttpResponse, usesFetch } from "./http.js";
 import { findLeader } from "./leader.js";
 import type { Settings, TlsOptions } from "./options.js";
@@ -455,7 +456,7 @@ async function authorized({ value }: Token, exchange: Exchange): Promise<Record<
 
 function parse(text: string): unknown {
   try {
-    return JSON.parse(text);
+    return parseExact(text);
   } catch {
     return undefined;
   }

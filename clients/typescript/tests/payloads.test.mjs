@@ -3,6 +3,7 @@
 import assert from "node:assert/strict";
 import { describe, it } from "node:test";
 import { InvalidError } from "queen-client";
+import { makeJob, writesOf } from "queen-client/testing";
 import { background, direct, work } from "./host.mjs";
 import { limits, payloads, until, url } from "./support.mjs";
 
@@ -33,6 +34,45 @@ describe("job.json", limits, () => {
     await pushText(test.queue, texts[0]);
     await work(test, 1, () => assert.fail("always"));
     assert.deepEqual((await test.client.deadLetters.list(test.queue)).map((letter) => letter.json), [texts[0]]);
+  });
+});
+
+describe("a large integer", limits, () => {
+  const id = 9007199254740993n;
+
+  it("is a bigint in a job, and is passed on exactly", async (t) => {
+    const test = direct(t);
+    const text = String.raw`{"ids":[${id},-${id},9007199254740991,7,0.12345678901234568,1e+21],"text":"\"${id}\\","n${id}":{"__proto__":${id}}}`;
+    await pushText(test.queue, text);
+    const [first, second] = await work(test, 2, (job) => job.offset === 0 && job.push(test.queue, job.data, { partition: "p" }));
+    assert.deepEqual(first.data.ids, [id, -id, 9007199254740991, 7, 0.12345678901234568, 1e21]);
+    assert.equal(first.data.text, `"${id}\\`);
+    assert.equal(second.json, text);
+  });
+
+  it("is exact in a key and in a test's job", async (t) => {
+    const { client, queue } = direct(t);
+    await client.kv.put("test", queue, id, { ttlSeconds: 60 });
+    assert.equal((await client.kv.get("test", queue)).value, id);
+    const job = makeJob(id);
+    job.push(queue, { id: job.data });
+    assert.deepEqual(writesOf(job).pushes[0].data, { id });
+  });
+});
+
+describe("a value that JSON would lose", limits, () => {
+  it("is refused", async (t) => {
+    const { client, queue } = direct(t);
+    const values = [new Map([[1, 2]]), { a: [new Set([1])] }, NaN, { a: -Infinity }, { a: { toJSON: () => NaN } }, [1n, NaN]];
+    for (const value of values) await assert.rejects(client.push(queue, value), InvalidError);
+    await assert.rejects(client.kv.put("test", queue, new Map(), { ttlSeconds: 60 }), InvalidError);
+    assert.throws(() => makeJob(1).push(queue, { total: NaN }), /"total" is NaN/);
+  });
+
+  it("is accepted if its toJSON replaces it", async (t) => {
+    const { client, queue } = direct(t);
+    await client.push(queue, [Object.assign(new Set([1]), { toJSON: () => [1] }), null, {}, new Date(0)]);
+    assert.deepEqual(await payloads(queue), [[[1], null, {}, "1970-01-01T00:00:00.000Z"]]);
   });
 });
 

@@ -1,0 +1,96 @@
+// JSON that keeps large integers, and refuses the values that `JSON.stringify` would lose.
+//
+// Both directions use the built-in function alone, unless a cheap test finds such a value. A large
+// integer passes through that function as a string with a random prefix.
+
+import { randomUUID } from "node:crypto";
+import { types } from "node:util";
+
+/** The length of `Number.MAX_SAFE_INTEGER`. */
+const LARGE_DIGITS = 16;
+
+/** Like `JSON.parse`, but an integer beyond `Number.MAX_SAFE_INTEGER` becomes a `bigint`. */
+export function parseExact(text: string): unknown {
+  const parsed: unknown = JSON.parse(text);
+  if (!hasLongDigits(text)) return parsed;
+  const mark = randomUUID();
+  const marked = markIntegers(text, mark);
+  return marked === text ? parsed : withBigInts(JSON.parse(marked), mark);
+}
+
+function isDigit(text: string, at: number): boolean {
+  const code = text.charCodeAt(at);
+  return code >= 48 && code <= 57;
+}
+
+/** It reads only every 16th character, unless that is a digit. */
+function hasLongDigits(text: string): boolean {
+  for (let end = LARGE_DIGITS - 1; end < text.length; ) {
+    let at = end;
+    while (at > end - LARGE_DIGITS && isDigit(text, at)) at--;
+    if (at === end - LARGE_DIGITS) return true;
+    end = at + LARGE_DIGITS;
+  }
+  return false;
+}
+
+/** Turns each large integer of valid JSON into a string that starts with `mark`. */
+function markIntegers(text: string, mark: string): string {
+  let isInString = false;
+  // One pattern for a whole string could overflow the stack.
+  return text.replace(/\\.|"|-?\d[\d.eE+-]*/g, (token) => {
+    if (token === '"') isInString = !isInString;
+    const isLarge = !isInString && /^-?\d{16,}$/.test(token) && !Number.isSafeInteger(Number(token));
+    return isLarge ? `"${mark}${token}"` : token;
+  });
+}
+
+/** It does not recurse, so that one deep payload cannot fail a whole response. */
+function withBigInts(value: unknown, mark: string): unknown {
+  const root = { value };
+  const pending: Record<string, unknown>[] = [root];
+  for (let holder; (holder = pending.pop()); ) {
+    for (const [name, field] of Object.entries(holder)) {
+      if (typeof field === "string" && field.startsWith(mark)) holder[name] = BigInt(field.slice(mark.length));
+      else if (typeof field === "object" && field !== null) pending.push(field as Record<string, unknown>);
+    }
+  }
+  return root.value;
+}
+
+/** Like `JSON.stringify`, but writes a `bigint`, and refuses `Map`, `Set`, `NaN` and `Infinity`. */
+export function stringifyExact(value: unknown): string | undefined {
+  if (isOrdinary(value, 0)) return JSON.stringify(value);
+  const mark = randomUUID();
+  const text: string | undefined = JSON.stringify(value, (name, field: unknown) => {
+    const lost = lostKind(field);
+    if (lost) throw new TypeError(`${name === "" ? "it" : JSON.stringify(name)} is ${lost}`);
+    return typeof field === "bigint" ? `${mark}${field}` : field;
+  });
+  return text?.includes(mark) ? text.replace(new RegExp(`"${mark}(-?\\d+)"`, "g"), "$1") : text;
+}
+
+function lostKind(value: unknown): string | undefined {
+  if (typeof value === "number") return Number.isFinite(value) ? undefined : `${value}: use a finite number or null`;
+  if (typeof value !== "object") return undefined;
+  if (types.isMap(value)) return "a Map: use Object.fromEntries";
+  return types.isSet(value) ? "a Set: use an array" : undefined;
+}
+
+/** Ends the search in a circular value, which `JSON.stringify` then reports. */
+const DEPTH_MAX = 64;
+
+/** Whether `JSON.stringify` is known to lose nothing of it. */
+function isOrdinary(value: unknown, depth: number): boolean {
+  if (typeof value === "number") return Number.isFinite(value);
+  if (typeof value !== "object" || value === null) return typeof value !== "bigint";
+  if (depth === DEPTH_MAX) return false;
+  if ((value as { toJSON?: unknown }).toJSON !== undefined) return value instanceof Date;
+  if (Array.isArray(value)) {
+    for (let at = 0; at < value.length; at++) if (!isOrdinary(value[at], depth + 1)) return false;
+    return true;
+  }
+  if (value.constructor !== Object && lostKind(value)) return false;
+  for (const name in value) if (!isOrdinary((value as Record<string, unknown>)[name], depth + 1)) return false;
+  return true;
+}
