@@ -95,7 +95,7 @@ export function merged(operations: string[]): string[] {
     const place = JSON.stringify([write.ns, write.key]);
     let earlier = latest.get(place);
     if (earlier && write.op === "incr") {
-      if (withDelta(earlier.write, 0) === withDelta(write, 0)) text = withDelta(write, (write.delta += earlier.write.delta));
+      if (withDelta(earlier.write, 0) === withDelta(write, 0)) text = withDelta(write, (write.delta = decimalSum(earlier.write.delta, write.delta)));
       else earlier = undefined;
     }
     const at = earlier?.at ?? result.length;
@@ -103,6 +103,18 @@ export function merged(operations: string[]): string[] {
     result[at] = text;
   }
   return result;
+}
+
+/** Adds the decimal numbers, as the broker does, so that 0.1 and 0.2 make 0.3. */
+function decimalSum(first: number, second: number): number {
+  const terms = [first, second].map((number) => {
+    const [mantissa, exponent] = number.toExponential().split("e") as [string, string];
+    const [whole, fraction = ""] = mantissa.split(".");
+    return { digits: BigInt(whole + fraction), exponent: Number(exponent) - fraction.length };
+  });
+  const least = Math.min(...terms.map(({ exponent }) => exponent));
+  const total = terms.reduce((sum, { digits, exponent }) => sum + digits * 10n ** BigInt(exponent - least), 0n);
+  return Number(`${total}e${least}`);
 }
 
 export class Kv {

@@ -1,6 +1,7 @@
 """Merges a job's repeated writes, because a transaction may name each key and timer only once (rule W6)."""
 
 import json
+from fractions import Fraction
 from typing import Any
 
 _CONDITIONS = ("expect", "min", "max")
@@ -20,7 +21,7 @@ def keys(operations: list[bytes]) -> list[bytes]:
         at, earlier = latest.get(place := (str(write["ns"]), write["key"]), (len(merged), None))
         if earlier and write["op"] == "incr":
             if earlier | {"delta": 0} == write | {"delta": 0} and _is_number(earlier) and _is_number(write):
-                write["delta"] += earlier["delta"]
+                write["delta"] = _sum(earlier["delta"], write["delta"])
                 text = json.dumps(write).encode()
             else:
                 at = len(merged)
@@ -34,6 +35,12 @@ def timers(operations: list[bytes]) -> list[bytes]:
         return operations
     parsed = (json.loads(text, parse_int=len) for text in operations)
     return list({(it["queue"], it["timerKey"]): text for it, text in zip(parsed, operations, strict=True)}.values())
+
+
+def _sum(first: float, second: float) -> float:
+    """Adds the decimal numbers, as the broker does, so that 0.1 and 0.2 make 0.3."""
+    total = Fraction(repr(first)) + Fraction(repr(second))
+    return total.numerator if total.denominator == 1 else float(total)
 
 
 def _is_number(write: dict[str, Any]) -> bool:

@@ -52,7 +52,7 @@ class Permit:
     def is_lost(self) -> bool:
         if self._is_released:
             return self._is_lost
-        self._is_lost |= self.job is not None and self.job._is_cancelled
+        self._is_lost |= self.is_kept and self.job is not None and self.job._is_cancelled
         is_late = monotonic() >= self._lost_at()
         # A holder that renews the lock itself may still do so in time.
         self._is_lost |= is_late and self.is_kept
@@ -70,6 +70,17 @@ class Permit:
 
         self.is_kept, self._wakeup, self._tasks = True, transport.runtime.signal(), transport.runtime.tasks(ended)
         self._tasks.spawn(self._keep(transport, self._wakeup))
+
+    async def keep_if_held(self, transport: Transport) -> bool:
+        """Starts the renewals, unless they run already. Returns whether the lock is held."""
+        # Too little of the TTL may be left for a renewal in the background.
+        if not self.is_kept and monotonic() >= self._confirmed_at + self._ttl * _RENEW_AFTER:
+            await self.renew(transport)
+        if self._is_released or self.is_lost():
+            return False
+        if not self.is_kept:
+            self.keep(transport)
+        return True
 
     async def renew(self, transport: Transport, deadline: float | None = None) -> bool:
         async with self.turn(transport.runtime):

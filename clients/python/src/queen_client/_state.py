@@ -115,7 +115,7 @@ class AsyncKv(_Api):
 
 
 class AsyncLock(_Api):
-    """A held lock. It expires after its TTL unless it is renewed."""
+    """A held lock. It expires after its TTL unless it is renewed, which its `with` block does."""
 
     def __init__(self, cores: "Cores", permit: _permits.Permit) -> None:
         super().__init__(cores)
@@ -147,14 +147,20 @@ class AsyncLock(_Api):
             await self._permit.release(self._transport)
 
     async def __aenter__(self) -> Self:
+        await self._enter()
         return self
 
     async def __aexit__(self, *raised: object) -> None:
         await self._leave(any(raised))
 
+    async def _enter(self) -> None:
+        if not await self._permit.keep_if_held(self._transport):
+            await self.release()
+            raise Conflict(f"the lock {self._permit.name!r} was lost before the start of its block", code="lock_lost")
+
     async def _leave(self, has_failed: bool) -> None:
         await self.release()
-        if self._permit.is_kept and self.is_lost and not has_failed:
+        if self.is_lost and not has_failed:
             raise Conflict(f"the lock {self._permit.name!r} was lost before the end of its block", code="lock_lost")
 
 
@@ -164,7 +170,8 @@ class AsyncLocks(_Api):
     ) -> AsyncLock | None:
         """Takes a lock for `ttl` seconds. Returns None if it still has `limit` holders after `wait` seconds.
 
-        With `renew`, it is renewed until it is released. Leaving its `with` block raises `Conflict` if it was lost.
+        Its `with` block renews it, and raises `Conflict` if it was lost.
+        With `renew`, it is also renewed outside a block.
         In a handler, it also counts as lost when the job is cancelled afterwards.
         A job that another lock guards gets `Retry` after at most `ttl` seconds, which prevents a deadlock and does not
         count towards `maxDeliveries`. That time doubles whenever it happens, until it exceeds `wait`.
@@ -187,8 +194,8 @@ class AsyncLocks(_Api):
                 raise
             if response.value["acquired"]:
                 permit = _permits.Permit(name, owner, ttl, response)
+                permit.job = None if job is None or job.cancelled.is_set() else job
                 if renew:
-                    permit.job = None if job is None or job.cancelled.is_set() else job
                     permit.keep(self._transport)
                 return AsyncLock(self._cores, permit)
             # The job would wait for its own end.

@@ -75,7 +75,7 @@ class DeadLetters(_Blocking[AsyncDeadLetters]):
 
 
 class Lock(_Blocking[AsyncLock]):
-    """A held lock. It expires after its TTL unless it is renewed."""
+    """A held lock. It expires after its TTL unless it is renewed, which its `with` block does."""
 
     renew = _blocking(AsyncLock.renew)
     release = _blocking(AsyncLock.release)
@@ -100,6 +100,7 @@ class Lock(_Blocking[AsyncLock]):
         return self._inner._permit
 
     def __enter__(self) -> Self:
+        self._cores.run(self._inner._enter())
         return self
 
     def __exit__(self, *raised: object) -> None:
@@ -110,7 +111,8 @@ class Locks(_Blocking[AsyncLocks]):
     def acquire(self, name: str, *, ttl: int = 30, wait: float = 0, limit: int = 1, renew: bool = False) -> Lock | None:
         """Takes a lock for `ttl` seconds. Returns None if it still has `limit` holders after `wait` seconds.
 
-        With `renew`, it is renewed until it is released. Leaving its `with` block raises `Conflict` if it was lost.
+        Its `with` block renews it, and raises `Conflict` if it was lost.
+        With `renew`, it is also renewed outside a block.
         In a handler, it also counts as lost when the job is cancelled afterwards.
         A job that another lock guards waits at most `ttl` seconds, and then gets `Retry`, which prevents a deadlock.
         """

@@ -112,14 +112,14 @@ class Transaction:
         self._write("delete", namespace, key, **_condition(expect))
 
     def guard(self, lock: Guard) -> None:
-        """Commits the transaction only if the lock is held. If you renew the lock yourself, do so before this call."""
+        """Commits the transaction only if the lock is held."""
         permit = getattr(lock, "_permit", None)
-        if isinstance(permit, Permit) and permit.is_kept:
+        if isinstance(permit, Permit):
+            # Its token is read at the commit, because a `with` block may renew it before that.
             self._add(self._permits, permit)
+            self._guards = (*self._guards, permit)
         else:
             self._add(self._kv, encode(lock.guard))
-        if isinstance(permit, Permit):
-            self._guards = (*self._guards, permit)
 
     def schedule(
         self,
