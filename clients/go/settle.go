@@ -148,6 +148,9 @@ func (l *lane) commit(count int, added writes) bool {
 	case t.err.kind == ErrUnavailable:
 	case t.err.Code == "rejected_ack":
 		l.note("the commit was rejected, so the message may be delivered again", last, t.err)
+	case t.err.Code == "duplicate":
+		// Another run would push the same ID.
+		return l.reject(count, DeadLetter(fmt.Errorf("a push of the handler is a duplicate: %w", t.err)))
 	case t.err.kind == ErrFull:
 		l.note("a cap has refused the job's writes, so it is tried again", last, t.err)
 		delay := refusalDelay << min(max(l.jobs[0].Attempt-1, 0), fullDoublingsMax)

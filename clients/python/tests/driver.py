@@ -100,6 +100,8 @@ def add(job, write):
             job.put(NAMESPACE, key, write["value"], ttl=ttl)
         case "incr":
             job.incr(NAMESPACE, key, write["delta"], ttl=ttl)
+        case "push":
+            job.push(f"{QUEUE}-out", write["value"], transaction_id=key)
         case "delete":
             job.delete(NAMESPACE, key)
         case "later":

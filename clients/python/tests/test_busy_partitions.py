@@ -84,7 +84,7 @@ async def test_a_late_ack_completes_no_message_whose_commit_is_rolled_back(conne
         gate.open.set()
         await until(lambda: 4 in started)
     assert started == [0, 1, 2, 3, 4]
-    assert acked(proxy)[:3] == [("m0", "completed"), ("m1", "completed"), ("m2", "failed")]
+    assert acked(proxy)[:3] == [("m0", "completed"), ("m1", "completed"), ("m2", "dlq")]
     assert [letter.data for letter in await dead_letters(admin, queue, 1)] == [2]
 
 

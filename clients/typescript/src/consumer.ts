@@ -472,6 +472,12 @@ export class Consumer<T> implements Owner {
 
   rolledBack(ack: Ack, error: QueenError): void {
     const { lane, message, followers } = ack;
+    if (error.code === "duplicate") {
+      // Another run would push the same ID.
+      const reason = `a push of the handler is a duplicate: ${error.message}`;
+      if (!followers?.length) this.#report(message, `becomes a dead letter: ${reason}`);
+      return this.#reject(lane, failure(reason, "dlq"), followers);
+    }
     // Each unordered message counts as a partition.
     const source = `${message.partitionId}/${message.unordered ? message.offset : ""}`;
     const isNew = error instanceof ForbiddenError && !this.#refused.has(source);

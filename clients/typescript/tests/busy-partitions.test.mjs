@@ -97,7 +97,7 @@ describe("pipelined acks", limits, () => {
     await running;
     assert.deepEqual(before, [[0, 1, 2], []]);
     assert.deepEqual(started, range(5));
-    assert.deepEqual(acked(to).slice(0, 3), ["m0 completed", "m1 completed", "m2 failed"]);
+    assert.deepEqual(acked(to).slice(0, 3), ["m0 completed", "m1 completed", "m2 dlq"]);
     assert.deepEqual(await letters(client, queue), [2]);
   });
 

@@ -54,6 +54,7 @@ function keyOptions({ ttlSeconds, guarded }) {
 const writes = {
   put: (job, write) => job.put(NAMESPACE, write.key, write.value, keyOptions(write)),
   incr: (job, write) => job.incr(NAMESPACE, write.key, write.delta, keyOptions(write)),
+  push: (job, write) => job.push(`${queue}-out`, write.value, { transactionId: write.key }),
   delete: (job, write) => job.delete(NAMESPACE, write.key),
   later: (job, write) => job.pushLater(queue, write.value, { delayMs: HOUR_MS, debounce: write.key }),
 };

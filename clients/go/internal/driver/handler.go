@@ -56,6 +56,8 @@ func (w write) addTo(ctx context.Context, tx *queen.Tx) (err error) {
 		return tx.Put(key(w.Key), w.Value, ttl)
 	case "incr":
 		return tx.Incr(key(w.Key), w.Delta, ttl)
+	case "push":
+		return tx.Push(ctx, queen.Message{Queue: given.Queue + "-out", ID: w.Key, Data: w.Value})
 	case "delete":
 		return tx.Delete(key(w.Key))
 	}

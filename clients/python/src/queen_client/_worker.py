@@ -475,6 +475,10 @@ class Consumer:
             delay = _REFUSAL_DELAY * 2 ** min(ack.job.attempt - 1, _FULL_DOUBLINGS_MAX)
             self._settle(claim, WaitForRoom(delay, str(error)))
             return
+        if error.code == "duplicate":
+            # Another run would push the same ID.
+            self._settle(claim, DeadLetter(f"a push of the handler is a duplicate: {error}"))
+            return
         # Each unordered message counts as a partition.
         source = (claim.partition_id, ack.job.offset if claim.is_unordered else None)
         is_new = isinstance(error, Forbidden) and source not in self._refused

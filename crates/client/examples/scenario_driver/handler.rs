@@ -161,6 +161,8 @@ async fn add(driver: &Driver, job: &Job, write: &Write) {
     let mut writes = match &*write.op {
         "put" => writes.put(NAMESPACE, key, &write.value, expiry),
         "incr" => writes.incr(NAMESPACE, key, write.delta, expiry),
+        "push" => writes
+            .push(Push::new(format!("{}-out", driver.queue), &write.value).transaction_id(key)),
         "delete" => writes.delete(NAMESPACE, key),
         _ => writes.debounce(key, &When::After(HOUR), Push::new(&driver.queue, &write.value)),
     };

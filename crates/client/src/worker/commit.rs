@@ -96,6 +96,11 @@ pub(super) async fn complete(
             // An earlier attempt may have committed, and left the next messages leased.
             Ok(Settled::StillLeased)
         }
+        // Another run would push the same ID.
+        Err(error) if error.code.as_deref() == Some("duplicate") => {
+            let reason = format!("a push of the handler is a duplicate: {error}");
+            Err(Uncommitted::Outcome(JobError::DeadLetter(reason)))
+        }
         Err(error) if error.kind == ErrorKind::Full => {
             worker.emit(&Event::WritesRefused { message: job.message(), error: &error });
             let doublings = job.attempt().saturating_sub(1).min(FULL_DOUBLINGS_MAX);

@@ -163,7 +163,7 @@ async fn a_late_pipelined_ack_completes_no_message_whose_commit_was_rolled_back(
     soon(client.worker("q", "g", handler).pipeline_acks().run()).await.unwrap();
     let request = late.borrow().clone().unwrap();
     plain.request(&request).await.unwrap();
-    assert_eq!(remaining(&node), json!([2, 3, 4]));
+    assert_eq!((letters(&node), remaining(&node)), (json!([2]), json!([3, 4])));
 }
 
 #[tokio::test]

@@ -5,6 +5,7 @@ use queen_testkit::wait::until;
 use serde_json::{Value, json};
 
 use super::leases::SHORT_LEASE;
+use super::lookups::mentions;
 use super::{Case, Check, has, same, starts, table, with};
 use crate::relay::{Action, EVERY, Gate};
 
@@ -17,6 +18,8 @@ pub(super) const CASES: &[(&str, Check)] = &[
     ("forbidden token", forbidden_token),
     ("outcomes", outcomes),
     ("merged writes", merged_writes),
+    ("duplicate push of a job", duplicate_push_of_a_job),
+    ("duplicate push of a batch", duplicate_push_of_a_batch),
     ("lost commit", lost_commit),
     ("late write", late_write),
     ("middleware", middleware),
@@ -159,6 +162,35 @@ fn merged_writes(case: &mut Case<'_>) -> Result<()> {
         has(&row, &json!({"fails": fails, "value": case.value(&n.to_string())?}))?;
     }
     Ok(())
+}
+
+/// The second of three jobs pushes an ID that is already stored.
+fn push_a_duplicate(case: &mut Case<'_>, options: Value) -> Result<Value> {
+    case.configure(&json!({"retryLimit": 3}))?;
+    let out = format!("{}-out", case.queue);
+    let stored = json!({"queue": out, "transactionId": "b", "payload": {"n": 0}});
+    case.post("push", json!({"items": [stored]}))?;
+    for (n, id) in (1..).zip(["a", "b", "c"]) {
+        let push = json!({"op": "push", "key": id, "value": {"n": n}});
+        case.store("p", n, json!({"writes": [push, case.increment("k")]}))?;
+    }
+    let mut driver = case.worker(options)?;
+    case.drained()?;
+    same(case.stored("-out", "Default")?, [0, 1, 3])?;
+    same(case.value("k")?, 2)?;
+    let letters = case.letters()?;
+    same(letters.iter().map(|it| &it["transactionId"]).collect::<Vec<_>>(), ["m2"])?;
+    mentions(&letters[0]["errorMessage"], "a push of the handler is a duplicate")?;
+    starts(&mut driver)
+}
+
+fn duplicate_push_of_a_job(case: &mut Case<'_>) -> Result<()> {
+    same(push_a_duplicate(case, json!({}))?, [[1, 1], [2, 1], [3, 1]])
+}
+
+fn duplicate_push_of_a_batch(case: &mut Case<'_>) -> Result<()> {
+    push_a_duplicate(case, json!({"style": "batch"}))?;
+    same(statuses(case), json!([["m1", "retry"], ["m2", "dlq"]]))
 }
 
 fn lost_commit(case: &mut Case<'_>) -> Result<()> {
