@@ -4,6 +4,7 @@ import itertools
 import pickle
 import sys
 import uuid
+from collections.abc import Callable
 from datetime import UTC, datetime
 from decimal import Decimal
 from pathlib import Path
@@ -13,7 +14,7 @@ import shop
 from celery.exceptions import SoftTimeLimitExceeded
 from kombu import Connection, Exchange, Queue
 from kombu.exceptions import ChannelError, OperationalError
-from rig import AUTH, PATIENCE, until
+from rig import AUTH, PATIENCE, Site, until
 
 from queen_client import _transport
 from queen_client.testing import running_broker
@@ -126,6 +127,22 @@ def test_ignored_options_are_named_once(new_site, caplog):
             connection.connect()
     prefix, visibility = [it for it in caplog.messages if "Queen ignores" in it]
     assert "global_keyprefix" in prefix and "`namespace`" in prefix and "`lease`" in visibility
+
+
+@pytest.mark.parametrize("option", ["global_keyprefix", "queue_name_prefix"])
+def test_a_worker_with_a_prefix_needs_a_namespace(new_site: Callable[..., Site], option: str) -> None:
+    site = new_site()
+    site.send("step", "waiting")
+    # This token may use the default namespace.
+    site.settings |= {"broker_url": site.broker_url(site.admin_token), "broker_transport_options": {option: "staging"}}
+    worker = site.python("-m", "celery", "-A", "shop", "worker", "-P", "solo", "--without-mingle", "-Q", site.name)
+    until(lambda: worker.poll() is not None or site.journal("waiting"))
+    assert worker.returncode and not site.journal("waiting")
+    assert f"broker_transport_options has {option}" in site.log()
+
+    site.settings["broker_transport_options"]["namespace"] = site.name
+    site.worker(pool="solo")
+    site.wait("waiting")
 
 
 @pytest.mark.parametrize("outage", ["stopped", "frozen"])

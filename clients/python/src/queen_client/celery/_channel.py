@@ -24,7 +24,7 @@ from ._envelope import Envelope
 from ._feed import Feed
 from ._fetcher import Fetcher
 from ._listener import Listener
-from ._options import shortest
+from ._options import refuse_prefix, shortest
 from ._replies import ReplySource
 from ._slots import Slots
 from ._source import Received, Source
@@ -149,6 +149,7 @@ class Channel(virtual.Channel):  # type: ignore[misc]
 
         broker, bindings = self._broker, self._bindings.get(queue, [])
         if self._is_task_queue(queue):
+            refuse_prefix(self.connection.client)
             add(Feed(broker, queue, self._slots, self._wake))
             if _apps.uses_rpc_backend():
                 _setup.check_results(broker)

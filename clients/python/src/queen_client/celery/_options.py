@@ -17,8 +17,9 @@ _USED = ("lease", "namespace", "partitions", *_CONNECT_TIMEOUTS, *_CALL_TIMEOUTS
 _CELERY_DEFAULT = 4
 _KOMBU_DEFAULT = 5
 
+_PREFIXES = ("global_keyprefix", "queue_name_prefix")
 _REPLACEMENTS = {
-    ("global_keyprefix", "queue_name_prefix"): (
+    _PREFIXES: (
         "applications on one broker run each other's tasks, unless each has its own `namespace` and queue names"
     ),
     ("visibility_timeout",): "a live worker keeps its tasks, and `lease` sets when those of a dead one return",
@@ -54,6 +55,17 @@ def shortest(*timeouts: Any) -> float | None:
         return min((float(it) for it in timeouts if it and float(it) > 0), default=None)
     except (TypeError, ValueError) as error:
         raise Invalid(f"a timeout must be a number of seconds: {error}") from error
+
+
+def refuse_prefix(connection: Any) -> None:
+    """Refuses to consume for an application that relies on a prefix to keep apart from others."""
+    options = connection.transport_options
+    prefix = next((it for it in _PREFIXES if options.get(it)), None)
+    if prefix and "namespace" not in options:
+        raise Invalid(
+            f"broker_transport_options has {prefix}, which Queen ignores, so this worker could run the tasks of "
+            "another application: set `namespace` there, and give the application its own queue names"
+        )
 
 
 def report_ignored(connection: Any) -> None:
