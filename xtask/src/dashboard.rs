@@ -76,7 +76,11 @@ impl Browser {
             return self.findings(binary);
         }
         let tokens = [("JWT_ENABLED", "true"), ("JWT_SECRET", SECRET)];
-        let settings: &[_] = if file == TOKENS { &tokens } else { &REMEMBERS };
+        let settings: &[_] = match file {
+            TOKENS => &tokens,
+            _ if file.starts_with("cross-site") => &[("QUEEN_ALLOWED_HOSTS", "queen.test")],
+            _ => &REMEMBERS,
+        };
         let scratch = Scratch::new("dashboard")?;
         let options = NodeOptions::below(scratch.path(), binary)?.with(settings);
         let node = Node::start(&options)?;
