@@ -1,10 +1,18 @@
-//! Compares the members' encryption keys. Absent and keyless members have findings of their own.
+//! Compares the members' encryption keys. Absent members have findings of their own.
 
-use crate::Report;
 use crate::members::{Member, Members};
 use crate::report::Severity::{Critical, Warning};
+use crate::{Observed, Report, queues};
 
-pub(crate) fn check(members: &Members, report: &mut Report) {
+pub(crate) fn check(observed: &Observed, members: &Members, report: &mut Report) {
+    if let Some(nodes) = members.that(|it| !it.has("QUEEN_ENCRYPTION_KEY"))
+        && let Some(queue) = queues::first_encrypted(observed)
+    {
+        let problem = format!("queue {queue} is encrypted, so its writes get 503 on {nodes}");
+        report
+            .add(Critical, "encryption-key", problem)
+            .fix("give every member the same QUEEN_ENCRYPTION_KEY (docs/encryption.md)");
+    }
     if let Some(values) = members.differences(|it| it.encryption_key_fingerprint.as_ref()) {
         let problem = format!(
             "the encryption keys differ, so writes to encrypted queues get 503; their \

@@ -70,7 +70,7 @@ impl Observed {
             Ok(members) => {
                 security::check(self, &members, &mut report);
                 members::check(self, &members, &mut report);
-                encryption::check(&members, &mut report);
+                encryption::check(self, &members, &mut report);
             }
             Err(reason) => {
                 security::check_from_outside(self, &mut report);

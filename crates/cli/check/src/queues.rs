@@ -33,6 +33,7 @@ struct Options {
     max_wait_time_seconds: i64,
     retention_bytes: u64,
     compaction: bool,
+    encryption_enabled: bool,
     dead_letter_queue: bool,
     dlq_after_max_retries: bool,
 }
@@ -74,6 +75,12 @@ const RULES: &[Rule] = &[
         flags: delivery_limit,
     },
 ];
+
+/// The name of a queue that has `encryptionEnabled`. [`check`] reports a list that cannot be read.
+pub(crate) fn first_encrypted(observed: &Observed) -> Option<String> {
+    let queues = parse::<Queues>(&observed.queues).ok()?.queues;
+    queues.into_iter().find(|it| it.options.encryption_enabled).map(|it| it.name)
+}
 
 pub(crate) fn check(observed: &Observed, report: &mut Report) {
     let mut queues = match parse::<Queues>(&observed.queues) {

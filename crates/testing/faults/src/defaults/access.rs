@@ -8,7 +8,7 @@ use queen_testkit::node::{Node, NodeOptions};
 use queen_testkit::process::must;
 use serde_json::{Value, json};
 
-use super::{Application, LIMIT, Settings, Site};
+use super::{Application, LIMIT, Settings, Site, must_refuse};
 
 const KAFKA_PORT: u16 = 9092;
 
@@ -82,6 +82,7 @@ pub(super) fn queue_without_key(site: &Site<'_>) -> Result<()> {
         let is_refused = answer.status == 503 && answer.text().contains("QUEEN_ENCRYPTION_KEY");
         ensure!(is_refused, "a push got {} {}", answer.status, answer.text());
     }
+    must_refuse(&site.upgraded(&first), &["check"], "queue q is encrypted")?;
     let popped = application.call(&first, "GET", "/api/v1/pop/queue/q", &Value::Null)?.json();
     let mut ack = popped.pointer("/messages/0").context("the message is not delivered")?.clone();
     ack.as_object_mut()
