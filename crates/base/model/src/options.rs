@@ -151,6 +151,11 @@ impl QueueOptions {
         }
     }
 
+    /// Whether these options began as [`QueueOptions::implicit`]. No request can set that value.
+    pub fn began_implicit(&self) -> bool {
+        self.retention_sink_hold_max_seconds == 0
+    }
+
     /// Takes the extended options from `other`, and keeps the basic ones.
     #[must_use]
     pub fn with_extended_of(self, other: &Self) -> Self {

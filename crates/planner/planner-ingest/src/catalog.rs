@@ -67,6 +67,24 @@ pub(crate) fn create_queue(
     view
 }
 
+/// Turns `encryptionEnabled` on in a queue that exists.
+pub(crate) fn encrypt_queue(
+    overlay: &mut Overlay,
+    plan: u64,
+    draft: &mut Draft<'_>,
+    (tenant, name): (Tenant, &str),
+    (view, options): (QueueView, QueueOptions),
+) -> QueueView {
+    let options = QueueOptions { encryption_enabled: true, ..options };
+    let view @ QueueView { id, created, .. } = QueueView { encryption_enabled: true, ..view };
+    let (queue, basic) = (name.to_owned(), options.basic());
+    let bytes = 200 + name.len() + basic.namespace.len() + basic.task.len();
+    let effect = Effect::QueueUpsert { tenant, queue, id, options: basic.into(), created };
+    draft.add(effect, Route::Queue(view.route), bytes);
+    overlay.put_queue(plan, tenant, name, Some((view, options)));
+    view
+}
+
 /// What catalog planning works on.
 pub struct Catalog<'a> {
     /// Applied state.

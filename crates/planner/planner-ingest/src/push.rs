@@ -14,11 +14,11 @@ use queen_model::{Append, AppendPayload, Effect, PartitionCreate, Refusal};
 use queen_record::frame;
 use queen_record::hash::{checksum, tx_hash};
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant, TxHash, UUID_TEXT_LEN, Uuid};
-use queen_state::State;
+use queen_state::{Queue, State};
 use smallvec::SmallVec;
 
 use crate::caps::Earlier;
-use crate::catalog::{NewQueue, create_queue};
+use crate::catalog::{NewQueue, create_queue, encrypt_queue};
 use crate::draft::{Draft, Route};
 use crate::filter::{Band, DuplicateFilter};
 use crate::limits::{Limits, check_names};
@@ -418,13 +418,22 @@ impl PushContext<'_> {
         queue: Option<QueueView>,
         partition: Option<PartitionId>,
     ) -> (QueueView, PartitionId) {
-        let queue = queue.unwrap_or_else(|| {
-            let mut new = NewQueue::named(self.state, self.overlay, part.tenant, &part.queue);
-            // The messages derive from an encrypted queue, or were timers of one.
-            new.is_encrypted |=
-                frame::FrameReader::new(&part.frames).flatten().any(|it| it.encrypted);
+        let name @ (tenant, text) = (part.tenant, &*part.queue);
+        // Such messages derive from an encrypted queue, or were timers of one.
+        let is_derived = || frame::FrameReader::new(&part.frames).flatten().any(|it| it.encrypted);
+        let mut queue = queue.unwrap_or_else(|| {
+            let mut new = NewQueue::named(self.state, self.overlay, tenant, text);
+            new.is_encrypted |= is_derived();
             create_queue(self.overlay, self.plan, draft, new)
         });
+        if partition.is_none()
+            && !queue.encryption_enabled
+            && self.state.queue(tenant, text).is_none_or(Queue::inherits_encryption)
+            && is_derived()
+            && let Some(options) = self.overlay.options(self.state, tenant, text).cloned()
+        {
+            queue = encrypt_queue(self.overlay, self.plan, draft, name, (queue, options));
+        }
         #[expect(clippy::disallowed_methods, reason = "it is checked with its first message")]
         let id = partition.unwrap_or_else(|| {
             self.make_partition(draft, part.tenant, (&part.queue, &queue), &part.partition)

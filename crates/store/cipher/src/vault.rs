@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use metrics::Counter;
 use parking_lot::RwLock;
 use queen_record::ids::{PartitionId, Tenant};
-use queen_state::State;
+use queen_state::{Queue, State};
 
 use super::{CipherError, EncryptionKey, PayloadCipher};
 
@@ -158,7 +158,8 @@ impl Sealing<'static> {
 
 impl<'a> Sealing<'a> {
     /// For data that may derive from an encrypted queue. It is then encrypted for a queue that does
-    /// not exist yet, and the planner creates that queue as an encrypted one.
+    /// not exist yet or [inherits encryption](Queue::inherits_encryption), and the planner turns that
+    /// queue's option on.
     #[must_use]
     pub fn derived(self, is_from_encrypted: bool) -> Self {
         Self { encrypts_new_queues: self.encrypts_new_queues || is_from_encrypted, ..self }
@@ -181,7 +182,9 @@ impl<'a> Sealing<'a> {
     pub fn of(self, tenant: Tenant, queue: &str) -> QueueSealing<'a> {
         let Some((vault, state)) = self.source else { return QueueSealing(None) };
         let state = state.read();
-        if self.encrypts_new_queues && state.queue(tenant, queue).is_none() {
+        if self.encrypts_new_queues
+            && state.queue(tenant, queue).is_none_or(Queue::inherits_encryption)
+        {
             return QueueSealing(Some(vault));
         }
         vault.sealing_of(&state, tenant, queue)

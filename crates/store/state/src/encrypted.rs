@@ -4,7 +4,7 @@
 use queen_model::INTERNAL_TENANT;
 use queen_record::ids::Tenant;
 
-use crate::State;
+use crate::{Queue, State};
 
 /// The namespace of the rows.
 pub const DELETED_ENCRYPTED_NAMESPACE: &str = "deleted-encrypted";
@@ -12,6 +12,14 @@ pub const DELETED_ENCRYPTED_NAMESPACE: &str = "deleted-encrypted";
 /// The key of a queue's row.
 pub fn deleted_encrypted_key(tenant: Tenant, queue: &str) -> String {
     format!("{tenant}/{queue}")
+}
+
+impl Queue {
+    /// Whether it counts as new for data that derives from an encrypted queue: a pop has created
+    /// it, and it has no partition. A worker often starts before its queue's first message.
+    pub fn inherits_encryption(&self) -> bool {
+        self.options.began_implicit() && self.partitions().next().is_none()
+    }
 }
 
 impl State {

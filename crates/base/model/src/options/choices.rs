@@ -103,7 +103,7 @@ impl QueueOptions {
             }
         }
         // Only a queue that was created by its first use stores no hold period.
-        let is_implicit = self.retention_sink_hold_max_seconds == 0;
+        let is_implicit = self.began_implicit();
         if preset == Preset::Recommended && is_implicit && self.lease_time == LEASE_TIME_IMPLICIT {
             self.lease_time = LEASE_TIME_DEFAULT;
         }

@@ -85,8 +85,10 @@ fn a_queue_that_a_job_creates_is_encrypted_too() {
     let mut client = Client::new(node.address());
     encrypt(&mut client);
     node.post("/api/v1/configure", &json!({"queue": "plain"}));
+    client.get("/api/v1/pop/queue/polled?consumerGroup=workers");
     push(&mut client);
-    let items = json!([{"queue": "next", "payload": CARD}, {"queue": "plain", "payload": 1}]);
+    let items = json!([{"queue": "next", "payload": CARD}, {"queue": "polled", "payload": CARD},
+        {"queue": "plain", "payload": 1}]);
     let timer = json!({"op": "schedule", "queue": "later", "timerKey": "k", "delayMs": 0,
         "txn": "t", "payload": "MQ=="});
     let operations = json!([ack_of_next(&mut client), {"type": "push", "items": items}]);
@@ -94,9 +96,14 @@ fn a_queue_that_a_job_creates_is_encrypted_too() {
         client.post("/api/v1/transaction", &json!({"operations": operations, "timers": [timer]}));
     assert_eq!(done["success"], true, "{done}");
     eventually(|| node.call("GET", "/api/v1/resources/queues/later", "").0 == 200);
-    let encrypted = ["next", "later", "plain"].map(|queue| is_encrypted(&mut client, queue));
-    assert_eq!(encrypted, [true, true, false]);
+    let encrypted =
+        ["next", "polled", "later", "plain"].map(|queue| is_encrypted(&mut client, queue));
+    assert_eq!(encrypted, [true, true, true, false]);
     assert_eq!(client.get("/api/v1/pop/queue/next")["messages"][0]["data"], CARD);
+    assert_eq!(
+        client.get("/api/v1/pop/queue/polled?consumerGroup=workers")["messages"][0]["data"],
+        CARD
+    );
     assert!(holders(&node.data_dir(), CARD).is_empty());
 }
 
