@@ -31,7 +31,7 @@ load() {
   local number=0
   while [ -e loading ]; do
     if [ -e paused ]; then touch is-paused; sleep 0.3; continue; fi
-    with client.env queen push orders $((++number)) >/dev/null 2>>load.log || echo "push $number" >>failures
+    with client.env ./released push orders $((++number)) >/dev/null 2>>load.log || echo "push $number" >>failures
     if [ -e steady ]; then answers 200 "$(token_in client.env)" >>failures || true; fi
     echo $number >>pushed
     sleep 0.3
