@@ -83,6 +83,8 @@ fn a_keyless_or_absent_member_only_causes_a_warning() {
     start(&mut trio, 0, "ab");
     start(&mut trio, 1, "ab");
     trio.start_healthy();
+    // A leader without a key would refuse the option.
+    trio.cluster.transfer_leader(0).unwrap();
     trio.json(0, "POST", "/api/v1/configure", ENCRYPT);
     trio.expect_log(0, "WARN", &["cannot compare the encryption key of node 3"]);
     trio.json(0, "POST", "/api/v1/push", PUSH);

@@ -182,7 +182,7 @@ fn a_timer_takes_a_schedule_or_an_exact_time() {
     for flags in ["", " --in 1h --cron @daily", " --in 1h --timezone UTC"] {
         assert_eq!(fresh.cli(&format!("timer set q k 1{flags}")).code, Some(2), "{flags}");
     }
-    let set = fresh.cli("timer set q k 1 --at 2080-01-31T09:00:00+01:00");
+    let set = fresh.cli("timer set q k 1 --at 2080-01-31T09:00:00+01:00 --yes");
     assert!(set.printed().contains("2080-01-31T08:00:00.000000Z"));
 }
 
