@@ -166,7 +166,7 @@ fn the_data_of_a_newer_release_is_no_damage_before_or_after_its_checkpoint() {
     let mut client = Client::default();
     client.push(&mut node, vec![item]).unwrap();
     client.settle(&mut node).unwrap();
-    for refused in ["entry 1 was refused", "the store was refused"] {
+    for refused in ["entry 2 was refused", "the store was refused"] {
         let target = target(StoreKind::Plain, None, node.now());
         let report =
             examine(&shared, &target, RecoveryOptions::default(), &Progress::new()).unwrap();
