@@ -31,6 +31,10 @@ pub enum Feature {
     SealedErrors,
     /// The rows of partitions that are read by offset.
     OffsetReads,
+    /// The count of the occasions on which groups have read a part of a queue.
+    PartialReads,
+    /// Filters with integers that a double cannot hold.
+    ExactFilters,
 }
 
 impl Feature {
@@ -42,7 +46,7 @@ impl Feature {
             Self::StrippedRecords | Self::Truncations => 9,
             Self::LeasedCancels | Self::LinkedClusters => 10,
             Self::RewoundCancels => 12,
-            Self::SealedErrors | Self::OffsetReads => 14,
+            Self::SealedErrors | Self::OffsetReads | Self::PartialReads | Self::ExactFilters => 14,
         }
     }
 }

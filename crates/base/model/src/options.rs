@@ -198,6 +198,11 @@ impl QueueOptions {
         Some(Self { on_retries_exhausted, preset: Preset::numbered(preset)?, ..self })
     }
 
+    /// `completedRetentionSeconds`, if it applies. It replaces the node's default retention.
+    pub fn own_completed_retention(&self) -> Option<i32> {
+        Some(self.completed_retention_seconds).filter(|it| self.retention_enabled && *it > 0)
+    }
+
     /// Whether an exhausted message is filed rather than dropped.
     pub fn files_dead_letters(&self) -> bool {
         self.dead_letter_queue || self.dlq_after_max_retries

@@ -1,43 +1,104 @@
-//! Decides when a queue's default retention starts, and writes the rows that [`State::was_consumed`] reads.
+//! Decides when a queue has had a real reader, and writes the rows that [`State::was_consumed`] reads.
 //!
-//! A group that reads the whole queue starts it with its first message. Any other group may be
-//! somebody's look at a backlog that no worker has read yet. Those start it only once the queue's
-//! first and latest consumption are that retention apart.
+//! A group that reads the whole queue is one from its first message. Any other group may be
+//! somebody's look at a backlog that no worker has read yet. Those count once they have polled or
+//! consumed throughout the queue's retention, or if one of them was declared.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use queen_model::{CursorSet, Effect};
+use queen_model::{CursorSet, Effect, Feature, Features};
 use queen_ops::kv::{Expiry, KvAction};
 use queen_planner_ingest::draft::Draft;
 use queen_planner_ingest::overlay::Subscription;
-use queen_state::{CONSUMED_QUEUES_NAMESPACE, Queue, QueueNumber, State};
+use queen_record::ids::Micros;
+use queen_state::{CONSUMED_QUEUES_NAMESPACE, PartialReads, Queue, QueueNumber, State};
 
 use super::{Context, kv};
 
 const STARTED: &str = "true";
+/// The occasions that make partial reads steady. Each is a tenth of the retention after the last.
+const OCCASIONS: u32 = 10;
 
 /// Updates the rows of the queues in which this plan consumes messages. Call it while the engine
 /// still has the plan's results.
 pub(super) fn record_completions(cx: &mut Context, state: &State, draft: &mut Draft<'_>) {
     for (number, is_whole) in consumed_queues(cx, state, draft) {
         let Some(queue) = state.queue_by_number(number) else { continue };
-        let first = state.first_partial_consumption(queue);
-        let retention_s = queue.options.cleanup.consumed_retention_seconds.into();
-        if is_whole || first.is_some_and(|first| first.plus_seconds(retention_s) <= draft.now()) {
-            put(cx, state, draft, queue, (STARTED.to_owned(), None));
-        } else if first.is_none() {
-            put(cx, state, draft, queue, (draft.now().0.to_string(), Some(0)));
+        if !is_whole {
+            record_partial_read(cx, state, draft, queue);
+        } else if retention_s(queue) > 0 {
+            put(cx, state, draft, queue, STARTED.to_owned(), None);
         }
     }
 }
 
-/// The queues whose default retention has not started and in which this plan consumes, each with
-/// whether a group that reads all of it does so.
+/// Counts the pop of a subscribed group. A worker whose filter rarely matches shows only by those.
+pub(super) fn record_poll(
+    cx: &mut Context,
+    state: &State,
+    draft: &mut Draft<'_>,
+    queue: &Queue,
+    group: &str,
+) {
+    if retention_s(queue) > 0
+        && !state.was_consumed(queue)
+        && reads_whole_queue(cx, state, queue, group) == Some(false)
+    {
+        record_partial_read(cx, state, draft, queue);
+    }
+}
+
+/// A declared group is no look. It counts from the next pop, so that the other groups of its file
+/// can be declared first.
+pub(super) fn record_declaration(
+    cx: &mut Context,
+    state: &State,
+    draft: &mut Draft<'_>,
+    queue: &Queue,
+    group: &str,
+) {
+    if counts_reads(cx, state)
+        && !state.was_consumed(queue)
+        && reads_whole_queue(cx, state, queue, group) == Some(false)
+    {
+        let steady = PartialReads { count: OCCASIONS, ..PartialReads::first(Micros(0)) };
+        put(cx, state, draft, queue, steady.to_string(), None);
+    }
+}
+
+fn record_partial_read(cx: &mut Context, state: &State, draft: &mut Draft<'_>, queue: &Queue) {
+    let (now, retention_s) = (draft.now(), retention_s(queue));
+    let Some((reads, version)) = state.partial_reads(queue) else {
+        return put(cx, state, draft, queue, PartialReads::first(now).to_string(), Some(0));
+    };
+    if retention_s == 0 || !counts_reads(cx, state) {
+        return;
+    }
+    if reads.count >= OCCASIONS {
+        if reads.first.plus_seconds(retention_s) <= now {
+            put(cx, state, draft, queue, STARTED.to_owned(), Some(version));
+        }
+    } else if reads.latest.plus_millis(retention_s * 1000 / i64::from(OCCASIONS)) <= now {
+        let reads = PartialReads { latest: now, count: reads.count + 1, ..reads };
+        put(cx, state, draft, queue, reads.to_string(), Some(version));
+    }
+}
+
+fn counts_reads(cx: &Context, state: &State) -> bool {
+    Features::of(cx.plans.cluster_version(state)).has(Feature::PartialReads)
+}
+
+/// The queues without a real reader in which this plan consumes, each with whether a group that reads
+/// all of it does so.
 fn consumed_queues(cx: &Context, state: &State, draft: &Draft<'_>) -> BTreeMap<QueueNumber, bool> {
     let mut last = None;
     let mut unstarted = |number: QueueNumber| {
         if last.is_none_or(|(known, _)| known != number) {
-            let waits = |queue: &&Queue| has_default_retention(queue) && !state.was_consumed(queue);
+            // Without retention only the first consumption matters, in case the queue gets one later.
+            let waits = |queue: &&Queue| {
+                (retention_s(queue) > 0 || !queue.has_consuming_cursor())
+                    && !state.was_consumed(queue)
+            };
             last = Some((number, state.queue_by_number(number).filter(waits)));
         }
         last?.1
@@ -97,8 +158,8 @@ pub(super) fn record_deletions(cx: &mut Context, state: &State, draft: &mut Draf
     });
     let losing: BTreeSet<QueueNumber> = losing.collect();
     for queue in losing.into_iter().filter_map(|number| state.queue_by_number(number)) {
-        if has_default_retention(queue) && queue.has_consuming_cursor() {
-            put(cx, state, draft, queue, (STARTED.to_owned(), Some(0)));
+        if retention_s(queue) > 0 && queue.has_consuming_cursor() {
+            put(cx, state, draft, queue, STARTED.to_owned(), Some(0));
         }
     }
 }
@@ -109,17 +170,20 @@ pub(super) fn forget(cx: &mut Context, state: &State, draft: &mut Draft<'_>, que
     kv::change_internal_rows(cx, state, draft, CONSUMED_QUEUES_NAMESPACE, vec![delete]);
 }
 
-fn has_default_retention(queue: &Queue) -> bool {
-    queue.options.cleanup.consumed_retention_seconds > 0
+/// How long the queue keeps completed messages, or 0 for ever.
+fn retention_s(queue: &Queue) -> i64 {
+    let default_s = queue.options.cleanup.consumed_retention_seconds;
+    queue.options.own_completed_retention().unwrap_or(default_s).max(0).into()
 }
 
-/// With `expect` of 0, it leaves a row that exists.
+/// With `expect`, it leaves a row that has another version. 0 stands for none.
 fn put(
     cx: &mut Context,
     state: &State,
     draft: &mut Draft<'_>,
     queue: &Queue,
-    (value, expect): (String, Option<u64>),
+    value: String,
+    expect: Option<u64>,
 ) {
     let planned = cx.overlay.queue(state, queue.tenant, &queue.name);
     let is_deleted = planned.is_none_or(|view| view.id != queue.id);

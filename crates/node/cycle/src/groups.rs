@@ -1,4 +1,4 @@
-//! Declares a consumer group. It logs what the group's first pop would, so every release reads it.
+//! Declares a consumer group. It logs what the group's first pop would.
 
 use queen_api::{CallError, GroupDeclaration, QUEUE_MODE, Subscribe};
 use queen_model::Refusal;
@@ -10,7 +10,7 @@ use queen_state::State;
 
 use super::filters::require_filter;
 use super::pops::start_of;
-use super::{Context, Ready, Reply};
+use super::{Context, Ready, Reply, consumption};
 
 pub(super) fn declare(
     cx: &mut Context,
@@ -51,6 +51,9 @@ fn plan(
         let terms = GroupTerms { conflation: *conflation && is_new, ..terms };
         let mut catalog = Catalog { state, overlay: &mut cx.overlay, plan: cx.plans.current() };
         catalog.register(draft, (*tenant, queue), group, terms)?;
+    }
+    if let Some(stored) = state.queue(*tenant, queue) {
+        consumption::record_declaration(cx, state, draft, stored, group);
     }
     Ok(Some(is_new))
 }

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use queen_api::CallError;
 use queen_api::usage::{HeldBy, QueueUsage, Usage, UsagePart};
-use queen_planner::retention::DefaultHold;
+use queen_planner::retention::UnreadHold;
 use queen_record::ids::{LogId, Micros, Offset, PartitionId};
 use queen_state::Queue;
 
@@ -264,17 +264,18 @@ fn add_partition(backlogs: Backlogs<'_>, now: Micros, holders: &mut BTreeMap<Hel
         options.max_wait_time_seconds,
     ];
     let age_limit = ages.into_iter().filter(|seconds| *seconds > 0).min();
-    let completed_s = options.completed_retention_seconds;
+    let completed_s = options.own_completed_retention();
     let default_s = queue.options.cleanup.consumed_retention_seconds;
-    let hold = (default_s > 0).then(|| DefaultHold::of(state, (queue, id), options, now)).flatten();
+    let has_retention = completed_s.is_some() || default_s > 0;
+    let hold = has_retention.then(|| UnreadHold::of(state, (queue, id), options, now)).flatten();
     let holder = match slowest {
         _ if options.retention_enabled && !options.retention_sink_hold.is_empty() => {
             HeldBy::SinkHold
         }
-        Some(_) if options.retention_enabled && completed_s > 0 => {
-            HeldBy::CompletedRetention(completed_s)
+        Some(_) if let (Some(seconds), None) = (completed_s, &hold) => {
+            HeldBy::CompletedRetention(seconds)
         }
-        _ if let Some(DefaultHold::KafkaGroup(group)) = &hold => HeldBy::KafkaGroup(group.clone()),
+        _ if let Some(UnreadHold::KafkaGroup(group)) = &hold => HeldBy::KafkaGroup(group.clone()),
         Some(_) if default_s > 0 && hold.is_none() => HeldBy::DefaultRetention(default_s),
         _ if queue.options.cleanup.retention_bytes > 0 => {
             HeldBy::SizeLimit(queue.options.cleanup.retention_bytes)

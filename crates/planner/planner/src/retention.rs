@@ -10,7 +10,7 @@
 //!     acknowledged and filed.
 //! T5. One effect of retention per partition is in flight; a partition goes only when nothing that touches it is.
 
-mod default;
+mod unread;
 
 use queen_model::{
     Effect, ExtensionEffect, QueueOptions, SINK_HOLD_MAX_SECONDS_DEFAULT, Watermark,
@@ -22,7 +22,7 @@ use queen_planner_ingest::overlay::Overlay;
 use queen_record::ids::{Micros, Offset, PartitionId};
 use queen_state::{Partition, Queue, State};
 
-pub use self::default::DefaultHold;
+pub use self::unread::UnreadHold;
 use crate::consume::Engine;
 
 /// What applies to all queues.
@@ -273,7 +273,7 @@ impl<'a> RetentionContext<'a> {
         let cutoffs = Cutoffs::of(&options, draft.now(), self.terms)
             .unless_suspended(self.state, queue)
             .to_timestamps(self.state);
-        let is_held = || DefaultHold::of(self.state, (queue, id), &options, draft.now()).is_some();
+        let is_held = || UnreadHold::of(self.state, (queue, id), &options, draft.now()).is_some();
         let cutoffs = Cutoffs { completed: cutoffs.completed.filter(|_| !is_held()), ..cutoffs };
         let start = row.log_start();
         let chosen = self.choose(queue, row, expiry, &cutoffs)?;

@@ -1,9 +1,11 @@
-//! Whether groups have consumed enough of a queue to start its default retention.
+//! Whether a queue has had a real reader, so that its completed messages may be removed.
 //!
-//! Cursors count their consumed messages, also in data of earlier releases. But a committed
-//! position adds nothing to that count, and a cursor can be deleted. So a queue with default
-//! retention also gets an internal KV row, keyed by its number. The value is `true`, or from cluster
-//! version 13 the time in microseconds at which a group that reads only a part first consumed.
+//! Cursors count their consumed messages, also in data of earlier releases. But that count includes
+//! a look at a part of the queue, a committed position adds nothing to it, and a cursor can be
+//! deleted. So a queue can also have an internal KV row, keyed by its number. The value is `true`,
+//! or the [`PartialReads`] so far.
+
+use std::fmt;
 
 use queen_model::INTERNAL_TENANT;
 use queen_record::ids::Micros;
@@ -12,6 +14,49 @@ use crate::{Queue, State};
 
 /// The namespace of the rows.
 pub const CONSUMED_QUEUES_NAMESPACE: &str = "consumed-queues";
+
+/// The occasions on which groups have read only a part of a queue.
+///
+/// It is stored as its three numbers, the times in microseconds. The first occasion is only its
+/// time, which is all that cluster version 13 has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PartialReads {
+    /// The time of the first.
+    pub first: Micros,
+    /// The time of the latest.
+    pub latest: Micros,
+    /// Their number.
+    pub count: u32,
+}
+
+impl PartialReads {
+    /// The first occasion.
+    pub fn first(at: Micros) -> Self {
+        Self { first: at, latest: at, count: 1 }
+    }
+
+    fn parse(text: &str) -> Option<Self> {
+        let time = |word: &str| word.parse().ok().map(Micros);
+        match text.split(' ').collect::<Vec<_>>()[..] {
+            [first] => time(first).map(Self::first),
+            [first, latest, count] => Some(Self {
+                first: time(first)?,
+                latest: time(latest)?,
+                count: count.parse().ok()?,
+            }),
+            _ => None,
+        }
+    }
+}
+
+impl fmt::Display for PartialReads {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.count {
+            1 => write!(out, "{}", self.first.0),
+            count => write!(out, "{} {} {count}", self.first.0, self.latest.0),
+        }
+    }
+}
 
 impl Queue {
     /// The key of its row in [`CONSUMED_QUEUES_NAMESPACE`].
@@ -26,18 +71,16 @@ impl Queue {
 }
 
 impl State {
-    /// Whether the queue's default retention has started. Filter skips, seeks and start positions do
-    /// not start it, and neither does a short look at a part of the queue.
+    /// Whether the queue has had a real reader. Filter skips, seeks and start positions do not make
+    /// one, and neither do a few looks at a part of the queue.
     pub fn was_consumed(&self, queue: &Queue) -> bool {
-        self.consumption(queue).map_or(queue.has_consuming_cursor(), |value| value == b"true")
+        let row = self.kv(INTERNAL_TENANT, CONSUMED_QUEUES_NAMESPACE, &queue.consumption_key());
+        row.map_or(queue.has_consuming_cursor(), |row| row.value() == b"true")
     }
 
-    /// When the queue was first consumed, if that has not started its default retention.
-    pub fn first_partial_consumption(&self, queue: &Queue) -> Option<Micros> {
-        str::from_utf8(self.consumption(queue)?).ok()?.parse().ok().map(Micros)
-    }
-
-    fn consumption(&self, queue: &Queue) -> Option<&[u8]> {
-        Some(self.kv(INTERNAL_TENANT, CONSUMED_QUEUES_NAMESPACE, &queue.consumption_key())?.value())
+    /// The partial reads of a queue that has had no real reader, and the version of their row.
+    pub fn partial_reads(&self, queue: &Queue) -> Option<(PartialReads, u64)> {
+        let row = self.kv(INTERNAL_TENANT, CONSUMED_QUEUES_NAMESPACE, &queue.consumption_key())?;
+        Some((PartialReads::parse(str::from_utf8(row.value()).ok()?)?, row.version()))
     }
 }

@@ -64,7 +64,7 @@ mod transactions;
 mod truncations;
 
 pub use apply::ApplyError;
-pub use consumption::CONSUMED_QUEUES_NAMESPACE;
+pub use consumption::{CONSUMED_QUEUES_NAMESPACE, PartialReads};
 pub use counts::{GroupBacklog, PartitionCounts, QUEUE_MODE};
 pub use cursor::{Cursor, GroupNumber};
 pub use cut::StoredRow;

@@ -11,7 +11,7 @@ use queen_state::State;
 use smallvec::SmallVec;
 
 use super::{declared, is_recommended, terms_of};
-use crate::{Context, unordered};
+use crate::{Context, consumption, unordered};
 
 /// Checks a pop's names and registers its group where it does that; returns the group on each queue.
 pub(super) fn enter(
@@ -57,6 +57,9 @@ pub(super) fn enter(
             let plan = cx.plans.current();
             let mut catalog = Catalog { state, overlay: &mut cx.overlay, plan };
             catalog.register(draft, (tenant, queue), &request.group, terms)?;
+        }
+        if let Some(stored) = state.queue(tenant, queue) {
+            consumption::record_poll(cx, state, draft, stored, &request.group);
         }
         let group = cx.engine.group(tenant, queue, &request.group);
         if is_confined && request.conflation == Some(true) {

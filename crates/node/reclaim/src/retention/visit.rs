@@ -1,7 +1,7 @@
 //! What the state alone says about a partition: whether anything of it may be due.
 
 use queen_model::Feature;
-use queen_planner::retention::{Cutoffs, DefaultHold, Holds, RetentionTerms, holds, is_disused};
+use queen_planner::retention::{Cutoffs, Holds, RetentionTerms, UnreadHold, holds, is_disused};
 use queen_planner_ingest::overlay::Overlay;
 use queen_record::ids::{Micros, Offset, PartitionId, QueueId};
 use queen_state::{Partition, Queue, State};
@@ -48,7 +48,7 @@ pub(super) fn visit(
     let holds = may_go(cutoffs.completed)
         .then(|| holds(state, &Overlay::default(), None, (queue, id)))
         .filter(|holds| holds.release(Offset(log_start.0 + 1), oldest))
-        .filter(|_| DefaultHold::of(state, (queue, id), &queue.options, now).is_none());
+        .filter(|_| UnreadHold::of(state, (queue, id), &queue.options, now).is_none());
     let messages = may_go(cutoffs.any) || holds.is_some();
     let rows = hashes_start < log_start && row_made.is_none_or(|made| made < cutoffs.rows);
     let payloads = row.txns_start() < log_start && state.features().has(Feature::StrippedRecords);

@@ -180,11 +180,10 @@ fn a_look_that_takes_a_message_leaves_the_unread_ones() {
     let_retention_pass(&rig);
     assert_eq!(queues.map(|queue| retained(&rig, queue)), before);
 
-    // The first and the latest consumption are now a retention apart.
-    rig.push("filter", "p", &["2"]);
-    rig.push("end", "p", &["5"]);
-    assert_eq!(["filter", "end"].map(|queue| rig.received(queue, "look")), [1; 2]);
-    eventually(|| retained(&rig, "filter") == 0 && retained(&rig, "end") == 0);
+    // A group that keeps polling is a real reader.
+    for queue in ["filter", "end"] {
+        eventually(|| rig.received(queue, "look") == 0 && retained(&rig, queue) == 0);
+    }
 }
 
 #[test]
