@@ -1,7 +1,7 @@
 //! Timers in the cycle: setting them, taking them back, and pushing what is due.
 //!
 //! - F1: a message is pushed by the entry that removes its timer, or advances it (`recurring.rs`). So it is pushed once, whatever happens.
-//! - F2: a message whose transactionId is stored already within its queue's window is not pushed again; its timer goes.
+//! - F2: a message that [repeats](Origin) one within its queue's window is not pushed again; its timer goes.
 //! - F3: what was taken back, set anew or switched off while the log was asked about it is not pushed.
 //! - F4: their ids are older than those of other messages, so they wait for a millisecond in which their partition has none. They
 //!   come first in a plan, before it gets any. Giving them a later time instead would carry the clock ahead, and end leases early.
@@ -18,6 +18,7 @@ use queen_model::{Entry, Flag, Refusal};
 use queen_ops::timer::{TimerAction, TimerChange, TimerResult};
 use queen_planner::consume::DiskRoom;
 use queen_planner_ingest::draft::Draft;
+use queen_planner_ingest::origin::Origin;
 use queen_planner_ingest::push::{IdsOf, PushPart, PushPartItem};
 use queen_planner_ingest::timer::{self, TimerOverlay};
 use queen_record::frame::Frame;
@@ -250,13 +251,23 @@ pub(super) fn fire_timers(
             }
         }
         if !fired.is_empty() {
-            // Two of one transactionId are one message.
-            note_leaders(&mut part.items);
+            note_repeats(&mut part.items);
             parts.push(part);
             timers_of_parts.push(fired);
         }
     }
     pushes.push(cx, state, draft, (parts, PushReply::Nobody), timers_of_parts);
+}
+
+/// Two timers with one transactionId push one message, unless either is debounced (F2).
+fn note_repeats(items: &mut [PushPartItem]) {
+    note_leaders(items);
+    let is_debounced = |item: &PushPartItem| Origin::of(item.id, item.hash) == Origin::Debounced;
+    let debounced: Vec<bool> = items.iter().map(is_debounced).collect();
+    for item in items {
+        let is_own = is_debounced(item);
+        item.leader.take_if(|at| is_own || debounced.get(*at as usize) == Some(&true));
+    }
 }
 
 /// The most bytes that a timer's payload has in its message, which may have to be sealed.
@@ -312,7 +323,7 @@ pub(super) fn drop_unset(
             items.push(PushPartItem { end, ..*item });
         }
     }
-    note_leaders(&mut items);
+    note_repeats(&mut items);
     (part.items, part.frames) = (items, frames.into());
     let mut at = 0;
     fired.retain(|timer| {

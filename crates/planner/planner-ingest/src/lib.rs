@@ -13,6 +13,7 @@ pub mod filter;
 pub mod kv;
 pub mod limits;
 pub mod names;
+pub mod origin;
 pub mod overlay;
 pub mod push;
 pub mod stream;

@@ -22,6 +22,7 @@ use crate::catalog::{NewQueue, create_queue, encrypt_queue};
 use crate::draft::{Draft, Route};
 use crate::filter::{Band, DuplicateFilter};
 use crate::limits::{Limits, check_names};
+use crate::origin::Origin;
 use crate::overlay::{Original, Overlay, QueueView, Tip};
 
 /// Bytes that a message costs in the logs beside its frame: two copies of its hash and a share of heads.
@@ -387,11 +388,15 @@ impl PushContext<'_> {
             if item.leader.is_some() {
                 continue;
             }
-            let mut original =
-                self.overlay.original(id, item.hash).filter(|original| original.created >= since);
+            let counts = |original: &Original| {
+                original.created >= since
+                    && (part.ids != IdsOf::Earlier
+                        || Origin::of(item.id, item.hash).repeats(original.id, item.hash))
+            };
+            let mut original = self.overlay.original(id, item.hash).filter(counts);
             if let Some(found) = facts.found.get(&item.hash) {
                 // What the log holds is older than what is in flight: the lowest offset in the window counts.
-                let first = found.iter().find(|original| original.created >= since).copied();
+                let first = found.iter().copied().find(counts);
                 original = first.or(original);
             } else if original.is_none() {
                 self.filter.probe(id, item.hash, &mut bands);

@@ -9,6 +9,7 @@ use queen_record::ids::{Micros, Tenant, Uuid};
 use queen_state::State;
 
 use crate::draft::{Draft, Route};
+use crate::origin::Origin;
 
 /// What is known of a timer that is pending.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -104,7 +105,10 @@ pub fn apply(
                 let same = before
                     .as_ref()
                     .filter(|it| schedule.is_some() && it.schedule.is_some() && it.due == due);
-                let id = same.map_or_else(|| draft.mint(), |same| same.id);
+                let mut id = same.map_or_else(|| draft.mint(), |same| same.id);
+                if schedule.is_none() {
+                    id = Origin::id_of_timer(id, &key, &transaction_id);
+                }
                 let created = before.as_ref().map_or(now, |before| before.created);
                 let pending =
                     Pending { id, created, transaction_id: transaction_id.clone(), due, schedule };
