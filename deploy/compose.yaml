@@ -19,8 +19,6 @@ x-settings: &settings
   # Clients need no token, because the ports below are published only on loopback.
   JWT_ENABLED: "false"
   QUEEN_EXIT_ON_STORAGE_FAILURE: "true"
-  # New queues get retries with backoff and a delivery limit; see docs/retries.md.
-  QUEEN_DEFAULT_PRESET: recommended
   # A Kafka topic that declares no number gets this many partitions, instead of 1024; see docs/kafka.md.
   QUEEN_KAFKA_DEFAULT_PARTITIONS: "8"
   QUEEN_RAFT_REPLICATOR: openraft

@@ -129,8 +129,6 @@ spec:
               valueFrom: { secretKeyRef: { name: queen, key: JWT_SECRET, optional: true } }
             # After a failed write or sync the container exits with code 74, and is restarted.
             - { name: QUEEN_EXIT_ON_STORAGE_FAILURE, value: "true" }
-            # New queues get retries with backoff and a delivery limit; see docs/retries.md.
-            - { name: QUEEN_DEFAULT_PRESET, value: recommended }
             # A Kafka topic that declares no number gets this many partitions, instead of 1024; see docs/kafka.md.
             - { name: QUEEN_KAFKA_DEFAULT_PARTITIONS, value: "8" }
             - { name: QUEEN_RAFT_REPLICATOR, value: openraft }

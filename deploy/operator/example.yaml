@@ -14,7 +14,5 @@ spec:
     # The cluster is blocked until you choose. With false, every client that can reach it has full
     # access. For tokens, see production.yaml.
     #- { name: JWT_ENABLED, value: "false" }
-    # New queues get retries with backoff and a delivery limit; see docs/retries.md.
-    - { name: QUEEN_DEFAULT_PRESET, value: recommended }
     # A Kafka topic that declares no number gets this many partitions, instead of 1024; see docs/kafka.md.
     - { name: QUEEN_KAFKA_DEFAULT_PARTITIONS, value: "8" }

@@ -25,8 +25,6 @@ spec:
       valueFrom: { secretKeyRef: { name: queen, key: JWT_SECRET } }
     - { name: JWT_REQUIRE_EXP, value: "true" }
     - { name: JWT_SKIP_PATHS, value: "" }
-    # New queues retry with backoff, and limit the deliveries of a message.
-    - { name: QUEEN_DEFAULT_PRESET, value: "recommended" }
     # New queues remove a message of this age once every group has consumed it.
     # A group that is created later misses the removed messages.
     - { name: QUEEN_DEFAULT_CONSUMED_RETENTION_S, value: "7d" }

@@ -22,7 +22,7 @@ function mail(job) {
 
 for (const queue of [ORDERS, INVOICES]) {
   await client.request("DELETE", `/api/v1/resources/queues/${queue}`);
-  await client.configure(queue, { preset: "recommended", retryDelay: 100 });
+  await client.configure(queue, { retryDelay: 100 });
 }
 await client.kv.delete("example", "revenue");
 for (const n of [1, 2, 3]) {

@@ -19,7 +19,7 @@ async function chargeOne() {
 }
 
 await client.request("DELETE", `/api/v1/resources/queues/${QUEUE}`);
-await client.configure(QUEUE, { preset: "recommended", retryLimit: 2, retryDelay: 100 });
+await client.configure(QUEUE, { retryLimit: 2, retryDelay: 100 });
 for (const n of [1, 2]) {
   await client.push(QUEUE, { card: `card-${n}` }, { partition: "customer-42", transactionId: `payment-${n}` });
 }

@@ -10,7 +10,6 @@ function bill(job) {
   if (job.data.id === 3) worker.stop(); // A service omits this, and keeps running.
 }
 
-await client.configure("example-orders", { preset: "recommended" });
 for (const id of [1, 2, 3]) await client.push("example-orders", { id }, { partition: "customer-42" });
 
 const worker = client.worker("example-orders", "billing", bill, { concurrency: 8, stopTimeoutMs: 5000 });

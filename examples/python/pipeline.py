@@ -29,7 +29,7 @@ def mail(job: Job) -> None:
 with Client.from_env() as client:
     for queue in (ORDERS, INVOICES):
         client.request("DELETE", f"/api/v1/resources/queues/{queue}")
-        client.configure(queue, {"preset": "recommended", "retryDelay": 100})
+        client.configure(queue, {"retryDelay": 100})
     client.kv.delete("example", "revenue")
     for n in (1, 2, 3):
         client.push(ORDERS, {"amount": 10 * n}, partition="customer-42", transaction_id=f"order-{n}")

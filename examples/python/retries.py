@@ -18,7 +18,7 @@ def charge_card(card: str) -> None:
 
 with Client.from_env() as client:
     client.request("DELETE", f"/api/v1/resources/queues/{QUEUE}")
-    client.configure(QUEUE, {"preset": "recommended", "retryLimit": 2, "retryDelay": 100})
+    client.configure(QUEUE, {"retryLimit": 2, "retryDelay": 100})
 
     def charge(job: Job) -> None:
         print(f"{job.transaction_id}: attempt {job.attempt}")

@@ -12,7 +12,6 @@ def bill(job: Job) -> None:
 
 
 with Client.from_env() as client:
-    client.configure("example-orders", {"preset": "recommended"})
     for number in (1, 2, 3):
         client.push("example-orders", {"id": number}, partition="customer-42")
 

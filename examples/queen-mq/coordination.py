@@ -11,7 +11,7 @@ REMINDERS = "example-reminders"
 async def main() -> None:
     async with Queen(os.environ.get("QUEEN_URL", "http://localhost:6632")) as queen:
         await queen.queue(REMINDERS).delete()
-        await queen.queue(REMINDERS).config({"preset": "recommended", "retry_limit": 10}).create()
+        await queen.queue(REMINDERS).config({"retry_limit": 10}).create()
 
         cart = await queen.kv.put("example", "cart", {"items": 1}, ttl_seconds=3600)
         for items in (2, 3):

@@ -23,7 +23,7 @@ async def main() -> None:
     async with Queen(os.environ.get("QUEEN_URL", "http://localhost:6632")) as queen:
         for queue in (ORDERS, INVOICES):
             await queen.queue(queue).delete()
-            await queen.queue(queue).config({"preset": "recommended", "retry_limit": 10}).create()
+            await queen.queue(queue).config({"retry_limit": 10}).create()
         await queen.kv.delete("example", "revenue")
         orders = [{"transactionId": f"order-{n}", "data": {"amount": 10 * n}} for n in (1, 2, 3)]
         await queen.queue(ORDERS).partition("customer-42").push(orders)

@@ -18,7 +18,7 @@ async def charge(message: dict[str, Any]) -> None:
 async def main() -> None:
     async with Queen(os.environ.get("QUEEN_URL", "http://localhost:6632")) as queen:
         await queen.queue(QUEUE).delete()
-        options = {"preset": "recommended", "retry_limit": 2, "retry_delay": 100}
+        options = {"retry_limit": 2, "retry_delay": 100}
         await queen.queue(QUEUE).config(options).create()
         await queen.queue(QUEUE).push(
             [

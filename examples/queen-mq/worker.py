@@ -30,7 +30,7 @@ async def keep_consuming(worker: Any) -> None:
 async def main() -> None:
     async with Queen(os.environ.get("QUEEN_URL", "http://localhost:6632")) as queen:
         # create() sends a retry limit of 3 unless it is given another.
-        await queen.queue(QUEUE).config({"preset": "recommended", "retry_limit": 10}).create()
+        await queen.queue(QUEUE).config({"retry_limit": 10}).create()
         run = uuid.uuid4()  # A repeated transactionId would be dropped as a duplicate.
         for number in (1, 2, 3):
             order = {"transactionId": f"order-{run}-{number}", "data": {"id": number}}

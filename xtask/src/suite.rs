@@ -94,21 +94,24 @@ pub(crate) struct Run {
     pub(crate) forms: bool,
     /// Whether the cluster requires TLS from clients and between nodes.
     tls: bool,
+    /// `QUEEN_DEFAULT_PRESET`, unless the node has its default.
+    preset: Option<&'static str>,
 }
 
 impl Run {
     fn of(file: &'static str) -> Self {
         // The other tests of this file need a node with a secret.
         let only = (file == "test_auth").then_some("without_auth");
-        Self { file, only, secret: None, forms: false, tls: false }
+        Self { file, only, secret: None, forms: false, tls: false, preset: None }
     }
 
     fn with_tokens() -> Self {
         Self { only: Some("jwt"), secret: Some(SECRET), ..Self::of("test_auth") }
     }
 
+    /// These runs also have Queen MQ's defaults, so that its data plane is tested with both.
     fn with_forms(file: &'static str) -> Self {
-        Self { forms: true, ..Self::of(file) }
+        Self { forms: true, preset: Some("none"), ..Self::of(file) }
     }
 
     pub(crate) fn is_basic(&self) -> bool {
@@ -168,6 +171,9 @@ impl<'a> Suite<'a> {
         }
         if let Some(secret) = run.secret {
             options = options.set("JWT_ENABLED", "true").set("JWT_SECRET", secret);
+        }
+        if let Some(preset) = run.preset {
+            options = options.set("QUEEN_DEFAULT_PRESET", preset);
         }
         let node = Node::start(&options)?;
         let tally = self.run(run, &options, scratch.path())?;

@@ -108,8 +108,10 @@ fn is_generated_id(text: &str) -> bool {
 fn the_examples_match_a_real_node() {
     for (tag, examples) in queen_http::api_transcripts() {
         // The cluster routes need a cluster, here of one member.
-        let (mut cluster, single) =
-            (Trio::of_size(1, &[]), (tag != "cluster").then(|| Program::fresh(&[])));
+        let (mut cluster, single) = (
+            Trio::of_size(1, &[]),
+            (tag != "cluster").then(|| Program::fresh(&[("QUEEN_DEFAULT_PRESET", "")])),
+        );
         if single.is_none() {
             cluster.restart(0);
         }

@@ -91,19 +91,6 @@ fn every_supervisor_restarts_a_node_whose_storage_failed() {
 }
 
 #[test]
-fn every_deployment_gives_new_queues_the_recommended_preset() {
-    let in_list = "- { name: QUEEN_DEFAULT_PRESET, value: recommended }";
-    for (name, line) in [
-        ("queen.env", "QUEEN_DEFAULT_PRESET=recommended"),
-        ("compose.yaml", "QUEEN_DEFAULT_PRESET: recommended"),
-        ("kubernetes/queen.yaml", in_list),
-        ("operator/example.yaml", in_list),
-    ] {
-        assert_eq!(values(&file(name), line), [""], "{name}");
-    }
-}
-
-#[test]
 fn the_operators_production_example_has_the_choices_of_init() {
     let example = file("operator/production.yaml");
     let pairs = values(&example, "- { name: ").into_iter().map(|rest| {

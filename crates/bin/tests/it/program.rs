@@ -182,9 +182,11 @@ impl Program {
     }
 }
 
-/// The options of a node on a port that the kernel chooses.
+/// The options of a node on a port that the kernel chooses. Most tests need retries without a
+/// delay, so it has the preset `none` unless the settings name another, or an empty one.
 pub(crate) fn options(home: &Path, settings: &[(&str, &str)]) -> NodeOptions {
-    NodeOptions::at(([127, 0, 0, 1], 0).into(), home, QUEEN.as_ref()).with(settings)
+    let options = NodeOptions::at(([127, 0, 0, 1], 0).into(), home, QUEEN.as_ref());
+    options.with(&[("QUEEN_DEFAULT_PRESET", "none")]).with(settings)
 }
 
 /// Starts a node, and returns it with its address. If it refuses to start, returns its log.

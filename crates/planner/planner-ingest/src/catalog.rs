@@ -115,8 +115,10 @@ impl Catalog<'_> {
             Patch::Absent => replace || is_new,
             patch => patch == Patch::Reset,
         };
-        let with_default =
-            takes_default("preset").then(|| changes.clone().preset(self.overlay.default_preset()));
+        // A replacement keeps the preset, so that a queue does not change with the node's default.
+        let keeps_preset = !is_new && changes.get("preset") == Patch::Absent;
+        let preset = if keeps_preset { stored.preset } else { self.overlay.default_preset() };
+        let with_default = takes_default("preset").then(|| changes.clone().preset(preset));
         let changes = with_default.as_ref().unwrap_or(changes);
         let mut options = changes.apply(&stored, replace)?;
         if changes.get("encryptionEnabled") == Patch::Set(true.into())

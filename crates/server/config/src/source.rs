@@ -21,7 +21,6 @@ const DEVELOPMENT_SOURCE: &str = "queen dev";
 const DEVELOPMENT: &[(&str, &str)] = &[
     ("QUEEN_BIND_ADDR", "127.0.0.1"),
     ("QUEEN_ALLOWED_HOSTS", "localhost"),
-    ("QUEEN_DEFAULT_PRESET", "recommended"),
     ("QUEEN_DEFAULT_TIMELINE", "true"),
     ("QUEEN_TIMERS_MAX_HORIZON_S", "3653d"),
     ("QUEEN_RAFT_DIR", "./queen-data"),

@@ -126,7 +126,7 @@ settings! {
             "Timeout for acks, lease extensions, configuration changes and deletes";
         Advanced default_timeout_ms: u64 = ["DEFAULT_TIMEOUT", "POP_DEFAULT_TIMEOUT_MS"], "30000",
             (1, 60_000), "ms", "Default wait time of a pop, and timeout of a push";
-        Basic default_preset: values::PresetName = ["QUEEN_DEFAULT_PRESET"], "none", ANY, "",
+        Basic default_preset: values::PresetName = ["QUEEN_DEFAULT_PRESET"], "recommended", ANY, "",
             "The `preset` of queues that are created from now on and name none. It cannot be `jobs`. Use the same value on every node";
         Basic default_consumed_retention_s: u64 = ["QUEEN_DEFAULT_CONSUMED_RETENTION_S"], "0", (0, 2_147_483_647), "s",
             "New queues that name no retention option delete messages of this age once every group has consumed them; 0 keeps them. Not for imports or Kafka topics. Use the same value on every node";
