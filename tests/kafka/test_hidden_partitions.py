@@ -80,10 +80,19 @@ def warnings(node, path, body):
 @pytest.mark.parametrize("way", [push, single_timer, cron_timer, timer_in_transaction, push_in_batch, link, stream_cycle, replay, imported])
 def test_a_hidden_partition_gets_a_warning(queen, client, way):
     topic = client.create(unique("topic"))
+    assert queen.http("GET", f"/api/v1/pop/queue/{topic}?consumerGroup=over-http")[0] == 204
     assert warnings(queen, *way(queen, {"queue": topic})) == [WARNING.format("Default", topic)]
     assert warnings(queen, *way(queen, {"queue": topic, "partition": "4"})) == [WARNING.format("4", topic)]
     assert warnings(queen, *way(queen, {"queue": topic, "partition": "3"})) == []
     assert warnings(queen, *way(queen, {"queue": unique("queue")})) == []
+
+
+@pytest.mark.parametrize("way", [push, single_timer, cron_timer, timer_in_transaction, push_in_batch, link, stream_cycle])
+def test_a_message_without_a_partition_is_refused_if_only_kafka_clients_read(queen, client, way):
+    topic = client.create(unique("topic"))
+    assert "Name a partition from 0 to 3" in json.dumps(queen.http("POST", *way(queen, {"queue": topic})))
+    assert queen.http("GET", f"/api/v1/resources/queues/{topic}")[1]["totals"]["total"] == 0
+    assert queen.http("GET", f"/api/v1/timers/{topic}")[1]["rows"] == []
 
 
 def test_a_timer_that_is_older_than_its_topic_is_logged(queen):

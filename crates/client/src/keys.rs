@@ -154,6 +154,12 @@ pub struct Purged {
     pub pending: u64,
     /// The size of the messages.
     pub bytes: u64,
+    /// The timers that it has cancelled.
+    #[serde(default)]
+    pub timers: u64,
+    /// The timers that will still push to the key.
+    #[serde(default, rename = "timersLeft")]
+    pub timers_left: u64,
 }
 
 /// The state of a key.
@@ -287,11 +293,23 @@ impl<'a> KeyScope<'a> {
     /// Removes the messages that the key has now. It acts for all groups, so the scope must not
     /// name one. Dead letters and timers stay.
     pub async fn purge(self) -> Result<Purged, Error> {
+        self.remove(false).await
+    }
+
+    /// As [`KeyScope::purge`], and also cancels the key's delayed jobs. Recurring timers stay.
+    pub async fn purge_with_timers(self) -> Result<Purged, Error> {
+        self.remove(true).await
+    }
+
+    async fn remove(self, cancels_timers: bool) -> Result<Purged, Error> {
         self.check()?;
         if self.group.is_some() {
             return Err(Error::invalid("a purge removes messages for all groups: give no group"));
         }
-        let body = json!({"queue": self.queue, "key": self.key, "idempotencyKey": new_id()});
+        let mut body = json!({"queue": self.queue, "key": self.key, "idempotencyKey": new_id()});
+        if cancels_timers {
+            set(&mut body, "timers", true);
+        }
         let purged = self.client.connection.call(&Request::post(&["purge"]).json(&body)).await?;
         self.client.check_separator(self.queue).await;
         Ok(purged)

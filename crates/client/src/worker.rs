@@ -78,7 +78,8 @@ struct Options {
     queue: String,
     group: String,
     partition: Option<String>,
-    start: Start,
+    /// `None` starts at the oldest message, unless the group's name looks misspelt.
+    start: Option<Start>,
     filter: Option<String>,
     concurrency: u16,
     prefetch: Option<u16>,
@@ -133,7 +134,7 @@ impl Client {
                 queue: queue.into(),
                 group: group.into(),
                 partition: None,
-                start: Start::Oldest,
+                start: None,
                 filter: None,
                 concurrency: 1,
                 prefetch: None,
@@ -249,8 +250,11 @@ impl Worker {
     }
 
     /// Where the group starts if it is new. The default is [`Start::Oldest`].
+    ///
+    /// Without this call, the worker refuses to create a group that looks like a misspelling of one
+    /// with finished jobs.
     pub fn start(mut self, start: Start) -> Self {
-        self.options.start = start;
+        self.options.start = Some(start);
         self
     }
 

@@ -78,13 +78,16 @@ pub struct PopRequest {
     pub filter: Option<Arc<dyn PartitionFilter>>,
     /// Whether [`PopRequest::subscribe`] is only the node's default, which a queue's preset overrides.
     pub is_default_start: bool,
+    /// Whether it is refused if it would create a group whose name looks like a misspelling.
+    pub checks_group: bool,
     /// Describes the consumer to operators while it holds the lease.
     pub holder: Option<Arc<str>>,
     /// The length of the name at the start of `holder`; 0 if the consumer has given none.
     pub holder_name_bytes: usize,
     /// `where`: the filter that the group must have. It is stored if the group is new.
     pub group_filter: Option<crate::WantedFilter>,
-    /// The most messages of one partition. Otherwise the first partition can fill the whole batch.
+    /// The most messages of one partition. Otherwise the first ordered partition can fill the whole
+    /// batch, and an unordered one leases one job.
     pub per_partition: Option<u32>,
     /// Whether it was submitted right after a write, whose response waits for it. It sees that write, and waits for nothing else.
     pub follows_write: bool,
@@ -121,6 +124,7 @@ impl PopRequest {
             frames: false,
             filter: None,
             is_default_start: false,
+            checks_group: false,
             holder: None,
             holder_name_bytes: 0,
             group_filter: None,
@@ -288,6 +292,8 @@ pub struct Ack {
     /// Whether a `retry` with a delay is for lack of room under a cap or quota. The delivery then
     /// does not count towards `maxDeliveries`.
     pub waits_for_room: bool,
+    /// Whether the delay is a minimum beside the queue's backoff.
+    pub backs_off: bool,
     /// How long the job waited in its worker before it began. Job time and shared time omit it.
     pub waited_us: u32,
     /// The start of the request's status word, if it is not a documented one and [`Ack::status`] was inferred from it.
@@ -312,6 +318,7 @@ impl Ack {
             delay_ms: None,
             delays_key: false,
             waits_for_room: false,
+            backs_off: false,
             waited_us: 0,
             unknown_status: None,
         }

@@ -114,7 +114,8 @@ pub use open_transactions::{
 };
 pub use overview::{Label, LabelSummary, Overview, Spread};
 pub use push::{
-    BatchAction, BatchAnswer, FramedGroup, Link, NewMessage, PushAnswer, PushStatus, Pushes,
+    BatchAction, BatchAnswer, FramedGroup, Link, NewMessage, PARTITION_DEFAULT, PushAnswer,
+    PushStatus, Pushes,
 };
 pub use queen_cluster_types::{
     ClusterRole, Compared, DemotionToken, Digested, FenceStatus, FollowerState, FollowerStatus,
@@ -162,8 +163,8 @@ pub use transaction::{
 pub use transfer::{ExportPage, ExportRequest, ImportBatch, ImportReport, ImportStart, Imported};
 pub use within::{BrowseRequest, BulkReplayRequest, DeadLetterRequest, LagRequest, SearchRequest};
 pub use work::{
-    GroupResults, GroupWork, JOB_TIME_BOUNDS_US, LeasedPartitions, QueueWork, ResultCounts,
-    ResultLog, TroubledKey, WholeQueue, WorkReport,
+    GroupResults, GroupWork, JOB_TIME_BOUNDS_US, LeasedPartitions, PostponedJob, QueueWork,
+    ResultCounts, ResultLog, TroubledKey, WholeQueue, WorkReport,
 };
 pub use work::{GroupWorkers, RecentAttempts, RunningJob, WorkQuery, Worker, WorkerReport};
 pub use writes::Api;

@@ -6,12 +6,15 @@ use queen_record::frame::any_has_headers;
 use queen_record::headers::{HeaderBlock, HeaderLimits};
 use queen_record::ids::{Offset, Uuid};
 
+/// The partition of a message that names none.
+pub const PARTITION_DEFAULT: &str = "Default";
+
 /// One message of a push, borrowed from the request.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NewMessage<'a> {
     /// Queue name, not empty.
     pub queue: &'a str,
-    /// Partition name, already defaulted to `Default`.
+    /// Partition name, already defaulted to [`PARTITION_DEFAULT`].
     pub partition: &'a str,
     /// The caller's key; `None` takes the message id's text.
     pub transaction_id: Option<&'a str>,

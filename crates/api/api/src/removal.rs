@@ -84,12 +84,20 @@ pub struct PurgeRequest {
     pub idempotency_key: Option<String>,
     /// Whether an erasure must leave the limits of its keys.
     pub keeps_limits: bool,
+    /// Whether a purge also cancels the one-time timers.
+    pub cancels_timers: bool,
 }
 
 impl PurgeRequest {
     /// One without an idempotency key.
     pub fn new(selection: Selection, is_dry_run: bool) -> Self {
-        Self { selection, is_dry_run, idempotency_key: None, keeps_limits: false }
+        Self {
+            selection,
+            is_dry_run,
+            idempotency_key: None,
+            keeps_limits: false,
+            cancels_timers: false,
+        }
     }
 }
 
@@ -100,6 +108,8 @@ pub struct Purged {
     pub counts: Removed,
     /// Whether there was such a request.
     pub is_repeated: bool,
+    /// The timers of the selection that stay.
+    pub timers_left: u64,
 }
 
 /// An erasure and its progress.

@@ -189,6 +189,8 @@ pub enum RollbackReason {
     RejectedAck,
     /// A pushed transactionId is stored already.
     Duplicate,
+    /// It has writes, and acknowledges a message that has been cancelled.
+    JobCancelled,
     /// A position names no queue.
     QueueNotFound,
     /// More bytes than one entry may have.
@@ -218,6 +220,7 @@ impl RollbackReason {
         match self {
             Self::RejectedAck => RefusalKind::RejectedAck,
             Self::Duplicate => RefusalKind::Duplicate,
+            Self::JobCancelled => RefusalKind::JobCancelled,
             Self::QueueNotFound => RefusalKind::QueueNotFound,
             Self::TooLarge => RefusalKind::TooLarge,
             Self::NameTooLong => RefusalKind::NameTooLong,

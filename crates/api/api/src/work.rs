@@ -169,6 +169,19 @@ pub struct GroupWork {
     pub results: GroupResults,
     /// The keys that were failing when they were paused or held.
     pub stopped_keys: usize,
+    /// The job that has been postponed for longest.
+    pub postponed: Option<PostponedJob>,
+}
+
+/// A job whose handler asks for waits, without reporting an error.
+#[derive(Clone, Debug)]
+pub struct PostponedJob {
+    /// The name of its partition.
+    pub partition: String,
+    /// Its place there.
+    pub offset: Offset,
+    /// When the first of those waits began.
+    pub since: Micros,
 }
 
 /// A key that keeps failing, or that a consumer has delayed. Without a separator, it is a partition.

@@ -1,21 +1,21 @@
-//! A message or a dead letter.
+//! A message, a dead letter or a timer.
 
 use std::collections::BTreeMap;
 
 use queen_model::MessageMetadata;
 use queen_record::headers::{HeaderLimits, HeadersBuilder};
-use queen_record::ids::Uuid;
+use queen_record::ids::{Micros, Uuid};
 use serde::de::{Error, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 
 use crate::{GROUPS_MAX, Kind};
 
-/// A message or a dead letter.
+/// A message, a dead letter or a timer.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Item {
-    /// [`Kind::Message`] or [`Kind::DeadLetter`].
+    /// [`Kind::Message`], [`Kind::DeadLetter`] or [`Kind::Timer`].
     #[serde(rename = "type")]
     pub kind: Kind,
     /// Partition name.
@@ -68,6 +68,18 @@ pub struct Item {
     /// Its retries.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retries: Option<u32>,
+    /// The key of a timer.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub timer_key: Option<String>,
+    /// When it fires, if it does so once.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub deliver_at: Option<String>,
+    /// Its schedule, if it is recurring.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cron: Option<String>,
+    /// The time zone of that schedule.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub timezone: Option<String>,
     /// The payload's JSON, unless it is in `payload_text`.
     #[serde(default, deserialize_with = "even_null", skip_serializing_if = "Option::is_none")]
     pub payload: Option<Box<RawValue>>,
@@ -144,6 +156,11 @@ impl Item {
             .as_bytes()
     }
 
+    /// When a one-time timer fires.
+    pub fn due(&self) -> Option<Micros> {
+        queen_time::parse(self.deliver_at.as_deref()?)
+    }
+
     /// Sets the trace ID, the producer and the headers.
     pub fn set_metadata(&mut self, metadata: &MessageMetadata) {
         self.trace_id = metadata.trace_id.map(|id| id.to_string());
@@ -167,11 +184,14 @@ impl Item {
         let groups = self.readers().chain(&self.only_for);
         let of_message = groups.clone().next().is_some() || self.superseded;
         let groups = groups.chain(&self.consumer_group);
+        let is_timer = self.kind == Kind::Timer;
+        let of_timer = [&self.timer_key, &self.deliver_at, &self.cron, &self.timezone];
+        let of_timer = of_timer.iter().any(|field| field.is_some());
         let is_json = |text: &String| serde_json::from_str::<&RawValue>(text).is_ok();
         let problems = [
             (
-                !is_letter && self.kind != Kind::Message,
-                "the type must be \"message\" or \"deadLetter\"",
+                !is_letter && !is_timer && self.kind != Kind::Message,
+                "the type must be \"message\", \"deadLetter\" or \"timer\"",
             ),
             (
                 groups.chain([&self.partition, &self.transaction_id]).any(String::is_empty),
@@ -187,7 +207,23 @@ impl Item {
                 "producerSub is longer than 65535 bytes",
             ),
             (is_letter && self.consumer_group.is_none(), "a dead letter needs its consumerGroup"),
-            (if is_letter { of_message } else { of_letter }, "a field belongs to the other type"),
+            (
+                is_timer && self.timer_key.as_ref().is_none_or(String::is_empty),
+                "a timer needs its timerKey",
+            ),
+            (
+                is_timer
+                    && (self.deliver_at.is_some() == self.cron.is_some()
+                        || self.cron.is_some() != self.timezone.is_some()),
+                "a timer needs either deliverAt, or cron and timezone",
+            ),
+            (self.deliver_at.is_some() && self.due().is_none(), "deliverAt is not a time"),
+            (
+                of_letter && !is_letter
+                    || of_timer && !is_timer
+                    || of_message && self.kind != Kind::Message,
+                "a field belongs to another type",
+            ),
         ];
         if let Some((_, problem)) = problems.iter().find(|(is_wrong, _)| *is_wrong) {
             return Err((*problem).to_owned());

@@ -1,4 +1,4 @@
-//! The JSON Lines of an export: a [`Header`], an [`Item`] for each message and dead letter, and an [`End`].
+//! The JSON Lines of an export: a [`Header`], an [`Item`] for each message, dead letter and timer, and an [`End`].
 //!
 //! The items of a partition are in order, and each dead letter follows its message. Every item stands alone, so a program may drop
 //! or change some. An unknown field is an error, because ignoring one of a later release could lose data.
@@ -29,6 +29,8 @@ pub enum Kind {
     Message,
     /// An [`Item`] with a group and an error.
     DeadLetter,
+    /// An [`Item`] with a key and a time or a schedule. Timers follow all other items.
+    Timer,
     /// An [`End`] with a cursor. It ends a page of the API, and is in no file.
     More,
     /// An [`End`].

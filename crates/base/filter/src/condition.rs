@@ -111,6 +111,8 @@ pub(crate) enum Literal {
     Boolean(bool),
     /// Always finite.
     Number(f64),
+    /// An integer from 2^53 on, or its negative, which a double may not hold.
+    Large(i128),
     Text(String),
 }
 
@@ -124,6 +126,9 @@ impl Literal {
         if let Some((_, value)) = keywords.into_iter().find(|it| it.0.eq_ignore_ascii_case(word)) {
             return Ok(value);
         }
+        if let Some(integer) = large_integer(word) {
+            return Ok(Self::Large(integer));
+        }
         word.parse().ok().filter(|number: &f64| number.is_finite()).map(Self::Number).ok_or_else(
             || {
                 let known = "a quoted string, a finite number, true, false or null";
@@ -132,17 +137,38 @@ impl Literal {
         )
     }
 
-    /// Only strings differ between the two forms.
+    /// The same with a double for a large integer.
+    #[expect(clippy::cast_precision_loss, reason = "that is its purpose")]
+    pub(crate) fn rounded(&self) -> Self {
+        if let Self::Large(integer) = self { Self::Number(*integer as f64) } else { self.clone() }
+    }
+
+    /// Only strings differ between the two forms. A large double has an exponent, so that it is not
+    /// read back as an integer.
     pub(crate) fn write(&self, string: impl Fn(&str) -> String) -> String {
         match self {
             Self::Null => "null".to_owned(),
             Self::Boolean(value) => value.to_string(),
-            Self::Number(number) if *number == 0.0 || (1e-6..1e21).contains(&number.abs()) => {
-                number.to_string()
-            }
-            Self::Number(number) => format!("{number:e}"),
+            Self::Number(number) => double(*number, LARGE_MIN),
+            Self::Large(integer) => integer.to_string(),
             Self::Text(text) => string(text),
         }
+    }
+}
+
+/// 2^53, from which doubles no longer tell neighbouring integers apart.
+const LARGE_MIN: f64 = 9_007_199_254_740_992.0;
+
+pub(crate) fn large_integer(digits: &str) -> Option<i128> {
+    digits.parse().ok().filter(|integer: &i128| integer.unsigned_abs() >= 1 << 53)
+}
+
+/// Writes a double, with an exponent if it is tiny, or reaches `plain_end`.
+pub(crate) fn double(number: f64, plain_end: f64) -> String {
+    if number == 0.0 || (1e-6..plain_end).contains(&number.abs()) {
+        number.to_string()
+    } else {
+        format!("{number:e}")
     }
 }
 
@@ -184,7 +210,7 @@ impl Condition {
             }
             (Equal | NotEqual, _) => return needs("one string, number, true, false or null"),
             (Prefix | NotPrefix, _) => return needs("a string"),
-            (_, Operand::One(value @ Literal::Number(_))) => vec![value],
+            (_, Operand::One(value @ (Literal::Number(_) | Literal::Large(_)))) => vec![value],
             _ => return needs("a number or a string"),
         };
         if !matches!(field, Field::Data(_))

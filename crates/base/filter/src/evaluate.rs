@@ -83,7 +83,8 @@ impl Filter {
 enum Found<'a> {
     Null,
     Boolean(bool),
-    Number(f64),
+    /// With its digits.
+    Number(f64, &'a str),
     Text(Cow<'a, str>),
     /// An object, an array, or a string that is not Unicode. It equals no literal.
     Other,
@@ -98,14 +99,18 @@ impl<'a> Found<'a> {
             }
             ("null", _) => Self::Null,
             ("true" | "false", _) => Self::Boolean(json == "true"),
-            _ => json.parse().map_or(Self::Other, Self::Number),
+            _ => json.parse().map_or(Self::Other, |number| Self::Number(number, json)),
         }
     }
 
     /// `None` unless both are numbers or both are strings.
     fn order(&self, literal: &Literal) -> Option<Ordering> {
         match (self, literal) {
-            (Self::Number(found), Literal::Number(number)) => found.partial_cmp(number),
+            (Self::Number(found, _), Literal::Number(number)) => found.partial_cmp(number),
+            (Self::Number(_, digits), Literal::Large(integer)) => match digits.parse::<i128>() {
+                Ok(found) => Some(found.cmp(integer)),
+                Err(_) => self.order(&literal.rounded()),
+            },
             (Self::Text(found), Literal::Text(text)) => Some((**found).cmp(text)),
             _ => None,
         }

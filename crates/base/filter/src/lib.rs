@@ -16,6 +16,7 @@ use std::fmt;
 
 use condition::Condition;
 pub use evaluate::Subject;
+use json::Form;
 
 /// The largest filter that is accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,6 +58,18 @@ impl Filter {
     /// # Errors
     /// The filter is malformed, empty or over a limit.
     pub fn parse(source: &str, limits: Limits) -> Result<Self, InvalidFilter> {
+        Self::read(source, limits, Form::User)
+    }
+
+    /// Reads what [`Filter::to_stored`] has written, in this release or an earlier one.
+    ///
+    /// # Errors
+    /// As [`Filter::parse`].
+    pub fn parse_stored(source: &str, limits: Limits) -> Result<Self, InvalidFilter> {
+        Self::read(source, limits, Form::Stored)
+    }
+
+    fn read(source: &str, limits: Limits, form: Form) -> Result<Self, InvalidFilter> {
         let over = |found: usize, unit: &str, max: usize| {
             Err(InvalidFilter(format!("where has {found} {unit}, and the limit is {max}")))
         };
@@ -65,7 +78,7 @@ impl Filter {
         }
         let conditions = match source.trim() {
             "" => Vec::new(),
-            list if list.starts_with('[') => json::parse(list, limits)?,
+            list if list.starts_with('[') => json::parse(list, limits, form)?,
             text => text::parse(text, limits)?,
         };
         match conditions.len() {
@@ -77,8 +90,32 @@ impl Filter {
 
     /// The filter as a JSON list of `{field, op, value}`.
     pub fn to_json(&self) -> String {
-        let conditions: Vec<_> = self.conditions.iter().map(json::write).collect();
+        self.write(Form::User)
+    }
+
+    /// The same for the state and for exports, where large numbers are written differently.
+    pub fn to_stored(&self) -> String {
+        self.write(Form::Stored)
+    }
+
+    fn write(&self, form: Form) -> String {
+        let conditions: Vec<_> = self.conditions.iter().map(|it| json::write(it, form)).collect();
         format!("[{}]", conditions.join(","))
+    }
+
+    /// The filter as cluster version 13 stores it, with a double for each large integer.
+    #[must_use]
+    pub fn rounded(&self) -> Self {
+        let mut conditions = self.conditions.clone();
+        for value in conditions.iter_mut().flat_map(|it| &mut it.values) {
+            *value = value.rounded();
+        }
+        Self { conditions }
+    }
+
+    /// Whether this stored filter is the one that a consumer names, or was rounded from it.
+    pub fn stands_for(&self, named: &Self) -> bool {
+        self == named || *self == named.rounded()
     }
 }
 

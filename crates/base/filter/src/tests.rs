@@ -32,6 +32,27 @@ fn matches(source: &str, payload: &str) -> bool {
 }
 
 #[test]
+fn a_large_integer_is_exact_unless_an_earlier_release_has_stored_it() {
+    let (id, payload) = ("1234567890123456789", "1234567890123456790");
+    assert!(
+        !matches(&format!("data = {id}"), payload) && matches(&format!("data > {id}"), payload)
+    );
+    assert!(matches(&format!("data in (1, -{id})"), &format!("-{id}")));
+    assert!(matches(&format!("data < {id}"), "1.5e17"));
+
+    let named = parse(&format!("data = {id}")).unwrap();
+    let of_0_7 = r#"[{"field":"data","op":"=","value":1234567890123456800}]"#;
+    let rounded = Filter::parse_stored(of_0_7, Limits::NONE).unwrap();
+    assert!(rounded.matches(&Order, || Ok::<_, Infallible>(id)).unwrap());
+    assert!(rounded.stands_for(&named) && !named.stands_for(&rounded));
+    assert_eq!(rounded.to_stored(), of_0_7);
+    for filter in [named, rounded] {
+        assert_eq!(Filter::parse_stored(&filter.to_stored(), Limits::NONE).unwrap(), filter);
+        assert_eq!(parse(&filter.to_string()).unwrap(), filter);
+    }
+}
+
+#[test]
 fn conditions_hold_as_documented() {
     let payload = r#"{"kind":"a","n":10,"f":0.1,"ok":true,"none":null,"dup":1,"dup":2,
         "items":[{"sku":"x-1"},7],"map":{"0":"zero"}}"#;

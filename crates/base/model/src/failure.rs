@@ -34,6 +34,16 @@ impl Failures {
         Some(Self { counts, last }).filter(|front| *front != Self::default())
     }
 
+    /// The last failure, if it is a `retry` without an error. The kind of the ack is not stored, but
+    /// one with `failed` would have been counted.
+    pub fn request(&self) -> Option<&Failure> {
+        self.last.as_ref().filter(|last| {
+            last.error.is_empty()
+                && last.attempt > self.counts.of(last.offset)
+                && !(last.is_held || last.waits_for_disk)
+        })
+    }
+
     /// About how much memory it takes.
     pub fn bytes(&self) -> usize {
         let error = self.last.as_ref().map_or(0, |failure| failure.error.len());
@@ -48,7 +58,7 @@ pub struct Failure {
     pub offset: Offset,
     /// The delivery that failed, from 1.
     pub attempt: u32,
-    /// When it was reported.
+    /// When it was reported. Of requests for a wait in a row, this is the time of the first.
     pub at: Micros,
     /// The consumer's error text, possibly shortened; empty if it gave none.
     pub error: Arc<str>,

@@ -62,6 +62,10 @@ pub enum RefusalKind {
     Duplicate,
     /// The queue has `declaredGroupsOnly`, and the group of a pop does not exist.
     GroupNotDeclared,
+    /// A worker would create a group whose name looks like a misspelling of another's.
+    GroupMisspelt,
+    /// A transaction has writes, and acknowledges a message that has been cancelled.
+    JobCancelled,
 }
 
 /// Ends the text of a refusal for the cluster version.
@@ -86,6 +90,7 @@ impl RefusalKind {
             Some("where_mismatch") => Self::FilterMismatch,
             Some("too_many_readers") => Self::TooManyFilteredGroups,
             Some("group_not_declared") => Self::GroupNotDeclared,
+            Some("group_misspelt") => Self::GroupMisspelt,
             Some("source_gone") => Self::SourceGone,
             Some("source_mismatch") => Self::SourceMismatch,
             _ if text == KEY_REUSED => Self::IdempotencyKeyReused,
@@ -112,6 +117,8 @@ impl RefusalKind {
             Self::RejectedAck => "rejected_ack",
             Self::Duplicate => "duplicate",
             Self::GroupNotDeclared => "group_not_declared",
+            Self::GroupMisspelt => "group_misspelt",
+            Self::JobCancelled => "job_cancelled",
         }
     }
 
@@ -150,6 +157,16 @@ impl Refusal {
         ))
     }
 
+    /// A worker would create `group` beside one with a similar name, if the caller may know that.
+    pub fn group_misspelt(queue: &str, group: &str, similar: Option<&str>) -> Self {
+        let similar = similar.map_or_else(|| "another group".to_owned(), |it| format!("{it:?}"));
+        Self::BadRequest(format!(
+            "group_misspelt: queue {queue:?} has no group {group:?}, and {similar} has a similar \
+             name and finished jobs: correct the name. If you mean a new group that runs the same \
+             jobs, give the worker its start position"
+        ))
+    }
+
     /// An earlier transaction has used the `idempotencyKey` with another body.
     pub fn idempotency_key_reused() -> Self {
         Self::BadRequest(KEY_REUSED.to_owned())
@@ -167,9 +184,13 @@ impl Refusal {
     /// The stable code string of the error body. The kinds that belong to certain routes are
     /// `bad_request` here, and those routes use [`RefusalKind::code`].
     pub fn code(&self) -> &'static str {
-        use RefusalKind::{BadRequest, ClusterVersion, GroupNotDeclared, NameTooLong, TooLarge};
+        use RefusalKind::{
+            BadRequest, ClusterVersion, GroupMisspelt, GroupNotDeclared, NameTooLong, TooLarge,
+        };
         match self.kind() {
-            kind @ (NameTooLong | TooLarge | ClusterVersion | GroupNotDeclared) => kind.code(),
+            kind @ (NameTooLong | TooLarge | ClusterVersion | GroupNotDeclared | GroupMisspelt) => {
+                kind.code()
+            }
             kind if kind.is_cap() => kind.code(),
             _ => BadRequest.code(),
         }

@@ -91,8 +91,8 @@ pub struct RetryState {
     pub final_delivery: Option<Offset>,
     /// Leases that have expired since the cursor last moved.
     pub expired_leases: u32,
-    /// Deliveries that a key delay or a wait for room has ended. They raise the attempt, and do not
-    /// count towards `maxDeliveries`. Needs cluster version 10.
+    /// Deliveries that a key delay, a wait for room or a requested wait has ended. They raise the
+    /// attempt, and do not count towards `maxDeliveries`. Needs cluster version 10.
     pub delays: u32,
     /// The message that `delays` belongs to; 0 without any.
     pub delayed: Offset,

@@ -11,6 +11,7 @@ mod caps;
 mod compaction;
 mod consume;
 mod dead_letters;
+mod defaults;
 mod delivery;
 mod failures;
 mod fairness;

@@ -328,7 +328,7 @@ fn delete(node: &Node, queue: &str, confirmation: &Confirmation) -> Result<(), F
         }
         _ => "all its messages, dead letters and consumer groups".to_owned(),
     };
-    confirmation.ask(&format!("queue {queue} would be permanently deleted with {contents}"))?;
+    confirmation.ask(&format!("queue {queue} would be permanently deleted with {contents}, and its timers would be cancelled"))?;
     node.call(&Call::delete(&["api", "v1", "resources", "queues", queue]))?;
     print_line(&format!("deleted queue {queue} with {contents}"))
 }

@@ -25,8 +25,8 @@ const POLL_EVERY: Duration = Duration::from_millis(500);
 pub enum RemovalCommand {
     /// Cancel one message for all groups.
     Cancel(Cancel),
-    /// Remove the messages of some partitions, and keep everything else.
-    Purge(Removal),
+    /// Remove the messages and delayed jobs of some partitions, and keep everything else.
+    Purge(Purge),
     /// Delete partitions with all that they have, and remove their bytes from every node's files.
     Erase(Erase),
     /// Show what an erasure waits for.
@@ -82,7 +82,16 @@ pub struct Cancel {
 
 /// The arguments of `queen purge`.
 #[derive(Debug, clap::Args)]
-pub struct Removal {
+pub struct Purge {
+    #[command(flatten)]
+    removal: Removal,
+    /// Keep the one-time timers, such as delayed jobs. Recurring timers always stay.
+    #[arg(long)]
+    keep_timers: bool,
+}
+
+#[derive(Debug, clap::Args)]
+struct Removal {
     #[command(flatten)]
     scope: Scope,
     /// Only print the counts and the keys.
@@ -200,7 +209,10 @@ struct Counts {
     pending: u64,
     bytes: u64,
     dead_letters: Option<u64>,
-    timers: Option<u64>,
+    #[serde(default)]
+    timers: u64,
+    #[serde(default)]
+    timers_left: u64,
     /// Only a dry run has them.
     #[serde(default)]
     keys: Vec<String>,
@@ -218,6 +230,14 @@ impl Counts {
             keys => format!(" (keys {}{more})", keys.join(", ")),
         }
     }
+
+    /// What a purge leaves, as a clause that ends its line.
+    fn left(&self) -> String {
+        match self.timers_left {
+            0 => String::new(),
+            count => format!("; {} will still fire", counted(count, "timer")),
+        }
+    }
 }
 
 impl std::fmt::Display for Counts {
@@ -229,52 +249,80 @@ impl std::fmt::Display for Counts {
             self.pending,
             self.bytes
         )?;
-        if let Some((letters, timers)) = self.dead_letters.zip(self.timers) {
-            write!(f, ", {} and {}", counted(letters, "dead letter"), counted(timers, "timer"))?;
+        if let Some(letters) = self.dead_letters {
+            write!(f, ", {}", counted(letters, "dead letter"))?;
+        }
+        if self.dead_letters.is_some() || self.timers > 0 {
+            write!(f, " and {}", counted(self.timers, "timer"))?;
         }
         write!(f, " in {}", counted(self.partitions, "partition"))
     }
 }
 
-impl Removal {
-    /// Shows the counts of a dry run. Returns the node if the removal is confirmed.
-    fn confirm(&self, route: &str, verb: &str) -> Result<Option<Node>, Failure> {
-        let node = Node::new(&self.connection)?;
-        if self.dry_run || !self.confirmation.yes {
-            let counts: Counts = node
-                .call(
-                    &Call::post(&["api", "v1", route], &self.scope.body("dryRun", true))?
-                        .repeatable(),
-                )?
-                .read()?;
-            let what = format!("{counts} of queue {}{}", self.scope.queue, counts.keys());
-            if self.dry_run {
-                return print_line(&format!("would {verb} {what}")).map(|()| None);
-            }
-            self.confirmation.ask(&format!("this {verb}s {what}, for all groups and for good"))?;
+/// A purge or an erasure.
+struct Request<'a> {
+    removal: &'a Removal,
+    node: Node,
+    route: &'static str,
+    cancels_timers: bool,
+}
+
+impl<'a> Request<'a> {
+    fn new(removal: &'a Removal, route: &'static str) -> Result<Self, Failure> {
+        Ok(Self { removal, node: Node::new(&removal.connection)?, route, cancels_timers: false })
+    }
+
+    fn call(&self, name: &str, value: impl Into<Value>) -> Result<Call, Failure> {
+        let mut body = self.removal.scope.body(name, value);
+        if let Some(fields) = body.as_object_mut().filter(|_| self.cancels_timers) {
+            fields.insert("timers".to_owned(), true.into());
         }
-        Ok(Some(node))
+        Ok(Call::post(&["api", "v1", self.route], &body)?.repeatable())
+    }
+
+    fn count(&self) -> Result<Counts, Failure> {
+        let call = self.call("dryRun", true)?;
+        retry::patiently(|| self.node.call(&call))?.read()
+    }
+
+    /// Shows the counts of a dry run. Returns whether the removal is confirmed.
+    fn confirm(&self, verb: &str) -> Result<bool, Failure> {
+        let Removal { scope, dry_run, confirmation, .. } = self.removal;
+        if *dry_run || !confirmation.yes {
+            let counts = self.count()?;
+            let what = format!("{counts} of queue {}{}", scope.queue, counts.keys());
+            let left = counts.left();
+            if *dry_run {
+                return print_line(&format!("would {verb} {what}{left}")).map(|()| false);
+            }
+            confirmation.ask(&format!("this {verb}s {what}, for all groups and for good{left}"))?;
+        }
+        Ok(true)
     }
 
     /// Sends the request with a key, so that it can be repeated after a failure.
-    fn send<T: serde::de::DeserializeOwned>(&self, node: &Node, route: &str) -> Result<T, Failure> {
-        let body = self.scope.body("idempotencyKey", uuid::Uuid::now_v7().to_string());
-        let call = Call::post(&["api", "v1", route], &body)?.repeatable();
-        retry::patiently(|| node.call(&call)).map_err(CallError::into_write_failure)?.read()
+    fn send<T: serde::de::DeserializeOwned>(&self) -> Result<T, Failure> {
+        let call = self.call("idempotencyKey", uuid::Uuid::now_v7().to_string())?;
+        retry::patiently(|| self.node.call(&call)).map_err(CallError::into_write_failure)?.read()
     }
 }
 
-fn purge(args: &Removal) -> Result<(), Failure> {
+fn purge(Purge { removal, keep_timers }: &Purge) -> Result<(), Failure> {
     #[derive(Deserialize)]
     struct Purged {
         replayed: bool,
         #[serde(flatten)]
         counts: Counts,
     }
-    let Some(node) = args.confirm("purge", "purge")? else { return Ok(()) };
-    let Purged { replayed, counts } = args.send(&node, "purge")?;
+    let mut request = Request::new(removal, "purge")?;
+    // A broker of 0.7.0 counts no timers, and refuses the field.
+    request.cancels_timers = !keep_timers && request.count()?.timers_left > 0;
+    if !request.confirm("purge")? {
+        return Ok(());
+    }
+    let Purged { replayed, counts } = request.send()?;
     let more = if replayed { ", not counting what an interrupted attempt had removed" } else { "" };
-    print_line(&format!("purged {counts}{more}"))
+    print_line(&format!("purged {counts}{more}{}", counts.left()))
 }
 
 fn erase(Erase { removal, wait }: &Erase) -> Result<(), Failure> {
@@ -284,10 +332,13 @@ fn erase(Erase { removal, wait }: &Erase) -> Result<(), Failure> {
         #[serde(flatten)]
         counts: Counts,
     }
-    let Some(node) = removal.confirm("erasures", "erase")? else { return Ok(()) };
-    let Begun { id, counts } = removal.send(&node, "erasures")?;
+    let request = Request::new(removal, "erasures")?;
+    if !request.confirm("erase")? {
+        return Ok(());
+    }
+    let Begun { id, counts } = request.send()?;
     note(&format!("erasing {counts}"));
-    show_erasure(&node, &id, *wait).map_err(|failure| match failure {
+    show_erasure(&request.node, &id, *wait).map_err(|failure| match failure {
         Failure::Said(text) => {
             Failure::said(format!("erasure {id} continues, but its status cannot be read: {text}"))
         }

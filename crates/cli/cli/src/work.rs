@@ -54,7 +54,8 @@ pub struct Args {
     /// Consume only this partition.
     #[arg(long, value_parser = NonEmptyStringValueParser::new())]
     partition: Option<String>,
-    /// Start position for a new consumer group: start, end, a time, or an age such as 10m. The default is start.
+    /// Start position for a new consumer group: start, end, a time, or an age such as 10m. The default is start, unless the
+    /// group's name looks like a misspelling of another's.
     #[arg(long, value_name = "start|end|TIME")]
     from: Option<Position>,
     /// Receive only matching messages, for example "data.amount > 100". A new group keeps this filter.
@@ -120,13 +121,15 @@ impl Args {
             .poll_timeout(Duration::from_secs(self.poll_timeout))
             .strict_stop()
             .spare_leases(false)
-            .start(match &self.from {
-                None | Some(Position::Start) => Start::Oldest,
-                Some(Position::End) => Start::End,
-                Some(Position::Time(time)) => Start::Time(time.to_string()),
-            })
             // Standard error can be a full pipe, and other leases must still be renewed.
             .on_event(|event| tokio::task::block_in_place(|| note(&event.to_string())));
+        if let Some(from) = &self.from {
+            worker = worker.start(match from {
+                Position::Start => Start::Oldest,
+                Position::End => Start::End,
+                Position::Time(time) => Start::Time(time.to_string()),
+            });
+        }
         if let Some(partition) = &self.partition {
             worker = worker.partition(partition);
         }

@@ -154,9 +154,10 @@ impl Endpoint {
         };
         match (status.as_u16(), delay) {
             (200..300, _) => Ok(()),
-            (429 | 503, Some(delay)) => {
-                Err(JobError::retry(delay.clamp(DELAY_MIN, DELAY_MAX)).caused_by(error()))
-            }
+            (429 | 503, Some(delay)) => Err(JobError::Throttled {
+                delay: delay.clamp(DELAY_MIN, DELAY_MAX),
+                cause: error(),
+            }),
             (300..400, _) => {
                 Err(format!("the endpoint responded {status}, and redirects are not followed")
                     .into())

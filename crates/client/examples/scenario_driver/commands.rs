@@ -35,6 +35,7 @@ struct Command {
     withdraw_ms: Option<u64>,
     debounce: Option<String>,
     key: String,
+    timers: Option<bool>,
     guarded: bool,
     replay: Option<bool>,
     of: i64,
@@ -232,7 +233,13 @@ async fn call_for_key(driver: &Driver, command: &Command) -> Result<Value, Error
         "unlimitKey" => key.unlimit().await?,
         "pauseKey" => key.pause().await?,
         "resumeKey" => key.resume().await?,
-        "purgeKey" => return Ok(json!({"messages": key.purge().await?.messages})),
+        "purgeKey" => {
+            let has_timers = command.timers == Some(true);
+            let it = if has_timers { key.purge_with_timers().await? } else { key.purge().await? };
+            return Ok(
+                json!({"messages": it.messages, "timers": it.timers, "timersLeft": it.timers_left}),
+            );
+        }
         "keyBacklog" => {
             let it = key.backlog().await?;
             return Ok(

@@ -49,6 +49,7 @@ struct Settings {
     stop_timeout_ms: Option<u64>,
     result_ttl_seconds: Option<u64>,
     r#where: Option<String>,
+    names_start: Option<bool>,
 }
 
 /// What the commands and the handlers share.
@@ -152,6 +153,9 @@ fn worker(driver: &Arc<Driver>, settings: &Settings) -> Worker {
     }
     if let Some(ttl) = settings.result_ttl_seconds {
         worker = worker.result_ttl(Duration::from_secs(ttl));
+    }
+    if settings.names_start == Some(true) {
+        worker = worker.start(queen_client::Start::Oldest);
     }
     if let Some(filter) = &settings.r#where {
         worker = worker.filter(filter);

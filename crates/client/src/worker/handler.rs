@@ -12,7 +12,8 @@ use crate::transport::BoxFuture;
 pub enum JobError {
     /// The message failed with this error, and the queue's retry policy applies.
     Failed(String),
-    /// Redeliver the message later. It counts towards `maxDeliveries`, but not towards `retryLimit`.
+    /// Redeliver the message later. With a delay, it counts towards no limit during the job's first
+    /// day of such waits. Otherwise it counts towards `maxDeliveries`.
     Retry {
         /// The time until then.
         delay: Duration,
@@ -35,6 +36,14 @@ pub enum JobError {
         delay: Duration,
         /// Whether all partitions of the message's key wait too.
         whole_key: bool,
+        /// Stored as the job's last error.
+        cause: String,
+    },
+    /// A service has asked for a wait. Redeliver the message after that or after the queue's
+    /// backoff, whichever is longer. It counts towards `maxDeliveries`, but not towards `retryLimit`.
+    Throttled {
+        /// The least time until the redelivery.
+        delay: Duration,
         /// Stored as the job's last error.
         cause: String,
     },
@@ -61,7 +70,8 @@ impl JobError {
             Self::Failed(ref mut text)
             | Self::DeadLetter(ref mut text)
             | Self::Fault(ref mut text)
-            | Self::RetryWithCause { cause: ref mut text, .. } => text.extend([": ", &cause]),
+            | Self::RetryWithCause { cause: ref mut text, .. }
+            | Self::Throttled { cause: ref mut text, .. } => text.extend([": ", &cause]),
             Self::Released | Self::Cancelled => {}
         }
         self

@@ -38,6 +38,7 @@ const POLL_MIN: Duration = Duration::from_millis(100);
 pub(super) const PARTITIONS_MAX: usize = 64;
 const MESSAGES_MAX: usize = 10_000;
 /// Lets a pop take an unordered partition that other leases hold.
+const CHECK_GROUP_HEADER: &str = "queen-check-group";
 const UNORDERED_HEADER: &str = "x-queen-unordered";
 const SPARE_LEASES_HEADER: &str = "queen-spare-leases";
 
@@ -248,19 +249,22 @@ pub(super) fn popping(worker: &Running, mut request: Request, slots: usize) -> R
     let (options, partitions) = (&worker.options, slots.min(partitions_max(worker)));
     request.headers.push((CONSUMER_HEADER, options.consumer_name.clone()));
     request.headers.push((UNORDERED_HEADER, "true".to_owned()));
+    if options.start.is_none() {
+        request.headers.push((CHECK_GROUP_HEADER, "true".to_owned()));
+    }
     if options.spare_leases && options.partition.is_none() && options.prefetch() == 1 {
         request.headers.push((SPARE_LEASES_HEADER, "true".to_owned()));
     }
     let mut request = request
         .with("consumerGroup", &options.group)
         .with("batch", (partitions * usize::from(options.prefetch())).min(MESSAGES_MAX))
+        .with("perPartition", usize::from(options.prefetch()).min(MESSAGES_MAX))
         .with("leaseSeconds", options.lease.as_secs())
         .with_some("where", options.filter.as_ref());
     if partitions > 1 {
         request = request.with("partitions", partitions);
-        request = request.with("perPartition", usize::from(options.prefetch()).min(MESSAGES_MAX));
     }
-    match &options.start {
+    match options.start.as_ref().unwrap_or(&Start::Oldest) {
         Start::Oldest => request.with("subscriptionMode", "all"),
         Start::End => request.with("subscriptionMode", "new"),
         Start::Time(time) => request.with("subscriptionFrom", time),

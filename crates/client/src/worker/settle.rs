@@ -85,7 +85,10 @@ pub(super) async fn settle(
         }
     }
     // Read here, because a batch that has failed gets a retry too, for its first job only.
-    let is_retry = matches!(result, Err(JobError::Retry { .. } | JobError::RetryWithCause { .. }));
+    let is_retry = matches!(
+        result,
+        Err(JobError::Retry { .. } | JobError::RetryWithCause { .. } | JobError::Throttled { .. })
+    );
     if let Err(JobError::Failed(error) | JobError::DeadLetter(error)) = &result
         && job.followers() > 0
     {
@@ -116,9 +119,11 @@ pub(super) async fn settle(
             counts.failed.fetch_add(1, SeqCst);
             worker.emit(&Event::Failed { message, error, is_dead_letter: acked.dlq });
         }
-        Err(JobError::Retry { delay, .. } | JobError::RetryWithCause { delay, .. })
-            if !acked.dlq =>
-        {
+        Err(
+            JobError::Retry { delay, .. }
+            | JobError::RetryWithCause { delay, .. }
+            | JobError::Throttled { delay, .. },
+        ) if !acked.dlq => {
             counts.postponed.fetch_add(1, SeqCst);
             worker.emit(&Event::Postponed { message, delay: *delay });
         }
@@ -285,6 +290,7 @@ pub(super) struct Ack {
     delay_ms: Option<u64>,
     delays_key: bool,
     waits_for_room: bool,
+    backs_off: bool,
     /// How many further jobs of its batch get the same retry. The broker delays an unordered job
     /// only if an ack names it (rule W17).
     repeats: usize,
@@ -299,6 +305,7 @@ impl Ack {
             delay_ms: None,
             delays_key: false,
             waits_for_room: false,
+            backs_off: false,
             repeats: 0,
         };
         let cut = |error: &str| Some(shorten(error, ERROR_BYTES_MAX));
@@ -315,6 +322,12 @@ impl Ack {
                 error: cut(cause),
                 delay_ms: Some(clock::millis(*delay)),
                 delays_key: *whole_key,
+                ..plain("retry")
+            },
+            Err(JobError::Throttled { delay, cause }) => Self {
+                error: cut(cause),
+                delay_ms: Some(clock::millis(*delay)),
+                backs_off: true,
                 ..plain("retry")
             },
             Err(_) => plain("retry"),
@@ -363,6 +376,9 @@ impl Serialize for Ack {
         }
         if self.waits_for_room {
             fields.serialize_entry("waitingForRoom", &true)?;
+        }
+        if self.backs_off {
+            fields.serialize_entry("withBackoff", &true)?;
         }
         if message.waited_us > 0 {
             fields.serialize_entry("waitedMicros", &message.waited_us)?;

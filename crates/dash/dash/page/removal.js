@@ -12,12 +12,12 @@ import { watch } from "./watch.js";
 /**
  * @typedef {import("./key.js").Key} Key
  * @typedef {{ queue: string, partition: string, transactionId: string }} Message
- * @typedef {{ partitions: number, messages: number, pending: number, bytes: number, deadLetters: number, timers: number }} Counts
+ * @typedef {{ partitions: number, messages: number, pending: number, bytes: number, deadLetters: number, timers: number, timersLeft?: number }} Counts
  * @typedef {{ id: string, status: string, requestedAt: string, waitingFor: { name: string, reason: string }[] }} Progress
  * @typedef {Counts & Progress} Erasure
  */
 
-const CANCEL_ABOUT = "No group receives the message afterwards. A consumer that already has it may still finish it. It cannot be undone.";
+const CANCEL_ABOUT = "No group receives the message afterwards. A consumer that already has it may still finish it, but without its writes. It cannot be undone.";
 
 /** @type {Record<string, [kind: string, meaning: string]>} */
 const STATUSES = {
@@ -104,7 +104,7 @@ function afterDryRun(title, route, key, ask) {
     const body = h("div", null, h("div", { class: "note" }, "Counting messages…"));
     fill(
       body,
-      () => post(route, { ...scopeOf(key), dryRun: true }),
+      () => post(route, { ...scopeOf(key), dryRun: true, timers: true }),
       (/** @type {Counts} */ counts) => ask(counts, close),
     );
     return [
@@ -118,7 +118,7 @@ function afterDryRun(title, route, key, ask) {
 }
 
 /**
- * Counts, asks, and purges the messages of a key.
+ * Counts, asks, and purges the messages and delayed jobs of a key.
  * @param {Key} key
  * @param {() => void} changed
  */
@@ -126,15 +126,17 @@ export function purge(key, changed) {
   // With it, a second attempt finishes the first and spares newer messages. `randomUUID` is missing over plain HTTP.
   const attempt = crypto.getRandomValues(new Uint32Array(4)).join("-");
   afterDryRun(`Purge key ${key.name}?`, "purge", key, (counts, close) => {
-    if (counts.messages === 0) return h("p", { class: "empty" }, "The key has no messages.");
+    const left = counts.timersLeft ? ` ${of(counts.timersLeft, "recurring timer")} will still fire.` : "";
+    if (counts.messages + counts.timers === 0) return h("p", { class: "empty" }, `The key has no messages.${left}`);
+    const withTimers = (/** @type {{ timers: number }} */ { timers }) => (timers ? ` and ${of(timers, "delayed job")}` : "");
     const send = async () => {
-      const purged = await post("purge", { ...scopeOf(key), idempotencyKey: attempt }).finally(changed);
+      const purged = await post("purge", { ...scopeOf(key), idempotencyKey: attempt, timers: true }).finally(changed);
       close();
-      say(`Purged ${of(purged.messages, "message")} of ${key.name}.`);
+      say(`Purged ${of(purged.messages, "message")}${withTimers(purged)} of ${key.name}.`);
     };
     const fields = [
-      h("p", null, h("b", null, `Dry run: ${counted(counts)} will be removed.`)),
-      h("p", null, "So will those that are pushed before you confirm. Dead letters, timers and limits stay. It cannot be undone."),
+      h("p", null, h("b", null, `Dry run: ${counted(counts)}${withTimers(counts)} will be removed.`)),
+      h("p", null, `So will those that are pushed before you confirm.${left} Dead letters and limits stay. It cannot be undone.`),
     ];
     return form({ fields, note: null, action: "Purge", kind: "danger", cancel: close, send });
   });

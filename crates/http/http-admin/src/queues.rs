@@ -290,6 +290,8 @@ pub(crate) struct CursorTotals {
 }
 
 /// Delete a queue and all of its data.
+///
+/// Its timers are cancelled, also the recurring ones.
 #[utoipa::path(
     delete, path = "/api/v1/resources/queues/{queue}", tag = "queues", operation_id = "DeleteQueue",
     params(("force" = Option<bool>, Query, description = "Accepted for Queen MQ's clients. It has no effect, because nothing prevents a deletion")),

@@ -124,6 +124,9 @@ pub(crate) struct RemovalBody<'a> {
     /// A request with the same key and scope spares what was pushed after the first: for 24 hours in a purge, and 90 days in an erasure.
     #[serde(default, deserialize_with = "given")]
     idempotency_key: Option<String>,
+    /// Whether a purge also cancels the one-time timers that push to these partitions. An erasure cancels all timers.
+    #[serde(default, deserialize_with = "given")]
+    timers: Option<bool>,
 }
 
 pub(crate) fn scope_fields(
@@ -153,8 +156,8 @@ pub(crate) fn selection<A: Api>(
 
 /// Purge messages.
 ///
-/// Removes the messages that were pushed before the request. Options, groups, limits, offsets, dead letters, timers and
-/// deduplication stay. See [Purge a backlog](removing.md#purge-a-backlog).
+/// Removes the messages that were pushed before the request. Options, groups, limits, offsets, dead letters and deduplication
+/// stay, and so do timers unless `timers` is set. See [Purge a backlog](removing.md#purge-a-backlog).
 #[utoipa::path(
     post, path = "/api/v1/purge", tag = "removal", operation_id = "Purge",
     request_body = RemovalBody<'static>,
@@ -165,7 +168,7 @@ pub(crate) fn selection<A: Api>(
     ),
 )]
 async fn purge<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
-    let request = removal(call, body)?;
+    let request = removal(call, body, false)?;
     let dry_run = request.is_dry_run.then(|| request.selection.clone());
     let purged = call
         .api()?
@@ -176,12 +179,19 @@ async fn purge<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
         success: true,
         dry_run: dry_run.is_some(),
         replayed: purged.is_repeated,
+        timers: purged.counts.timers,
+        timers_left: purged.timers_left,
         counts: MessageCounts::of(purged.counts),
         keys: CoveredKeys::of(call, dry_run).await?,
     })
 }
 
-fn removal<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<PurgeRequest, ApiError> {
+/// `cancels_timers` is the default of `timers`.
+fn removal<A: Api>(
+    call: &Call<'_, A>,
+    body: &[u8],
+    cancels_timers: bool,
+) -> Result<PurgeRequest, ApiError> {
     let body = object::<RemovalBody<'_>>(body)?;
     if body.idempotency_key.as_ref().is_some_and(|key| !(1..=KEY_BYTES_MAX).contains(&key.len())) {
         return Err(ApiError::bad_request(format!(
@@ -192,6 +202,7 @@ fn removal<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Result<PurgeRequest, ApiE
     let selection = selection(call, body.queue, (fields, body.all), Purpose::Change)?;
     let mut request = PurgeRequest::new(selection, body.dry_run);
     request.idempotency_key = body.idempotency_key;
+    request.cancels_timers = body.timers.unwrap_or(cancels_timers);
     Ok(request)
 }
 
@@ -219,6 +230,10 @@ pub(crate) struct PurgedMessages {
     /// Whether the `idempotencyKey` was used before. The counts then include those of the earlier responses, but not those of an attempt
     /// that was interrupted.
     replayed: bool,
+    /// The timers that were cancelled.
+    timers: u64,
+    /// The timers that will still push to these partitions.
+    timers_left: u64,
     #[serde(flatten)]
     counts: MessageCounts,
     #[serde(flatten)]
@@ -240,7 +255,10 @@ pub(crate) struct PurgedMessages {
     ),
 )]
 async fn erase<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
-    let request = removal(call, body)?;
+    let request = removal(call, body, true)?;
+    if !request.cancels_timers {
+        return Err(ApiError::bad_request("an erasure always cancels timers: remove timers"));
+    }
     let dry_run = request.is_dry_run.then(|| request.selection.clone());
     let status = call.api()?.erase(request, call.deadline()).await?;
     if status.erasure.counts == Removed::default() {

@@ -131,7 +131,8 @@ async fn begin<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
             request.positions.push((name, partitions));
             continue;
         }
-        let filter = filter.map(|source| call.filters.parse(&source, &name)).transpose()?;
+        let filter =
+            filter.map(|source| call.filters.parse_exported(&source, &name)).transpose()?;
         request.groups.push((name, conflation, filter));
     }
     let begun = report(call.api()?.begin_import(request, call.deadline()).await?)?;
@@ -154,7 +155,7 @@ async fn begin<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
 
 /// Import lines.
 ///
-/// The body is up to 10,000 messages and dead letters, one on each line. They are stored together with the position `to`, if the
+/// The body is up to 10,000 messages, dead letters and timers, one on each line. They are stored together with the position `to`, if the
 /// import is at `from`. A position is any text of up to 128 bytes. A repeated request succeeds, and stores nothing.
 #[utoipa::path(
     post, path = "/api/v1/imports/{id}/lines", tag = "removal", operation_id = "ImportLines",
@@ -163,6 +164,7 @@ async fn begin<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
         ("from" = Option<String>, Query, description = "The position before these lines. Default: the start"),
         ("to" = String, Query, description = "The position after them"),
         ("redeliver" = Option<bool>, Query, description = "Instead of `partition_busy`, let the group receive what it had consumed"),
+        ("timers" = Option<bool>, Query, description = "Set the timers among the lines. Otherwise they are skipped, with a warning"),
     ),
     request_body(content(("application/x-ndjson"))),
     responses(
@@ -182,7 +184,12 @@ async fn lines<A: Api>(call: &Call<'_, A>, id: &str, body: &[u8]) -> Handled {
             "give queue, and a position `to` of 1 to {POSITION_BYTES_MAX} bytes that differs from `from`"
         )));
     }
-    let items = queen_api::offload::offload(body.len(), || items(call.header_limits, body))?;
+    let mut items = queen_api::offload::offload(body.len(), || items(call.header_limits, body))?;
+    let is_timer = |item: &Item| item.kind == queen_transfer::Kind::Timer;
+    if call.query.boolean("timers")? != Some(true) && items.iter().any(is_timer) {
+        warn("the timers of the export are skipped: add timers=true to set them");
+        items.retain(|item| !is_timer(item));
+    }
     let messages = items.iter().filter(|item| item.kind == queen_transfer::Kind::Message);
     let hidden = HiddenPartition::among(call, messages.map(|item| (&*queue, &*item.partition)));
     let mut batch = ImportBatch::new((call.tenant, queue), export, (from, to.clone()), items);

@@ -31,7 +31,18 @@ impl FilterOptions {
     /// # Errors
     /// 400: it is invalid, or the request names no group.
     pub fn parse(self, source: &str, group: &str) -> Result<WantedFilter, ApiError> {
-        let filter = Filter::parse(source, self.limits).map_err(invalid)?;
+        self.wanted(Filter::parse(source, self.limits).map_err(invalid)?, group)
+    }
+
+    /// Reads the `where` of a group in an export.
+    ///
+    /// # Errors
+    /// As [`FilterOptions::parse`].
+    pub fn parse_exported(self, source: &str, group: &str) -> Result<WantedFilter, ApiError> {
+        self.wanted(Filter::parse_stored(source, self.limits).map_err(invalid)?, group)
+    }
+
+    fn wanted(self, filter: Filter, group: &str) -> Result<WantedFilter, ApiError> {
         if group == QUEUE_MODE {
             return Err(ApiError::bad_request("where requires a consumerGroup"));
         }
@@ -53,7 +64,9 @@ pub fn refused(error: Error, otherwise: impl FnOnce(Error) -> ApiError) -> ApiEr
         Some((conflict, text)) => ApiError::coded(StatusCode::BAD_REQUEST, conflict.code(), text),
         None if matches!(
             refusal.kind(),
-            RefusalKind::ClusterVersion | RefusalKind::GroupNotDeclared
+            RefusalKind::ClusterVersion
+                | RefusalKind::GroupNotDeclared
+                | RefusalKind::GroupMisspelt
         ) =>
         {
             error.into()

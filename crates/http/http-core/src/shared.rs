@@ -15,8 +15,7 @@ use crate::error::ApiError;
 use crate::read::{Lenient, List, Name, Text};
 use crate::wire::Null;
 
-/// The partition of an item that names none.
-pub const PARTITION_DEFAULT: &str = "Default";
+pub use queen_api::PARTITION_DEFAULT;
 
 /// Messages, acknowledgments or operations of one call at most.
 pub const ITEMS_MAX: usize = 131_072;

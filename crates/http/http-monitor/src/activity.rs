@@ -291,11 +291,12 @@ pub(crate) fn repeated(what: &str, count: u32) -> String {
     }
 }
 
-/// The same for the deliveries that a key delay or a wait for room has ended.
+/// The same for the deliveries that a key delay or a wait has ended.
 pub(crate) fn delays(count: u32, last: Option<&Failure>) -> String {
     let what = match last {
         Some(failure) if is_celery_retry(failure) => "Retried",
         Some(failure) if failure.waits_for_room => "Postponed",
+        Some(failure) if failure.error.is_empty() => "Postponed",
         _ => "Its key was delayed",
     };
     repeated(what, count)
@@ -373,7 +374,7 @@ fn stopped(stop: Stop) -> (&'static str, &'static str) {
     match stop {
         Stop::Failing => (
             "failing",
-            "The partition holds new jobs back while its jobs keep failing or their leases expire: one success ends that. If only these jobs are at fault, dead-letter them: see --failing in queen unblock --help.",
+            "The partition holds new jobs back while its jobs keep failing or wait for room, or their leases expire: one success ends that. If only these jobs are at fault, dead-letter them: see --failing in queen unblock --help.",
         ),
         Stop::Parked => (
             "failing",

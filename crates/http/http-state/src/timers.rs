@@ -53,7 +53,8 @@ routes! {
 /// - `txn` becomes the message's `transactionId`. With `cron` it defaults to `timerKey`, and `@` and the time of the occurrence are appended.
 /// - `timerKey` identifies a timer within its queue. Scheduling the same key again replaces the timer, but an unchanged schedule keeps its next occurrence.
 /// - The status `absent` means that no such timer is pending. It may have fired already.
-/// - Deleting a queue does not cancel its timers. A timer that fires creates the queue again.
+/// - A timer that fires creates its queue if necessary. Deleting a queue cancels its timers.
+/// - A one-time timer pushes nothing if another has pushed its `txn` to that partition within the deduplication window. That does not apply if the last part of its key, after any slash, starts with `debounce:`.
 /// - Timers fire in order of due time. When hundreds are due at once, they fire in the order in which they were scheduled.
 /// - Timers do not fire while the disk is full.
 /// - The timers in one request are limited to `QUEEN_RAFT_ENTRY_MAX_BYTES` in total.

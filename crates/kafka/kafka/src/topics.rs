@@ -34,6 +34,7 @@ struct Row {
     cleanup_policy: Option<String>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     configs: BTreeMap<String, String>,
+    /// [`queen_api::kafka::is_created_by_client`] looks for its name.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     has_segments: bool,
 }

@@ -35,7 +35,7 @@ use queen_api::{
     CancelRequest, Cancelled, ErasureStatus, PurgeRequest, Purged, Renewed, Selection,
 };
 use queen_api::{ExportPage, ExportRequest, ImportBatch, ImportStart, Imported, QuotaUse};
-use queen_cycle::{Command, DeleteGroupCommand, DeleteQueueCommand, ResubscribeCommand};
+use queen_cycle::{Command, DeleteGroupCommand, ResubscribeCommand};
 use queen_model::{Quota, RetryPolicy};
 use queen_record::ids::{Micros, Tenant, Uuid};
 use queen_service::Node;
@@ -502,12 +502,7 @@ impl Api for Broker {
         queue: String,
         deadline: Duration,
     ) -> Result<bool, CallError> {
-        let service = &self.shared.service;
-        service
-            .call(deadline, |reply| {
-                Command::DeleteQueue(DeleteQueueCommand((tenant, queue), reply))
-            })
-            .await
+        self.shared.service.delete_queue(tenant, queue, deadline).await
     }
 
     async fn delete_group(

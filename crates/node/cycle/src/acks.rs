@@ -320,6 +320,7 @@ pub(super) fn group_items(
             let mut ack = MessageAck::new(hash, verdict, item.error);
             (ack.delay_ms, ack.delays_key) = (item.delay_ms, item.delays_key);
             (ack.waits_for_room, ack.waited_us) = (item.waits_for_room, item.waited_us);
+            ack.backs_off = item.backs_off;
             group.call.items.push(ack);
         }
     }

@@ -8,7 +8,7 @@ mod settled;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use queen_api::{ImportReport, Imported, QUEUE_MODE, WantedFilter};
+use queen_api::{ImportReport, Imported, QUEUE_MODE, TimerChange, WantedFilter};
 use queen_model::{
     DlqInsert, Effect, Evaluated, ExtensionEffect, MessageMetadata, PassReason, Refusal,
 };
@@ -23,7 +23,7 @@ use queen_state::State;
 
 pub use self::rows::import_began;
 use self::rows::{Rows, Terms};
-use super::{Context, Ready, Reply, filters, replay};
+use super::{Context, Ready, Reply, filters, flags, replay, timers};
 
 /// The part and the item of a message.
 type Item = (u32, u32);
@@ -65,6 +65,8 @@ pub struct ImportStep {
     pub letters: Vec<(DlqInsert, MessageMetadata, (String, Option<Item>))>,
     /// The IDs of the dead letters that the queue has already, by their index in `letters`.
     pub known_letters: BTreeMap<usize, Uuid>,
+    /// The timers to set.
+    pub timers: Vec<TimerChange>,
     /// See [`queen_api::ImportBatch::redelivers`].
     pub redelivers: bool,
     /// See [`queen_api::ImportBatch::reports`].
@@ -91,10 +93,14 @@ pub(super) fn import(
     cx: &mut Context,
     state: &State,
     draft: &mut Draft<'_>,
-    step: ImportStep,
+    mut step: ImportStep,
     reply: Reply<Imported>,
 ) {
-    let result = plan(cx, state, draft, step).map_err(Into::into);
+    let result = flags::check_timers(cx, &step.timers)
+        .and_then(|()| {
+            timers::resolve_timers(cx, state, draft.now(), step.tenant, &mut step.timers)
+        })
+        .and_then(|()| Ok(plan(cx, state, draft, step)?));
     // The rows of the cursors join this plan when it is finished.
     cx.plans.after_this(Ready::Done(Box::new(move || drop(reply.send(result)))));
 }
@@ -150,6 +156,7 @@ fn plan(
     let reports = step.reports;
     let removal = groups::removal_of_queue_mode(cx, state, &step, &view);
     let removal_bytes = 120 + step.queue.len();
+    timers::carry_out_timers(cx, state, draft, step.tenant, std::mem::take(&mut step.timers));
     carry_out(cx, state, draft, view, step);
     if let Some((effect, route)) = removal {
         draft.add(effect, route, removal_bytes);
@@ -194,7 +201,9 @@ fn check(cx: &mut Context, state: &State, step: &ImportStep) -> Result<(), Refus
     let letter_bytes: usize =
         step.letters.iter().map(|(letter, metadata, _)| bytes_of(letter, metadata)).sum();
     let (bytes, max) = (
-        letter_bytes + step.parts.iter().map(PushPart::bytes).sum::<usize>(),
+        letter_bytes
+            + timers::bytes_of(&step.timers)
+            + step.parts.iter().map(PushPart::bytes).sum::<usize>(),
         cx.limits.planning.command_bytes_max,
     );
     if bytes > max {

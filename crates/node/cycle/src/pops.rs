@@ -116,6 +116,8 @@ struct PendingPop {
     request: PopRequest,
     /// The most messages that it takes of one partition.
     per_partition: u32,
+    /// The same for an unordered partition.
+    per_unordered: u32,
     reply: Reply<PopGranted>,
     /// Its group on each queue that it may take from; one but for a pop by labels.
     groups: SmallVec<[EngineGroup; 1]>,
@@ -287,7 +289,10 @@ impl Pops {
         if let Some(id) = lease {
             self.lease_ids.begin(id);
         }
+        // An ack completes the earlier jobs of its lease, so a worker must ask for several.
+        let is_single = request.per_partition.is_none() && !request.commit_on_delivery;
         let pop = PendingPop {
+            per_unordered: if is_single { 1 } else { u32::MAX },
             filtered_since: filtered_since(cx, state, &request),
             per_partition: request.per_partition.map_or(u32::MAX, |max| max.max(1)),
             passes_left: follows_write.then_some(0),

@@ -35,6 +35,9 @@ pub use prepared::PreparedTransaction;
 pub use room::Writes;
 use room::{Admission, Room};
 
+const JOB_CANCELLED: &str =
+    "it acknowledges a message that has been cancelled: acknowledge that one without the writes";
+
 /// What the log says about one call or one part of a transaction.
 pub(super) enum Fact {
     Ack(AckFact),
@@ -341,6 +344,9 @@ fn judge_transaction(
     match cx.engine.judge_transaction(state, draft.now(), &acks) {
         BundleVerdict::Holds(found) => {
             steps = found;
+            if steps.iter().any(BundleStep::ends_cancelled) && pending.has_writes() {
+                return Judged::Ends(rolled_back(RollbackReason::JobCancelled, JOB_CANCELLED));
+            }
             if let Some(member) = &pending.prepared.member {
                 let own = (ticket, &*pending, member);
                 match order::judge(cx, (state, draft.now()), own, (&acks, &steps)) {

@@ -29,6 +29,7 @@ mod streams;
 #[cfg(test)]
 mod tests;
 mod timers;
+mod topics;
 mod traces;
 mod transactions;
 mod transfer;

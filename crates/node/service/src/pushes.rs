@@ -55,6 +55,7 @@ impl<N: Node> Service<N> {
             let prepared =
                 self.prepare_with(tenant, batch, &ids, self.sealing()).map_err(failed)?;
             let Handed { parts, minted, places } = hand_over(prepared);
+            self.check_topics(tenant, &parts, &[]).map_err(failed)?;
             let repeated = lost.is_some().then(|| parts.clone());
             let left = until.saturating_duration_since(Instant::now());
             let relayed = if self.node.leader() == Place::Here {

@@ -1,14 +1,13 @@
 //! Cancels, purges and erasures, which read the state and then send commands. Also the quotas of tenants.
 
-use std::ops::Bound;
 use std::time::Duration;
 
 use queen_api::{
     CallError, CancelRequest, Cancelled, DeliveryStatus, Expiry, PartitionRef, PurgeRequest,
     Purged, Selection,
 };
-use queen_cycle::Command;
-use queen_model::{Erasure, INTERNAL_TENANT, Quota, Refusal, Removed};
+use queen_cycle::{Command, DeleteQueueCommand};
+use queen_model::{Erasure, INTERNAL_TENANT, Partitions, Quota, Refusal, Removed};
 use queen_ops::kafka;
 use queen_planner::cleanup::Trim;
 use queen_planner_ingest::limits::check_names;
@@ -19,6 +18,7 @@ use tokio::time::Instant;
 
 use crate::Data;
 use crate::erasure::rows::{self, ROWS_PER_STEP};
+use crate::timers::TimerWalk;
 use crate::{Node, Service};
 use queen_reclaim::cleanup::CleanupError;
 
@@ -73,7 +73,7 @@ impl<N: Node> Service<N> {
         deadline: Duration,
     ) -> Result<Option<Purged>, CallError> {
         self.node.read_barrier(deadline).await?;
-        let PurgeRequest { selection, is_dry_run, idempotency_key, .. } = request;
+        let PurgeRequest { selection, is_dry_run, idempotency_key, cancels_timers, .. } = request;
         let (now, queue) = {
             let state = self.data.state.read();
             let Some(queue) = state.queue(selection.tenant, &selection.queue) else {
@@ -101,9 +101,17 @@ impl<N: Node> Service<N> {
             store(row, (now, Removed::default()), Some(0)).await?;
         }
         let (cutoff, before) = stored().unwrap_or((now, Removed::default()));
-        purged.counts = self
-            .purge_until((&selection, queue), cutoff, (!is_dry_run).then_some(deadline))
-            .await?;
+        let limit = (!is_dry_run).then_some(deadline);
+        let scope = (selection.tenant, &*selection.queue, &selection.partitions);
+        let timers = self.cancel_timers(scope, limit, |timer| {
+            let goes =
+                cancels_timers && timer.options.schedule.is_none() && timer.view.updated <= cutoff;
+            purged.timers_left += u64::from(!goes);
+            goes
+        });
+        let timers = timers.await?;
+        purged.counts = self.purge_until((&selection, queue), cutoff, limit).await?;
+        purged.counts.timers = timers;
         if let Some(row) = row {
             let has_removed = purged.counts != Removed::default();
             purged.counts.add(before);
@@ -112,6 +120,21 @@ impl<N: Node> Service<N> {
             }
         }
         Ok(Some(purged))
+    }
+
+    /// Deletes a queue and its timers. Returns whether there was either.
+    pub async fn delete_queue(
+        &self,
+        tenant: Tenant,
+        queue: String,
+        deadline: Duration,
+    ) -> Result<bool, CallError> {
+        self.node.read_barrier(deadline).await?;
+        // The timers go first, because one that fires would create the queue again.
+        let scope = (tenant, &*queue, &Partitions::All);
+        let timers = self.cancel_timers(scope, Some(deadline), |_| true).await?;
+        let command = |reply| Command::DeleteQueue(DeleteQueueCommand((tenant, queue), reply));
+        Ok(self.call(deadline, command).await? || timers > 0)
     }
 
     /// Removes the messages up to `cutoff`. Without a deadline it only counts.
@@ -327,10 +350,8 @@ fn count(
             sum.dead_letters += queue.dead_letters_at(id, i64::MIN..=i64::MAX).count() as u64;
         }
     }
-    let mut from = Some(Bound::Unbounded);
-    while let Some(first) = from {
-        let keys;
-        (keys, from) = rows::timers(&data.state.read(), (*tenant, name, partitions), &first);
+    let mut timers = TimerWalk::new((*tenant, name, partitions));
+    while let Some(keys) = timers.next(data, |_| true) {
         sum.timers += keys.len() as u64;
     }
     Ok(sum)

@@ -57,6 +57,7 @@ impl<N: Node> Service<N> {
         let sealing = self.sealing().derived_from(std::iter::once(cycle.partition));
         let (mut transaction, Handed { minted, places, .. }, _admission) =
             self.prepare_transaction(tenant, pushes, room, sealing).await?;
+        self.check_topics(tenant, &transaction.parts, &[])?;
         let outcome = self.call(deadline, |reply| {
             (transaction.cycle, transaction.flush_group) = (Some(cycle), group);
             (transaction.request, transaction.flush_read_at) = (request, read_at);

@@ -1,5 +1,6 @@
-//! Prepares timers before they reach the core thread.
+//! Prepares timers before they reach the core thread, and cancels those of a scope.
 
+use std::ops::Bound;
 use std::time::Duration;
 
 use queen_api::{CallError, RequestId, TimerAction, TimerChange, TimerOp, TimerResult};
@@ -8,10 +9,12 @@ use queen_cycle::{Command, TimerChanges};
 use queen_model::Refusal;
 use queen_planner_ingest::limits::check_names;
 use queen_record::ids::Tenant;
+use queen_state::StoredTimer;
 
+use crate::erasure::rows::{ROWS_PER_STEP, Scope};
 use crate::keys::{ROW_COPIES, sum_of};
 use crate::prepare::sealed;
-use crate::{Node, Service};
+use crate::{Data, Node, Service};
 
 /// Bytes that a timer's queue and key may have together: a store key of 511 less tenant and length.
 const TIMER_NAMES_BYTES_MAX: usize = 511 - 18;
@@ -37,8 +40,65 @@ impl<N: Node> Service<N> {
         let request = self.shared_request(request);
         self.check_growth(sum_of(ops.iter().map(value_bytes)).map(|bytes| ROW_COPIES * bytes))?;
         prepare(tenant, &mut ops, self.sealing())?;
+        self.check_topics(tenant, &[], &ops)?;
         let command = |reply| Command::Timers(TimerChanges::new(tenant, ops, request), reply);
         self.call(deadline, command).await
+    }
+
+    /// Cancels the selected timers of a scope, and returns their number. Without a deadline it only
+    /// counts.
+    pub(crate) async fn cancel_timers(
+        &self,
+        scope: Scope<'_>,
+        deadline: Option<Duration>,
+        mut is_selected: impl FnMut(&StoredTimer<'_>) -> bool + Send,
+    ) -> Result<u64, CallError> {
+        let (mut timers, mut count) = (TimerWalk::new(scope), 0);
+        while let Some(keys) = timers.next(&self.data, &mut is_selected) {
+            count += keys.len() as u64;
+            if let Some((deadline, changes)) = deadline.zip(timers.cancellations(keys)) {
+                self.call(deadline, |reply| Command::Timers(changes, reply)).await?;
+            }
+            tokio::task::yield_now().await;
+        }
+        Ok(count)
+    }
+}
+
+/// Goes through the timers that push to the partitions of a scope, in steps.
+pub(crate) struct TimerWalk<'a> {
+    scope: Scope<'a>,
+    /// `None` at the end.
+    from: Option<Bound<String>>,
+}
+
+impl<'a> TimerWalk<'a> {
+    pub(crate) fn new(scope: Scope<'a>) -> Self {
+        Self { scope, from: Some(Bound::Unbounded) }
+    }
+
+    /// The keys of the selected timers of the next step.
+    pub(crate) fn next(
+        &mut self,
+        data: &Data,
+        mut is_selected: impl FnMut(&StoredTimer<'_>) -> bool,
+    ) -> Option<Vec<String>> {
+        let ((tenant, queue, partitions), from) = (self.scope, self.from.take()?);
+        let state = data.state.read();
+        let mut all = state.stored_timers_from(tenant, queue, from.as_ref().map(String::as_str));
+        let step = all.by_ref().take(ROWS_PER_STEP);
+        let selected = step.filter(|it| partitions.covers(it.view.partition) && is_selected(it));
+        let keys = selected.map(|timer| timer.view.key.to_owned()).collect();
+        self.from = all.next().map(|timer| Bound::Included(timer.view.key.to_owned()));
+        Some(keys)
+    }
+
+    /// The command that cancels these timers, unless there are none.
+    pub(crate) fn cancellations(&self, keys: Vec<String>) -> Option<TimerChanges> {
+        let (tenant, queue, _) = self.scope;
+        let cancel = |key| TimerOp { queue: queue.to_owned(), key, action: TimerAction::Cancel };
+        let changes: Vec<_> = keys.into_iter().map(|key| cancel(key).into()).collect();
+        (!changes.is_empty()).then(|| TimerChanges::new(tenant, changes, None))
     }
 }
 

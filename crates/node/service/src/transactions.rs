@@ -50,6 +50,7 @@ impl<N: Node> Service<N> {
         timers::prepare(tenant, &mut timers, sealing)?;
         let (mut transaction, Handed { minted, places, .. }, _admission) =
             self.prepare_transaction(tenant, pushes, room, sealing).await?;
+        self.check_topics(tenant, &transaction.parts, &timers)?;
         (transaction.acks, transaction.positions) = (acks, positions);
         (transaction.kv, transaction.timers, transaction.request) = (kv, timers, request);
         (transaction.idempotency, transaction.step) = (idempotency, step);

@@ -8,13 +8,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use queen_api::{
     CallError, ImportBatch, ImportReport, ImportStart, Imported, NewMessage, Pushes, QueueChange,
+    TimerAction, TimerChange, TimerOp,
 };
 use queen_cycle::{Command, ImportStep};
-use queen_model::{DlqInsert, INTERNAL_TENANT, Partitions, Patch, QUEUE_OPTIONS, Refusal};
+use queen_model::{
+    DlqInsert, INTERNAL_TENANT, MessageMetadata, Partitions, Patch, QUEUE_OPTIONS, Refusal,
+    TimerOptions, TimerSchedule,
+};
 use queen_planner_ingest::limits::cut_reason;
 use queen_record::ids::{Micros, PartitionId, Tenant, Uuid};
 use queen_state::{IMPORTS_NAMESPACE, import_row};
-use queen_transfer::{ConsumedRuns, Kind};
+use queen_transfer::{ConsumedRuns, Item, Kind};
 
 use crate::keys::ROW_COPIES;
 use crate::prepare::Prepared;
@@ -22,6 +26,8 @@ use crate::{Node, Service};
 
 /// The positions of the first line that go into one entry.
 const POSITIONS_PER_STEP: usize = 1000;
+/// More than the suffix of an occurrence's transactionId has.
+const OCCURRENCE_BYTES: usize = 32;
 
 #[expect(clippy::missing_errors_doc, reason = "as `Api`")]
 impl<N: Node> Service<N> {
@@ -186,6 +192,11 @@ impl<N: Node> Service<N> {
         let mut readers = BTreeSet::new();
         for (item, (message_id, metadata)) in checked {
             let source = item.offset.map(|offset| (&item.partition, offset));
+            if item.kind == Kind::Timer {
+                self.check_growth(Some(ROW_COPIES * item.payload().len()))?;
+                step.timers.push(timer_of(&queue, item, metadata)?);
+                continue;
+            }
             if item.kind == Kind::Message {
                 let Some(place) = places.next() else { unreachable!("each message has a place") };
                 by_offset.extend(source.zip(Some(place)));
@@ -229,9 +240,34 @@ impl<N: Node> Service<N> {
             consumed.into_iter().map(|((_, group), place)| (place, group.clone())).collect();
         step.readers =
             readers.into_iter().map(|(name, group)| (name.clone(), group.clone())).collect();
+        crate::timers::prepare(tenant, &mut step.timers, self.sealing())?;
         step.queue = queue;
         self.call(deadline, |reply| Command::Import(Box::new(step), reply)).await
     }
+}
+
+fn timer_of(queue: &str, item: &Item, metadata: MessageMetadata) -> Result<TimerChange, Refusal> {
+    // A recurring timer adds the time of each occurrence.
+    if item.transaction_id.len() + OCCURRENCE_BYTES > queen_model::TRANSACTION_ID_BYTES_MAX {
+        return Err(Refusal::BadRequest("the transactionId of a timer is too long".to_owned()));
+    }
+    let action = TimerAction::Set {
+        delay_us: 0,
+        partition: item.partition.clone(),
+        payload: Bytes::copy_from_slice(item.payload()),
+        encrypted: false,
+        is_raw: false,
+        transaction_id: item.transaction_id.clone(),
+        producer_sub: metadata.producer_sub,
+    };
+    let schedule = item.cron.clone().zip(item.timezone.clone());
+    let schedule = schedule.map(|(cron, timezone)| TimerSchedule { cron, timezone });
+    let key = item.timer_key.clone().unwrap_or_default();
+    Ok(TimerChange {
+        op: TimerOp { queue: queue.to_owned(), key, action },
+        at: item.due(),
+        options: TimerOptions { schedule, headers: metadata.headers },
+    })
 }
 
 fn new_step(tenant: Tenant, queue: String, export: Uuid) -> ImportStep {

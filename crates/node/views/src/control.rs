@@ -30,7 +30,10 @@ pub fn cursor_status(views: &Views, name: &CursorName) -> Option<CursorStatus> {
     if let Some(jobs) = status.unordered.as_mut().filter(|it| it.stop == Some(Stop::Failing)) {
         jobs.makes_trials = parts.is_unordered && parts.intake().makes_trials(queue);
     }
-    let failing = parts.iter().filter(|part| part.progress.is_failing(part.first(), now));
+    let failing = parts.iter().filter(|part| {
+        part.progress.is_failing(part.first(), now)
+            && part.failure().is_none_or(|it| !it.waits_for_room)
+    });
     status.failing = failing.filter_map(|it| it.log.blocker(&it.progress, conflates)).collect();
     let could_be_unordered = parts.is_ordered()
         && spread_prefix(&name.partition).is_some()
@@ -46,7 +49,8 @@ pub fn cursor_status(views: &Views, name: &CursorName) -> Option<CursorStatus> {
     status.expired_leases = progress.expired_leases(first, now);
     status.retry_at = progress.not_before(first).filter(|at| *at > now);
     status.is_wait_requested = status.retry_at.is_some()
-        && status.failure.as_ref().is_some_and(|it| crate::reasons::is_request(it, &progress));
+        && status.failure.is_some()
+        && progress.failures.is_some_and(|it| it.request().is_some());
     status.failures = status.offset.map_or(0, |offset| failures_of(cursor, offset));
     status.key_delays = key_delays(cursor, at.row.log_start().max(progress.wanted));
     Some(status)

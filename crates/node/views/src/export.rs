@@ -2,6 +2,7 @@
 
 mod groups;
 mod letters;
+mod timers;
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -44,6 +45,9 @@ struct Cursor {
     partitions: (u64, u64),
     within: Option<Within>,
     counts: (u64, u64),
+    /// The key of the last timer that was written.
+    #[serde(default)]
+    timer: Option<String>,
 }
 
 /// The progress in a partition.
@@ -134,6 +138,8 @@ pub fn export(
         }
         page.steps += 1;
     }
+    let is_complete = cursor.partitions.0 >= cursor.partitions.1
+        && page.write_timers(selection, &mut cursor.timer)?;
     // Its partitions would look empty.
     if views
         .state
@@ -146,7 +152,7 @@ pub fn export(
     let mut end = End::default();
     (end.kind, end.messages, end.dead_letters, cursor.counts) =
         (Kind::End, page.counts.0, page.counts.1, page.counts);
-    if cursor.partitions.0 < cursor.partitions.1 {
+    if !is_complete {
         (end.kind, end.cursor) =
             (Kind::More, Some(serde_json::to_string(&cursor).map_err(|error| not_json(&error))?));
     }
@@ -163,7 +169,7 @@ fn header(queue: &Queue, selection: &Selection, stamp: (Uuid, Micros)) -> Header
     let mut header = Header::new(stamp, (&queue.name, &selection.partitions), &options);
     header.groups.extend(queue.groups().filter(|group| group.subscription.is_some()).map(
         |group| {
-            let filter = group.filter().map(|filter| filter.current().to_json());
+            let filter = group.filter().map(|filter| filter.current().to_stored());
             Group {
                 name: group.name.to_string(),
                 conflation: group.conflates(),
@@ -287,7 +293,8 @@ impl Page<'_> {
                 return Ok(None);
             };
             let partitions = (0, state.next_partition().0);
-            let cursor = Cursor { queue: queue.id.0, partitions, within: None, counts: (0, 0) };
+            let cursor =
+                Cursor { queue: queue.id.0, partitions, within: None, counts: (0, 0), timer: None };
             (header(queue, selection, (id, state.last_time())), cursor)
         };
         let end = PartitionId(cursor.partitions.1);

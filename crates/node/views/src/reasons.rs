@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use queen_api::{LagReason, RecentAttempts, Throttle, kafka};
-use queen_model::{DeliveryLimits, Failure};
+use queen_model::{DeliveryLimits, Failure, Failures};
 use queen_record::hash::tx_hash;
 use queen_record::ids::{Micros, Offset};
-use queen_state::{Group, Next, Progress, QUEUE_MODE, QueueNumber, Stop, Terms};
+use queen_state::{Group, Next, QUEUE_MODE, QueueNumber, Stop, Terms};
 
 use crate::Views;
 use crate::demand::SharedLimits;
@@ -67,6 +67,8 @@ pub(crate) struct Wait<'s> {
     expired_leases: u32,
     /// Whether it is a backoff that a handler has asked for, without an error.
     is_requested: bool,
+    /// When its handler began to ask for waits, if that has ended its last delivery.
+    pub(crate) requested_since: Option<Micros>,
     /// Whether its unordered partition has stopped, because its jobs keep failing.
     is_stopped: bool,
     /// Whether `failure` is more than a request for a wait.
@@ -188,23 +190,18 @@ impl Reasons {
                 _ => LagReason::Ready,
             },
         };
-        let is_request = failure.is_some_and(|it| is_request(it, progress));
+        let request = failure.and(progress.failures).and_then(Failures::request);
+        let is_request = request.is_some();
         Wait {
             reason,
             failure,
             expired_leases: progress.expired_leases(first, self.now),
             is_requested: is_request && matches!(reason, LagReason::Backoff(_)),
-            is_stopped: stop == Some(Stop::Failing),
+            requested_since: request.filter(|it| !it.waits_for_room).map(|it| it.at),
+            is_stopped: stop == Some(Stop::Failing) && !part.log.waits_for_room(),
             has_error: !is_request && failure.is_some_and(|it| !it.waits_for_room),
         }
     }
-}
-
-/// Whether a `retry` without an error has ended the last delivery. The kind of the ack is not
-/// stored, but one with `failed` would have been counted.
-pub(crate) fn is_request(last: &Failure, progress: &Progress<'_>) -> bool {
-    let failed = progress.failures.map_or(0, |it| it.counts.of(last.offset));
-    last.error.is_empty() && last.attempt > failed && !(last.is_held || last.waits_for_disk)
 }
 
 /// The limits that one group has reached, and the keys that it has delayed.

@@ -35,6 +35,8 @@ pub(crate) struct Waits {
     pub(crate) failing: BTreeMap<Box<str>, PartitionId>,
     /// A partition of each key that a consumer has delayed, and the end of the delay.
     pub(crate) delayed: BTreeMap<Box<str>, (PartitionId, Micros)>,
+    /// The job whose handler has asked for waits for longest: since when, and its place.
+    pub(crate) postponed: Option<(Micros, PartitionId, Offset)>,
 }
 
 #[derive(Default)]
@@ -58,6 +60,10 @@ impl WaitSum {
                 keep(&mut self.found.delayed, rule.key_of(at), (at.id, until));
             }
             _ => {}
+        }
+        if let Some(since) = wait.requested_since {
+            let own = (since, at.id, job);
+            self.found.postponed = Some(self.found.postponed.map_or(own, |other| other.min(own)));
         }
         if wait.keeps_failing() {
             keep(&mut self.found.failing, rule.key_of(at), at.id);

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use queen_api::{
-    CallError, GroupWork, GroupWorkers, LeasedPartitions, QueueWork, TroubledKey, WholeQueue,
-    WorkQuery, WorkReport,
+    CallError, GroupWork, GroupWorkers, LeasedPartitions, PostponedJob, QueueWork, TroubledKey,
+    WholeQueue, WorkQuery, WorkReport,
 };
 use queen_model::DeliveryLimits;
 use queen_record::ids::{Micros, PartitionId};
@@ -136,6 +136,10 @@ impl Subject<'_> {
             (work.lag, work.demand) = (figures.lag, figures.demand);
             work.wait_seconds = overdue(figures.unexcused);
             work.ready_seconds = overdue(figures.waits.ready);
+            work.postponed = figures.waits.postponed.and_then(|(since, id, offset)| {
+                let partition = state.partition_name(state.partition(id)?).to_owned();
+                Some(PostponedJob { partition, offset, since })
+            });
             work.waits_for_retry = figures.waits.retrying.is_some()
                 && overdue(figures.waits.retrying) >= work.wait_seconds;
         }

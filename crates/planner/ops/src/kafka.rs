@@ -61,6 +61,11 @@ pub fn hidden_in(row: &[u8], partition: &str) -> Option<u32> {
     partition_number(partition).is_none_or(|number| number >= count).then_some(count)
 }
 
+/// Whether a Kafka client has created a topic's queue. `row` is the value under [`topic_key`].
+pub fn is_created_by_client(row: &[u8]) -> bool {
+    str::from_utf8(row).is_ok_and(|row| row.contains(r#""hasSegments":true"#))
+}
+
 /// The row with the [`Segments`] of a compacted topic, as a JSON array of their three numbers.
 pub fn segments_key(topic: &str) -> String {
     format!("qk:segments:{topic}")

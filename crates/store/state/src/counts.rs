@@ -203,7 +203,7 @@ impl State {
         now: Micros,
         done_by: impl Fn(&Group) -> Option<i64>,
     ) -> (PartitionCounts, Offset) {
-        let (mut named, mut unnamed): (Option<GroupBacklog>, _) = (None, None);
+        let mut slowest: Option<GroupBacklog> = None;
         let mut consumed = 0;
         // Of two groups with the same backlog, the one that has leased less is the slower.
         let rank = |backlog: GroupBacklog| (backlog.pending, backlog.pending - backlog.processing);
@@ -212,15 +212,12 @@ impl State {
             let cursor = self.cursor(id, group.number);
             let backlog = self.backlog_at(group, (id, row), done, now);
             consumed += cursor.map_or(0, |cursor| cursor.consumed);
-
-            if &*group.name == QUEUE_MODE {
-                unnamed = Some(backlog);
-            } else if named.is_none_or(|slowest| rank(slowest) < rank(backlog)) {
-                named = Some(backlog);
+            if slowest.is_none_or(|other| rank(other) < rank(backlog)) {
+                slowest = Some(backlog);
             }
         }
         let unread = || self.group_backlog(QUEUE_MODE, (id, row), -1, None);
-        let GroupBacklog { pending, processing, first } = named.or(unnamed).unwrap_or_else(unread);
+        let GroupBacklog { pending, processing, first } = slowest.unwrap_or_else(unread);
         (
             PartitionCounts { total: self.message_count(id, row), pending, processing, consumed },
             first,

@@ -79,12 +79,14 @@ impl GroupFilter {
     pub fn versions(&self) -> Vec<(Micros, String)> {
         let times = [self.created].into_iter().chain(self.earlier.iter().map(|(_, time)| *time));
         let filters = self.earlier.iter().map(|(filter, _)| filter).chain([&self.current]);
-        times.zip(filters.map(|filter| filter.to_json())).collect()
+        times.zip(filters.map(|filter| filter.to_stored())).collect()
     }
 
     fn of_versions(versions: &[(Micros, String)]) -> Result<Self, String> {
         let parse = |json: &str| {
-            Filter::parse(json, Limits::NONE).map(Arc::new).map_err(|error| error.to_string())
+            Filter::parse_stored(json, Limits::NONE)
+                .map(Arc::new)
+                .map_err(|error| error.to_string())
         };
         let ((created, first), later) = versions.split_first().ok_or("the filter is missing")?;
         let mut all = Self::new(parse(first)?, *created);

@@ -10,6 +10,10 @@ use crate::{Group, Progress, Queue};
 /// The spans of one cursor, and of all cursors of a group. A cursor may always have one.
 const SPANS_MAX: usize = 256;
 const GROUP_SPANS_MAX: usize = 100_000;
+/// One ack may exceed those bounds up to these, to keep the jobs that it completes apart from those
+/// that it rejects.
+const SPANS_HARD_MAX: usize = 4096;
+const GROUP_SPANS_HARD_MAX: usize = 2 * GROUP_SPANS_MAX;
 /// Trials leave the other half to the partitions whose jobs succeed.
 const TRIAL_GROUP_SPANS_MAX: usize = GROUP_SPANS_MAX / 2;
 /// The jobs that a partition risks while none succeeds.
@@ -21,7 +25,7 @@ const RUNNING_PER_FAILURE: usize = 2;
 /// Why a partition starts no new job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stop {
-    /// Its jobs keep failing. One success ends that.
+    /// Its jobs keep failing, or wait for room. One success ends that.
     Failing,
     /// It is ordered again, and its spans go first.
     Draining,
@@ -66,12 +70,12 @@ impl Parking {
 }
 
 impl Progress<'_> {
-    /// Whether a retained job of a span has failed, is held, or was in a lease that expired. A
-    /// delay that its handler has asked for is a failure only if it comes with an error.
+    /// Whether a retained job of a span has failed, is held, waits for room, or was in a lease that
+    /// expired. A delay that its handler has asked for is a failure only if it comes with an error.
     pub fn is_failing(&self, log_start: Offset, now: Micros) -> bool {
         let first = self.wanted.max(log_start);
         let counts = self.failures.map_or(&[][..], |failures| failures.counts.ranges());
-        let has_failed = |it: &Failure| it.is_held || !(it.error.is_empty() || it.waits_for_room);
+        let has_failed = |it: &Failure| it.is_held || it.waits_for_room || !it.error.is_empty();
         // The crash of one worker expires many leases, so their first rerun counts as running.
         let excused_expiries = u32::from(self.lease.is_some_and(|lease| lease.expires >= now));
         counts.iter().any(|range| range.count > 0 && range.last >= first)
@@ -132,6 +136,12 @@ impl Intake {
     pub fn room(&self) -> usize {
         let in_group = GROUP_SPANS_MAX.saturating_sub(self.group_spans);
         SPANS_MAX.saturating_sub(self.spans).min(in_group).max(usize::from(self.spans == 0))
+    }
+
+    /// How many spans an ack may add so that no job that it completes runs again.
+    pub fn room_for_completions(&self) -> usize {
+        let in_group = GROUP_SPANS_HARD_MAX.saturating_sub(self.group_spans);
+        SPANS_HARD_MAX.saturating_sub(self.spans).min(in_group)
     }
 
     fn has_failing(&self, count: usize) -> bool {

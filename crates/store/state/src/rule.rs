@@ -183,6 +183,13 @@ impl<'s> GroupLog<'s> {
         intake
     }
 
+    /// Whether some spans have a last failure, and each of those is a wait for room.
+    pub fn waits_for_room(&self) -> bool {
+        let spans = self.spans.map_or(&[][..], Spans::open);
+        let mut failures = spans.iter().filter_map(|(_, span)| span.last_failure(self.start));
+        failures.next().is_some_and(|it| it.waits_for_room) && failures.all(|it| it.waits_for_room)
+    }
+
     /// Applies the rule. It reads nothing but its arguments.
     #[inline]
     pub fn next(&self, progress: &Progress<'_>, terms: &Terms) -> Verdict {

@@ -119,6 +119,9 @@ impl<A: Api> Scoped<'_, A> {
         )?;
         for item in batch.items.iter_mut().filter(|_| self.grants.is_some()) {
             self.require(Manage, Resource::partition(&batch.queue, &item.partition).groups(None))?;
+            if let Some(key) = &item.timer_key {
+                self.require(Manage, Resource::timer_key(&batch.queue, key).groups(None))?;
+            }
             item.producer_sub = subject.map(str::to_owned);
         }
         Ok(self.api.import(batch, deadline).await?)

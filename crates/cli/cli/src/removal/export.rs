@@ -17,6 +17,9 @@ use crate::scope::ScopeArgs;
 use crate::watch::watched;
 use crate::{counted, note, retry};
 
+/// How a node begins the line of a timer. The last line does not count those.
+const TIMER_LINE: &[u8] = br#"{"type":"timer""#;
+
 /// The arguments of `queen export`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
@@ -85,8 +88,8 @@ impl Export {
                 |path| Failure::said(format!("cannot write {}: {error}", path.display())),
             )
         };
-        let work = || -> Result<End, Failure> {
-            let mut page = read(None)?;
+        let work = || -> Result<(End, u64), Failure> {
+            let (mut page, mut timers) = (read(None)?, 0);
             let create = |path: &PathBuf| {
                 let mut options = std::fs::File::options();
                 options.write(true).create_new(true).mode(0o600);
@@ -109,17 +112,19 @@ impl Export {
                 file.as_mut()
                     .map_or_else(|| io::stdout().write_all(&page), |file| file.write_all(&page))
                     .map_err(failed)?;
+                let lines = page.split(|byte| *byte == b'\n');
+                timers += lines.filter(|line| line.starts_with(TIMER_LINE)).count() as u64;
                 written.store(end.messages, Ordering::Relaxed);
                 if end.cursor.is_none() {
                     return file
                         .map_or_else(|| io::stdout().flush(), |file| file.sync_all())
-                        .map(|()| end)
+                        .map(|()| (end, timers))
                         .map_err(failed);
                 }
                 page = read(end.cursor)?;
             }
         };
-        let end = watched(
+        let (end, timers) = watched(
             |elapsed| {
                 format!(
                     "{} s: exported {}",
@@ -129,10 +134,12 @@ impl Export {
             },
             work,
         )?;
+        let timers = (timers > 0).then(|| format!(", and also {}", counted(timers, "timer")));
         note(&format!(
-            "exported {} and {}",
+            "exported {} and {}{}",
             counted(end.messages, "message"),
-            counted(end.dead_letters, "dead letter")
+            counted(end.dead_letters, "dead letter"),
+            timers.unwrap_or_default()
         ));
         Ok(())
     }

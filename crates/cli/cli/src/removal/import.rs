@@ -31,6 +31,7 @@ const BATCH_NAMES: usize = 1 << 16;
 
 /// The arguments of `queen import`.
 #[derive(Debug, clap::Args)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub struct Import {
     /// The file that `queen export` wrote, or `-` for standard input.
     #[arg(value_name = "FILE|-")]
@@ -44,6 +45,9 @@ pub struct Import {
     /// Give a queue that exists the options of the export. Their retention then applies to the messages that it has.
     #[arg(long)]
     replace_options: bool,
+    /// Also set the export's timers, such as delayed jobs. Those that are overdue fire at once.
+    #[arg(long)]
+    timers: bool,
     /// Start from the first line although this export was imported before, as after a purge. To
     /// resume an interrupted run, leave it out.
     #[arg(long)]
@@ -123,7 +127,9 @@ pub(super) fn run(args: &Import) -> Result<(), Failure> {
     } else {
         String::new()
     };
-    args.confirmation.ask(&format!("this imports {what} into queue {}{options}", header.queue))?;
+    let timers = if args.timers { ", sets the export's timers" } else { "" };
+    let queue = &header.queue;
+    args.confirmation.ask(&format!("this imports {what} into queue {queue}{timers}{options}"))?;
     let resume = Call::post(&["api", "v1", "imports"], &header)?.repeatable();
     // The node may not have restarted the import yet, so `--again` is still needed.
     let starting =
@@ -139,6 +145,7 @@ pub(super) fn run(args: &Import) -> Result<(), Failure> {
     let call = Call::bare_post(&["api", "v1", "imports", &id.to_string(), "lines"])
         .query("queue", &header.queue);
     let call = call.query_some("redeliver", args.redeliver.then_some(true));
+    let call = call.query_some("timers", args.timers.then_some(true));
     let stored = AtomicU64::new(0);
     let progress = |elapsed: std::time::Duration| {
         format!(
@@ -154,10 +161,10 @@ pub(super) fn run(args: &Import) -> Result<(), Failure> {
         stored: &stored,
         report: &mut report,
     };
-    let copied = watched(progress, || copy(&mut file, &mut sender));
+    let copied = watched(progress, || copy(&mut file, &mut sender, args.timers));
     drop(on_signal);
     let remarks = report.remarks();
-    let (before, counts) =
+    let Copied { before, messages, letters, timers } =
         copied.map_err(|failure| match (failure, stored.load(Ordering::Relaxed)) {
             // The first batch may be stored although its request has failed.
             (Failure::Said(text), count) if count > 0 || args.again => {
@@ -172,10 +179,15 @@ pub(super) fn run(args: &Import) -> Result<(), Failure> {
     } else {
         String::new()
     };
+    let timers = match counted(timers, "timer") {
+        _ if timers == 0 => String::new(),
+        timers if args.timers => format!("; set {timers}"),
+        timers => format!("; skipped {timers}: to set them, import the same export with --timers"),
+    };
     print_line(&format!(
-        "imported {} and {} into queue {}{resumed}{remarks}",
-        counted(counts.0, "message"),
-        counted(counts.1, "dead letter"),
+        "imported {} and {} into queue {}{resumed}{remarks}{timers}",
+        counted(messages, "message"),
+        counted(letters, "dead letter"),
         header.queue
     ))
 }
@@ -184,8 +196,20 @@ fn position_at(count: u64, sum: &Checksum) -> String {
     format!("{count}:{:016x}", sum.value())
 }
 
-/// Returns the items that were stored before, and the messages and dead letters that it has stored.
-fn copy(file: &mut ExportFile, sender: &mut Sender<'_>) -> Result<(u64, (u64, u64)), Failure> {
+/// The number of items that an earlier run has stored, and of each kind that this one has read.
+#[derive(Default)]
+struct Copied {
+    before: u64,
+    messages: u64,
+    letters: u64,
+    timers: u64,
+}
+
+fn copy(
+    file: &mut ExportFile,
+    sender: &mut Sender<'_>,
+    sets_timers: bool,
+) -> Result<Copied, Failure> {
     let position = sender.report.position.clone();
     let stored = sender.stored;
     let other = || {
@@ -198,7 +222,8 @@ fn copy(file: &mut ExportFile, sender: &mut Sender<'_>) -> Result<(u64, (u64, u6
     } else {
         position.split(':').next().and_then(|count| count.parse().ok()).ok_or_else(other)?
     };
-    let (mut sum, mut count, mut counts, mut batch) = (Checksum::new(), 0, (0, 0), Vec::new());
+    let (mut sum, mut count, mut batch) = (Checksum::new(), 0, Vec::new());
+    let mut copied = Copied { before, ..Copied::default() };
     let mut runs = ConsumedRuns::default();
     let (mut warned, mut names) = (BTreeSet::new(), 0);
     let mut bytes = 0;
@@ -231,6 +256,15 @@ fn copy(file: &mut ExportFile, sender: &mut Sender<'_>) -> Result<(u64, (u64, u6
         if count <= before {
             continue;
         }
+        *match item.kind {
+            Kind::Message => &mut copied.messages,
+            Kind::Timer => &mut copied.timers,
+            _ => &mut copied.letters,
+        } += 1;
+        // The position stays before them, so that a later run can set them.
+        if item.kind == Kind::Timer && !sets_timers {
+            continue;
+        }
         let mut text = if behind.is_empty() {
             file.text().as_bytes().to_vec()
         } else {
@@ -245,7 +279,6 @@ fn copy(file: &mut ExportFile, sender: &mut Sender<'_>) -> Result<(u64, (u64, u6
         }
         batch.push(Line { text, follows_its_message, position: position_at(count, &sum) });
         names += item.readers().count();
-        *if item.kind == Kind::Message { &mut counts.0 } else { &mut counts.1 } += 1;
         for group in behind.into_iter().filter(|group| warned.insert(group.clone())) {
             note(&format!(
                 "warning: line {}: group {group:?} receives this message and others like it again, because an earlier line of the \
@@ -255,5 +288,5 @@ fn copy(file: &mut ExportFile, sender: &mut Sender<'_>) -> Result<(u64, (u64, u6
         }
     }
     file.finish()?;
-    Ok((before, counts))
+    Ok(copied)
 }

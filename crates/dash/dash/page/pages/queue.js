@@ -247,7 +247,7 @@ function partitions({ row, partitions: rows, walked, truncated }, queue) {
 function remove(queue, row) {
   confirm({
     title: `Delete queue ${queue}?`,
-    about: `This deletes ${of(row?.messages.total, "message")} in ${of(row?.partitions, "partition")}, and the queue's dead letters and consumer group cursors. It cannot be undone.`,
+    about: `This deletes ${of(row?.messages.total, "message")} in ${of(row?.partitions, "partition")}, and the queue's dead letters, timers and consumer group cursors. It cannot be undone.`,
     fields: [field("Type the queue name to confirm", text("name", "", { required: true }))],
     action: "Delete queue",
     send: async ({ name }) => {

@@ -170,11 +170,16 @@ fn seconds_between(earlier: Micros, later: Micros) -> u64 {
 
 /// A backlog that is at its cap because nothing drains it is an effect of that cause.
 fn add_caps(queue: &QueueWork, evidence: &Evidence<'_>, found: &mut Vec<Finding>) {
+    // A cap counts the backlog of the slowest group.
+    let slowest = queue.groups.iter().filter(|it| it.lag > 0).max_by_key(|it| it.lag);
+    let slowest = slowest.map(|it| &*it.workers.group).filter(|_| queue.groups.len() > 1);
     let mut blame = |key: Option<&str>, effect: &str| {
         let is_cause = |it: &&mut Finding| {
             let own = it.key.as_deref().or(it.partition.as_deref());
             let is_stop = ["held_partition", "failing_key", "stuck_partition"].contains(&&*it.code);
-            ["no_worker", "jobs_failing"].contains(&&*it.code) || is_stop && own == key
+            let is_slowest = slowest.is_none() || it.consumer_group.as_deref() == slowest;
+            is_slowest && ["no_worker", "jobs_failing"].contains(&&*it.code)
+                || is_stop && own == key
         };
         let Some(cause) = found.iter_mut().find(is_cause) else { return false };
         if !cause.effect.ends_with(effect) {
@@ -210,6 +215,10 @@ fn add_caps(queue: &QueueWork, evidence: &Evidence<'_>, found: &mut Vec<Finding>
             at(queue, partition, finding.with_command(command_line("limits get", &[], &queue.name)))
         });
         caps = named(findings, noun);
+    }
+    for (cap, group) in caps.iter_mut().filter_map(|cap| Some((cap, slowest?))) {
+        let holder = group_of(&queue.name, group);
+        cap.effect = format!("{} The largest backlog is that of {holder}.", cap.effect);
     }
     found.extend(caps);
 }

@@ -46,6 +46,7 @@ routes! {
 /// - An ack that reports no success, for example with an unknown status or with `"success": false`, is
 ///   [treated as failed](input.md#ack-status). A queue with the recommended preset refuses an unknown status with 400.
 /// - `delayMs` sets the [retry delay](retries.md) of a `failed` or `retry` ack. With `delayKey`, it [delays the whole key](limits.md#delay-a-key-after-a-429).
+/// - With `withBackoff`, the message waits for `delayMs` or the queue's backoff, whichever is longer.
 /// - `waitingForRoom` marks a `retry` with `delayMs` whose job [waits for room](removing.md#jobs-that-wait-for-room).
 /// - `waitedMicros` is how long a [spare job](worker-reference.md#spare-leases) waited in its worker. Job time and shared time omit it.
 /// - A dead letter keeps the first 8 KiB of the ack's `error`.
@@ -235,6 +236,7 @@ impl<'a> Body<'a> {
                     delay,
                     delays_key,
                     waits_for_room,
+                    backs_off,
                     waited_us,
                     ..
                 } = &self.single;
@@ -252,6 +254,7 @@ impl<'a> Body<'a> {
                     delay: item.delay.or(*delay),
                     delays_key: item.delays_key.or(*delays_key),
                     waits_for_room: item.waits_for_room.or(*waits_for_room),
+                    backs_off: item.backs_off.or(*backs_off),
                     waited_us: item.waited_us.or(*waited_us),
                     ..item
                 };
@@ -287,6 +290,8 @@ pub(crate) struct Acknowledgment<'a> {
     pub(super) delays_key: Option<bool>,
     #[serde(rename = "waitingForRoom")]
     pub(super) waits_for_room: Option<bool>,
+    #[serde(rename = "withBackoff")]
+    pub(super) backs_off: Option<bool>,
     #[serde(rename = "waitedMicros")]
     pub(super) waited_us: Option<u32>,
 }
@@ -303,6 +308,7 @@ impl<'de> Fields<'de> for Acknowledgment<'de> {
             "delayMs" => self.delay = map.next_value()?,
             "delayKey" => self.delays_key = map.next_value()?,
             "waitingForRoom" => self.waits_for_room = map.next_value()?,
+            "withBackoff" => self.backs_off = map.next_value()?,
             "waitedMicros" => self.waited_us = map.next_value()?,
             "error" => {
                 self.error = map.next_value()?;
@@ -323,6 +329,9 @@ impl Acknowledgment<'_> {
     pub(super) fn check_delay(&self) -> Result<(), &'static str> {
         if self.delays_key == Some(true) && self.delay.is_none() {
             return Err("delayKey needs delayMs");
+        }
+        if self.backs_off == Some(true) && self.delay.is_none() {
+            return Err("withBackoff needs delayMs");
         }
         let is_delayed_retry = || self.delay.is_some() && self.report.status() == AckStatus::Retry;
         if self.waits_for_room == Some(true) && !is_delayed_retry() {
@@ -346,6 +355,7 @@ impl Acknowledgment<'_> {
             .with_delay_ms(self.delay.map(|delay| delay.0));
         ack.delays_key = self.delays_key == Some(true);
         ack.waits_for_room = self.waits_for_room == Some(true);
+        ack.backs_off = self.backs_off == Some(true);
         ack.waited_us = self.waited_us.unwrap_or(0);
         ack.unknown_status = self.report.unknown_word().map(str::to_owned);
         ack

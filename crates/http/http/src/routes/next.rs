@@ -42,7 +42,8 @@ struct NextParameters {
     batch: Option<i64>,
     /// Maximum number of partitions, 1 to 64. Default: 1
     partitions: Option<i64>,
-    /// Maximum number of messages of each partition, 1 to 10000. Default: `batch`
+    /// Maximum number of messages of each partition, 1 to 10000. Default: `batch`, or 1 in an
+    /// unordered partition
     per_partition: Option<i64>,
     /// Lease duration in seconds. Default: the queue's `leaseTime`
     lease_seconds: Option<i64>,

@@ -35,13 +35,14 @@ const MESSAGE_BYTES: usize = 330;
 /// It is a header because released brokers warn about an unknown parameter.
 static UNORDERED: HeaderName = HeaderName::from_static("x-queen-unordered");
 static SPARE_LEASES: HeaderName = HeaderName::from_static("queen-spare-leases");
+static CHECK_GROUP: HeaderName = HeaderName::from_static("queen-check-group");
 static ACK_MAY_WAIT: HeaderName = HeaderName::from_static("queen-ack-may-wait");
 
 const LONG_POLL: LongPoll =
     LongPoll { empty: |query| Ok(ended(query)), extra_wait: Duration::ZERO };
 
 parameters!(DeliveryParameters {
-    "perPartition": i64 = "Maximum number of messages of each partition, 1 to 10000. Default: `batch`",
+    "perPartition": i64 = "Maximum number of messages of each partition, 1 to 10000. Default: `batch`, or 1 for a lease in an unordered partition",
     "commitOnDelivery": bool = "Complete messages on delivery, so that no ack is needed",
     "autoAck": bool = "Older name of `commitOnDelivery`",
     "subscriptionMode": String = "Start position for a new group: `new` or `latest`, `all` or `earliest`",
@@ -77,6 +78,7 @@ routes! {
 /// - A pop that starts a group on messages which another group has completed gets a
 ///   [warning](workers.md#a-misspelt-group). With `declaredGroupsOnly`, a pop creates no group.
 /// - The header `x-queen-consumer` names the consumer, which operators then see among the workers, and as the holder of the lease.
+/// - With the header `Queen-Check-Group: true`, a pop does not create a group that looks like [a misspelling](workers.md#a-misspelt-group).
 /// - With the header `x-queen-unordered: true`, any request that pops can take
 ///   [unordered jobs](unordered.md) of a partition in which others are leased.
 /// - The header `Queen-Poll-Id` lets another request [end the poll](worker-reference.md#ending-a-long-poll).
@@ -101,7 +103,7 @@ routes! {
     responses(
         (status = 200, content((Popped = "application/json"), ("application/x-queen-pop")), description = "The messages, all under one lease. The list can be empty if the group has a filter, or if the response reports its conflation policy"),
         (status = 204, description = "No messages are available"),
-        (status = 400, body = ErrorResponse, description = "Invalid parameter, or `group_not_declared`. With `where`: `bad_where`, `where_mismatch`, `queue_not_found` or `too_many_readers`"),
+        (status = 400, body = ErrorResponse, description = "Invalid parameter, `group_not_declared` or `group_misspelt`. With `where`: `bad_where`, `where_mismatch`, `queue_not_found` or `too_many_readers`"),
         (status = 409, body = ErrorResponse, description = "`pop_outcome_unknown`: the `Queen-Pop-Key` may have a lease. Release it, and pop with a new key"),
     ),
 )]
@@ -144,11 +146,13 @@ pub(super) fn per_partition(query: &Query<'_>) -> Result<Option<u32>, ApiError> 
 }
 
 /// What the headers of a pop say about its worker.
+#[expect(clippy::struct_excessive_bools, reason = "each is a header")]
 pub(super) struct Abilities {
     /// It can run several leases of one unordered partition.
     shares_partitions: bool,
     takes_spares: bool,
     may_wait: bool,
+    checks_group: bool,
 }
 
 pub(super) fn abilities<A>(call: &Call<'_, A>) -> Result<Abilities, ApiError> {
@@ -161,6 +165,7 @@ pub(super) fn abilities<A>(call: &Call<'_, A>) -> Result<Abilities, ApiError> {
         shares_partitions: is_set(&UNORDERED)?,
         takes_spares: is_set(&SPARE_LEASES)?,
         may_wait: is_set(&ACK_MAY_WAIT)?,
+        checks_group: is_set(&CHECK_GROUP)?,
     })
 }
 
@@ -194,7 +199,8 @@ pub(super) async fn deliver<A: Api>(
     let waiting = (request.wait && !queue.is_empty()).then(|| queues.waits(call.tenant, &queue));
     request.is_default_start = request.subscribe == Subscribe::New && !names_start(&call.query);
     (request.follows_write, request.lease) = (follows_write, lease);
-    let Abilities { shares_partitions, takes_spares, may_wait } = abilities(call)?;
+    let Abilities { shares_partitions, takes_spares, may_wait, checks_group } = abilities(call)?;
+    request.checks_group = checks_group;
     let allows_spares = takes_spares.then(Arc::<AtomicBool>::default);
     (request.shares_partitions, request.may_wait) = (shares_partitions, may_wait && follows_write);
     request.allows_spares.clone_from(&allows_spares);

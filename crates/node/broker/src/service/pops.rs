@@ -90,6 +90,12 @@ impl Broker {
         if is_new { Err(refusal) } else { Ok(()) }
     }
 
+    async fn check_spelling(&self, pop: PopRequest) -> Result<(), CallError> {
+        let check =
+            move |data: &queen_service::Data| Ok(queen_views::check_spelling(&data.views, &pop)?);
+        self.shared.service.read(check).await
+    }
+
     /// The result is only a warning, so a failed read does not fail the pop.
     async fn second_runs(&self, new: Vec<NewGroup>, group: String) -> Vec<SecondRun> {
         let read = self.shared.service.read(move |data| {
@@ -108,6 +114,9 @@ impl Broker {
             new = queen_views::new_groups(&self.shared.data.views, &request);
         }
         if !new.is_empty() {
+            if request.checks_group {
+                Box::pin(self.check_spelling(request.clone())).await?;
+            }
             second_runs = Box::pin(self.second_runs(new.clone(), request.group.clone())).await;
         }
         let (tenant, names_lease) = (request.tenant, request.lease.is_some());

@@ -211,7 +211,7 @@ impl Pops {
         let sizes = self.sizes(cx, state, group, &mut pop);
         let is_framed = pop.request.frames;
         let (per_partition, shares_partitions) = (pop.per_partition, pop.request.shares_partitions);
-        let pinned_start = pop.pinned_start();
+        let (pinned_start, per_unordered) = (pop.pinned_start(), pop.per_unordered);
         self.pending.insert(token, pop);
         let partitions_max = sizes.partitions as usize;
         let room = ClaimRoom::new(cx.budgets.pop, appended.len().min(partitions_max));
@@ -230,7 +230,8 @@ impl Pops {
                 pinned_start,
                 conflates: sizes.conflates,
             };
-            let asked = asked.sharing_partitions(shares_partitions);
+            let asked =
+                asked.sharing_partitions(shares_partitions).with_unordered_max(per_unordered);
             let (key, what) = ((next.partition, group), (next.first(), next.count()));
             let Some(claim) = cx.engine.claim_appended(state, &cx.overlay, key, what, asked) else {
                 seen += 1;

@@ -204,6 +204,7 @@ impl Pops {
             let found = match &request.target {
                 PopTarget::Queue(_) | PopTarget::Labels { .. } => {
                     let asked = asked.sharing_partitions(pop.request.shares_partitions);
+                    let asked = asked.with_unordered_max(pop.per_unordered);
                     cx.engine.claim_any(state, &cx.overlay, group, asked, pop.per_partition)
                 }
                 PopTarget::Partition { queue, partition } => {
@@ -212,6 +213,7 @@ impl Pops {
                     let messages_max = asked.messages_max.min(pop.per_partition);
                     let asked = ClaimRequest { messages_max, ..asked };
                     let asked = asked.sharing_partitions(pop.request.shares_partitions);
+                    let asked = asked.with_unordered_max(pop.per_unordered);
                     let claim = id.and_then(|id| {
                         cx.engine.claim_pinned(state, &cx.overlay, group, id, asked)
                     });

@@ -33,7 +33,10 @@ impl Pops {
         let stored = filter_of(cx, state, request);
         let stored = stored.filter(|stored| Some(stored.created()) == *filtered_since);
         if let Some(stored) = &stored
-            && request.group_filter.as_ref().is_none_or(|wanted| wanted.filter == *stored.current())
+            && request
+                .group_filter
+                .as_ref()
+                .is_none_or(|wanted| stored.current().stands_for(&wanted.filter))
         {
             return false;
         }

@@ -2,17 +2,17 @@
 
 use std::ops::Bound;
 
-use queen_api::{Expiry, KvAction, KvOp, KvOutcome, LimitScope, PauseChange, TimerAction, TimerOp};
+use queen_api::{Expiry, KvAction, KvOp, KvOutcome, LimitScope, PauseChange};
 use queen_cycle::{
-    CANCELLED_TIMERS_NAMESPACE, Command, DeleteLettersCommand, KvCommand, Reply, TimerChanges,
-    is_erased_timer,
+    CANCELLED_TIMERS_NAMESPACE, Command, DeleteLettersCommand, KvCommand, Reply, is_erased_timer,
 };
 use queen_model::{DeliveryLimits, Erasure, INTERNAL_TENANT, LimitsPatch, Partitions};
 use queen_record::ids::{PartitionId, Tenant};
-use queen_state::{ERASURES_NAMESPACE, State};
+use queen_state::ERASURES_NAMESPACE;
 use tokio::task::yield_now;
 
 use super::traces;
+use crate::timers::TimerWalk;
 use crate::{Node, Service};
 
 /// The rows that one command changes, and that are looked at under one hold of the state's lock.
@@ -44,21 +44,6 @@ pub(crate) fn command(ops: Vec<KvOp>, reply: Reply<KvOutcome>) -> Command {
     Command::Kv(KvCommand { tenant: INTERNAL_TENANT, ops, request: None, reply })
 }
 
-/// The keys of the next timers in a scope, and where to continue.
-pub(crate) fn timers(
-    state: &State,
-    (tenant, queue, partitions): Scope<'_>,
-    from: &Bound<String>,
-) -> (Vec<String>, Option<Bound<String>>) {
-    let mut all = state.timers_from(tenant, queue, from.as_ref().map(String::as_str));
-    let covered =
-        all.by_ref().take(ROWS_PER_STEP).filter(|timer| partitions.covers(timer.partition));
-    (
-        covered.map(|timer| timer.key.to_owned()).collect(),
-        all.next().map(|timer| Bound::Included(timer.key.to_owned())),
-    )
-}
-
 /// Returns `None` if it has to be called again. It yields between steps, so that a node can stop.
 pub(super) async fn remove(
     service: &Service<impl Node>,
@@ -68,14 +53,9 @@ pub(super) async fn remove(
     let partitions = erasure.partitions.take()?;
     let scope = (erasure.tenant, erasure.queue.as_str(), &partitions);
     // Timers go first, because one that fires would create its partition again.
-    let mut from = Some(Bound::Unbounded);
-    while let Some(first) = from {
-        let keys;
-        (keys, from) = timers(&service.data.state.read(), scope, &first);
-        let cancel =
-            |key| TimerOp { queue: scope.1.to_owned(), key, action: TimerAction::Cancel }.into();
-        if !keys.is_empty() {
-            let changes = TimerChanges::new(scope.0, keys.into_iter().map(cancel).collect(), None);
+    let mut timers = TimerWalk::new(scope);
+    while let Some(keys) = timers.next(&service.data, |_| true) {
+        if let Some(changes) = timers.cancellations(keys) {
             service.ask(|reply| Command::Timers(changes, reply)).await?;
         }
         yield_now().await;

@@ -8,8 +8,8 @@ use queen_model::{DeliveryLimits, INTERNAL_TENANT, KeyLimits, Refusal};
 use queen_record::hash::tx_hash;
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant, TxHash, Uuid};
 use queen_state::{
-    Group, LIMIT_CHUNKS_NAMESPACE, LIMITS_NAMESPACE, Partition, QUEUE_MODE, Queue, QueueNumber,
-    State, decode_limit_chunk, limit_chunk_in, limit_chunk_of, limits_row,
+    Group, LIMIT_CHUNKS_NAMESPACE, LIMITS_NAMESPACE, Partition, Queue, QueueNumber, State,
+    decode_limit_chunk, limit_chunk_in, limit_chunk_of, limits_row,
 };
 use smallvec::SmallVec;
 
@@ -171,11 +171,7 @@ impl Capped {
             }
         }
         let done_by = |group: &Group| done_by((state, queue), group, partition, &starts);
-        let of_depth = state.counts_with(queue, partition, Micros(0), done_by).0.pending;
-        // `depth` leaves out the consumers without a group if there is a named one.
-        let unnamed = queue.group(QUEUE_MODE).and_then(done_by);
-        let unnamed = unnamed.map(|done| state.group_backlog(QUEUE_MODE, partition, done, None));
-        let pending = unnamed.map_or(of_depth, |it| it.pending.max(of_depth));
+        let pending = state.counts_with(queue, partition, Micros(0), done_by).0.pending;
         if !starts.is_empty() {
             self.starts.insert(id, starts);
         }

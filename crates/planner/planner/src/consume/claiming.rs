@@ -14,7 +14,7 @@ use queen_record::ids::{Micros, Offset};
 use queen_state::{Intake, NO_END, Next, QUEUE_MODE, State, Stop, Terms, Verdict};
 
 use super::readiness::Finding;
-use super::{CursorParts, Ends, GroupName, Part, Reservation, View};
+use super::{CursorParts, Ends, GroupName, Isolation, Part, Reservation, View};
 pub use grants::{Delivered, Grant, LeaseTerms, Taken};
 pub(super) use grants::{Read, Reading, quiet_start, start_probe};
 
@@ -42,12 +42,15 @@ pub struct ClaimRequest {
 pub struct Claimant<'r> {
     request: &'r ClaimRequest,
     shares_partitions: bool,
+    /// The most jobs that it takes from an unordered partition.
+    unordered_max: u32,
 }
 
 impl ClaimRequest {
     /// Says whether the pop may take an unordered partition that other leases hold.
     pub fn sharing_partitions(&self, shares: bool) -> Claimant<'_> {
-        Claimant { request: self, shares_partitions: shares && !self.conflates }
+        let shares_partitions = shares && !self.conflates;
+        Claimant { request: self, shares_partitions, unordered_max: u32::MAX }
     }
 }
 
@@ -66,6 +69,12 @@ impl std::ops::Deref for Claimant<'_> {
 }
 
 impl Claimant<'_> {
+    /// Limits the jobs that the pop takes from each unordered partition.
+    #[must_use]
+    pub fn with_unordered_max(self, unordered_max: u32) -> Self {
+        Self { unordered_max, ..self }
+    }
+
     pub(super) fn shares_partitions(&self) -> bool {
         self.shares_partitions
     }
@@ -197,6 +206,11 @@ impl Pop<'_> {
         (verdict, readable)
     }
 
+    /// The most jobs that it takes from an unordered partition. While they fail, that is one.
+    pub(super) fn jobs_max(&self, intake: &Intake) -> u32 {
+        if intake.is_probing() { 1 } else { self.messages_max.min(self.request.unordered_max) }
+    }
+
     /// Whether a part must be written even without a delivery, so that its group starts no later.
     pub(super) fn fixes_start(&self, part: &Part) -> bool {
         self.start.is_unregistered
@@ -210,7 +224,7 @@ impl Pop<'_> {
         let (request, first, log) = (&self.request, part.wanted(), view.log(part));
         let (messages, offsets) = if readable.probe_us.is_some() || request.conflates {
             (1, None)
-        } else if part.is_isolated(view.state, view.key.0) {
+        } else if part.isolation(view.state, view.key.0) != Isolation::None {
             (1, log.selection().map(|_| vec![first]))
         } else {
             let end = part.before_exhausted(view, &request.queue, readable.end);
@@ -268,7 +282,7 @@ impl Pop<'_> {
             if !self.request.may_take(parts) || intake.stop(view.is_unordered()).is_some() {
                 return None;
             }
-            wanted = messages_max(&intake, wanted);
+            wanted = self.jobs_max(&intake).min(wanted);
         }
         // No message of this plan is older than the plan.
         let has_started = match self.start.at {
@@ -325,9 +339,4 @@ impl FreeSpans {
         let others = self.others.iter().filter(move |_| stop != Some(Stop::Failing));
         others.copied().chain(stop.is_none().then_some(NO_END))
     }
-}
-
-/// While its jobs fail, a partition gives one to each claim.
-pub(super) fn messages_max(intake: &Intake, wanted: u32) -> u32 {
-    if intake.is_probing() { 1 } else { wanted }
 }

@@ -28,7 +28,7 @@ pub use leases::LeaseSet;
 use leases::Leases;
 pub use moves::Place;
 pub use part::add_passed;
-pub(super) use part::{Part, Reservation, may_have_messages};
+pub(super) use part::{Isolation, Part, Reservation, may_have_messages};
 pub(super) use spans::{CursorParts, Ends};
 
 struct Slot {

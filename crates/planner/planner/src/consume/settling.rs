@@ -54,6 +54,8 @@ pub struct MessageAck {
     pub delays_key: bool,
     /// Whether that delay is for room under a cap or quota.
     pub waits_for_room: bool,
+    /// Whether that delay is a minimum beside the queue's backoff.
+    pub backs_off: bool,
     /// The part of its lease in which the job did not run.
     pub waited_us: u32,
 }
@@ -68,6 +70,7 @@ impl MessageAck {
             delay_ms: None,
             delays_key: false,
             waits_for_room: false,
+            backs_off: false,
             waited_us: 0,
         }
     }

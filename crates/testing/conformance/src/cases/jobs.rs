@@ -11,6 +11,7 @@ use crate::relay::{Action, EVERY, Gate};
 
 pub(super) const CASES: &[(&str, Check)] = &[
     ("cancelled job", cancelled_job),
+    ("cancelled before a renewal", cancelled_before_a_renewal),
     ("cancelled batch", cancelled_batch),
     ("time limit", time_limit),
     ("full commit", full_commit),
@@ -53,6 +54,20 @@ fn cancelled_job(case: &mut Case<'_>) -> Result<()> {
     has(&driver.event("end", 1)?, &json!({"cancelled": true}))?;
     case.drained()?;
     same(starts(&mut driver)?, [[1, 1], [3, 1]])?;
+    same(case.value("k")?, 1)
+}
+
+fn cancelled_before_a_renewal(case: &mut Case<'_>) -> Result<()> {
+    let writes = [case.increment("k")];
+    case.store("p", 1, json!({"waitFor": case.file(), "writes": writes}))?;
+    (2..=3).try_for_each(|n| case.store("p", n, json!({"writes": writes})))?;
+    let mut driver = case.worker(json!({"prefetch": 3, "leaseSeconds": 600}))?;
+    driver.event("start", 1)?;
+    case.cancel("p", "m1")?;
+    case.cancel("p", "m2")?;
+    case.create_file()?;
+    case.drained()?;
+    same(case.letters()?.len(), 0)?;
     same(case.value("k")?, 1)
 }
 

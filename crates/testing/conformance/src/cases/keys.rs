@@ -72,7 +72,11 @@ fn key_calls(case: &mut Case<'_>) -> Result<()> {
     for op in ["pauseKey", "resumeKey", "purgeKey", "unlimitKey", "keyBacklog"] {
         has(&driver.call(json!({"op": op, "key": ""}))?, &json!({"type": "invalid"}))?;
     }
-    has(&call(driver, json!({"op": "purgeKey"}))?, &json!({"messages": 3}))?;
+    call(driver, json!({"op": "later", "data": 1, "spread": true}))?;
+    let kept = json!({"messages": 3, "timers": 0, "timersLeft": 1});
+    has(&call(driver, json!({"op": "purgeKey"}))?, &kept)?;
+    let cancelled = json!({"messages": 0, "timers": 1, "timersLeft": 0});
+    has(&call(driver, json!({"op": "purgeKey", "timers": true}))?, &cancelled)?;
     has(&backlog(driver, "other")?, &json!({"backlog": 1, "paused": false}))?;
     call(driver, json!({"op": "resumeKey"}))?;
     call(driver, json!({"op": "unlimitKey"}))?;

@@ -16,6 +16,7 @@ pub(super) const CASES: &[(&str, Check)] = &[
     ("dead letters of a key", dead_letters_of_a_key),
     ("worker warnings", worker_warnings),
     ("undeclared group", undeclared_group),
+    ("misspelt group", misspelt_group),
 ];
 
 /// More than the default page of a listing.
@@ -176,7 +177,7 @@ fn dead_letters_of_a_key(case: &mut Case<'_>) -> Result<()> {
 
 fn worker_warnings(case: &mut Case<'_>) -> Result<()> {
     // A queue whose delay was set to 0 on purpose gets no warning.
-    case.configure(&json!({"retryDelay": null}))?;
+    case.configure(&json!({"preset": "none", "retryDelay": null}))?;
     case.store("p", 1, json!({"do": "fail"}))?;
     let messages = pop_next(case, "billing")?;
     ack(case, "billing", &messages, "completed")?;
@@ -196,4 +197,19 @@ fn undeclared_group(case: &mut Case<'_>) -> Result<()> {
         driver.find("the refusal", |it| it["event"] == "workerError" || it["event"] == "start")?;
     has(&ended, &json!({"type": "invalid", "code": "group_not_declared"}))?;
     mentions(&ended["message"], "biling")
+}
+
+fn misspelt_group(case: &mut Case<'_>) -> Result<()> {
+    case.store("p", 1, json!({}))?;
+    let messages = pop_next(case, "billing")?;
+    ack(case, "billing", &messages, "completed")?;
+    let mut driver = case.worker(json!({"group": "biling"}))?;
+    let ended =
+        driver.find("the refusal", |it| it["event"] == "workerError" || it["event"] == "start")?;
+    has(&ended, &json!({"type": "invalid", "code": "group_misspelt"}))?;
+    mentions(&ended["message"], "\"billing\"")?;
+    for options in [json!({"group": "billing-2"}), json!({"group": "biling", "namesStart": true})] {
+        case.worker(options)?.event("start", 1)?;
+    }
+    Ok(())
 }

@@ -122,6 +122,21 @@ fn retry_after_delays_only_its_partition() {
 }
 
 #[test]
+fn a_short_retry_after_does_not_shorten_the_backoff() {
+    let (fresh, secret) = (Fresh::new(&[]), tempfile::NamedTempFile::new().unwrap());
+    std::fs::write(&secret, secrets()).unwrap();
+    let options = serde_json::json!({"retryDelay": 7_200_000, "retryDelayMax": 7_200_000});
+    fresh.node.post("/api/v1/configure", &serde_json::json!({"queue": "q", "options": options}));
+    fresh.push("q", "p", &["1"]);
+    let (url, _received) = endpoint(&["429 X\r\nRetry-After: 1"]);
+    let flags = ["--post", &url, "--secret-file", secret.path().to_str().unwrap()];
+    remark_with(&Running::start(&fresh.url(), &[&WORK[..], &flags].concat()), "postponed for");
+    let lag = fresh.node.get("/api/v1/resources/partition-lag?queue=q")["partitions"][0].take();
+    let time = |text: &serde_json::Value| queen_time::parse(text.as_str().unwrap()).unwrap().0;
+    assert!(time(&lag["until"]) - time(&lag["lastError"]["at"]) > 3_600_000_000, "{lag}");
+}
+
+#[test]
 fn a_silent_or_unreachable_endpoint_follows_the_retry_policy() {
     let (fresh, silent) = (Fresh::new(&[]), TcpListener::bind("127.0.0.1:0").unwrap());
     fresh.cli("queue create q --retry-limit 0").printed();

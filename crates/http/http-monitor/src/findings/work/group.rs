@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use queen_api::{GroupResults, GroupWork, QueueWork, TroubledKey};
+use queen_api::{GroupResults, GroupWork, PostponedJob, QueueWork, TroubledKey};
 use queen_http_core::warning::quoted;
 use queen_time::span;
 
@@ -21,6 +21,8 @@ const LONG_FACTOR: u64 = 3;
 const FAILURES_MIN: u64 = 10;
 /// Fewer failing keys than this are the cause themselves.
 const KEYS_MIN: usize = 5;
+/// A job is named once its handler has asked for waits for so long.
+const POSTPONED_S: u64 = 3600;
 
 fn error_of(key: &TroubledKey) -> Option<&str> {
     key.failure.as_ref().map(|it| &*it.error).or(key.letter_error.as_deref())
@@ -54,6 +56,7 @@ impl<'a> Judge<'a> {
             found.extend(self.too_few_workers().filter(|_| takes_most != Some(true)));
             found.extend(self.lagging().filter(|_| found.is_empty()));
         }
+        found.extend(self.postponed_job());
         found.extend(self.of_keys(&delayed, Self::delayed_key));
         for finding in &mut found {
             finding.consumer_group = Some(self.name().to_owned());
@@ -176,6 +179,24 @@ impl<'a> Judge<'a> {
         let effect = format!("Its jobs wait for another {}.", span(seconds + 1));
         let effect = effect + &last_error(key.failure.as_ref());
         Finding::new("key_delayed", Info, [&cause, &effect, "The delay ends by itself."])
+    }
+
+    fn postponed_job(self) -> Option<Finding> {
+        let PostponedJob { partition, offset, since } = self.group.postponed.as_ref()?;
+        let seconds =
+            Some(seconds_between(*since, self.evidence.now)).filter(|it| *it >= POSTPONED_S)?;
+        let cause = format!(
+            "The job at offset {offset} in partition {} of {} has been postponed for {}.",
+            quoted(partition),
+            self.subject(),
+            span(seconds)
+        );
+        let effect = "Its handler has asked for each wait, without an error. After a day, such waits count towards maxDeliveries.";
+        let next =
+            "Check what the job waits for. If a service is down, attach its error to the retry.";
+        let finding = Finding::new("postponed_job", Info, [&cause, effect, next]);
+        let finding = finding.with_command(self.command("lag", Some(("partition", partition))));
+        Some(at(self.queue, partition, Finding { size: seconds, ..finding }))
     }
 
     fn failing_group(self, keys: &[&TroubledKey]) -> Option<Finding> {

@@ -99,6 +99,16 @@ fn a_wait_fires_only_after_15_minutes() {
 }
 
 #[test]
+fn a_job_is_named_after_an_hour_of_requested_waits() {
+    for (seconds, expected) in [(3599, ""), (3600, "postponed_job Info")] {
+        let since = NOW.plus_seconds(-seconds);
+        let job = queen_api::PostponedJob { partition: "acme/1".into(), offset: Offset(7), since };
+        let group = GroupWork { postponed: Some(job), ..seen(backlog(0), 1) };
+        assert_eq!(judged(&queue(group), &known()), expected);
+    }
+}
+
+#[test]
 fn no_worker_is_missing_where_none_is_expected() {
     let unread = WholeQueue { pending: 1, unread_seconds: Some(5000), ..WholeQueue::default() };
     let unread = QueueWork { whole: Some(unread), ..QueueWork::default() };

@@ -261,6 +261,7 @@ struct Operation<'a> {
     delay: Option<ack::Delay>,
     delays_key: Option<bool>,
     waits_for_room: Option<bool>,
+    backs_off: Option<bool>,
     waited_us: Option<u32>,
     items: Option<Leading<Item<'a>>>,
     from: Option<Box<Object<LinkSource<'a>>>>,
@@ -299,6 +300,7 @@ impl<'de> Fields<'de> for Operation<'de> {
             "delayMs" => self.delay = map.next_value()?,
             "delayKey" => self.delays_key = map.next_value()?,
             "waitingForRoom" => self.waits_for_room = map.next_value()?,
+            "withBackoff" => self.backs_off = map.next_value()?,
             "waitedMicros" => self.waited_us = map.next_value()?,
             "items" => self.items = map.next_value()?,
             "from" if !self.has_kind || self.kind == Kind::Link => self.from = map.next_value()?,
@@ -379,6 +381,7 @@ impl Operation<'_> {
             delay: self.delay,
             delays_key: self.delays_key,
             waits_for_room: self.waits_for_room,
+            backs_off: self.backs_off,
             waited_us: self.waited_us,
         };
         item.check_delay()?;

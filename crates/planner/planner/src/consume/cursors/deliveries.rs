@@ -193,8 +193,12 @@ fn advance(view: &View<'_>, part: &mut Part, settlement: &Settlement) -> Advance
         if raises_attempt && first <= high {
             part.count_delay(view, (first, conflated));
         }
-    } else {
-        part.note_incomplete_batch();
+    } else if part.note_incomplete_batch()
+        && part.attempt_offset.is_none()
+        && view.max_deliveries().is_some()
+    {
+        // The message at fault has been given up, so the rest stays one batch (D1).
+        (part.attempt_offset, part.attempts) = (Some(part.wanted()), 1);
     }
     if decision.settled {
         let low = match &part.keys {

@@ -18,6 +18,17 @@ use super::cursor::{Cursor, Pass};
 use crate::ack::{Reason, Step};
 use crate::consume::{View, queue_of};
 
+/// The first delivery at which a rejected batch is split, whatever the limits are.
+const SPLIT_ATTEMPT: u32 = 5;
+
+/// Where a message must be the only one of its delivery.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Isolation {
+    None,
+    InPartition,
+    InPop,
+}
+
 /// A claim that is being read.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Reservation {
@@ -159,10 +170,23 @@ impl Part {
         self.lease.is_some() || self.reserved.is_some()
     }
 
-    /// Whether its next delivery is of one message, alone in its pop (D1).
-    pub(crate) fn is_isolated(&self, state: &State, id: PartitionId) -> bool {
-        self.retry.redeliver_until.is_some()
-            && queue_of(state, id).is_some_and(|queue| queue.options.max_deliveries > 0)
+    /// How much its next delivery may have (D1).
+    pub(crate) fn isolation(&self, state: &State, id: PartitionId) -> Isolation {
+        let queue = self.retry.redeliver_until.and_then(|_| queue_of(state, id));
+        let Some(options) = queue.map(|it| &it.options).filter(|it| it.max_deliveries > 0) else {
+            return Isolation::None;
+        };
+        let attempt = self.attempts.saturating_add(1);
+        let failures = self.failure_counts().of(self.wanted());
+        // Once a split has begun, the rest of its batch follows in the same way.
+        let follows_split = self.attempt_offset != Some(self.wanted());
+        if follows_split || self.retry.expired_leases > 0 || attempt >= options.max_deliveries {
+            Isolation::InPop
+        } else if attempt >= SPLIT_ATTEMPT || i64::from(failures) >= options.retry_limit.into() {
+            Isolation::InPartition
+        } else {
+            Isolation::None
+        }
     }
 
     /// The lease, unless it is over.
@@ -301,7 +325,7 @@ impl Part {
         if conflated && max.is_none() { self.wanted() } else { first }
     }
 
-    /// A key delay or a wait for room has ended the delivery that starts with `first`.
+    /// A key delay or a wait that does not count has ended the delivery that starts with `first`.
     pub(super) fn count_delay(&mut self, view: &View<'_>, delivery: (Offset, bool)) {
         let at = self.counted_at(delivery, view.max_deliveries());
         (self.retry.delays, self.retry.delayed) = (self.retry.delays_of(at).saturating_add(1), at);

@@ -128,6 +128,13 @@ impl CursorParts {
         self.at(offset).wanted() <= offset
     }
 
+    /// Whether an offset is after the oldest open job of the spans, and before the frontier.
+    pub(crate) fn is_among_open_jobs(&self, view: &View<'_>, offset: Offset) -> bool {
+        let is_open_before =
+            |span: &Part| view.log(span).first(span.wanted()) < offset.min(span.end);
+        offset < self.head.wanted() && self.spans().any(is_open_before)
+    }
+
     fn index_of(&self, end: Offset) -> Option<usize> {
         self.open().binary_search_by_key(&end, |span| span.part.end).ok()
     }

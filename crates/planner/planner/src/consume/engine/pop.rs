@@ -8,10 +8,10 @@ use queen_record::ids::{Offset, PartitionId};
 use queen_state::{NO_END, Next, State, Stop};
 
 use super::Engine;
-use crate::consume::claiming::{Circumstances, FreeSpans, GroupStart, Pop, Readable, messages_max};
+use crate::consume::claiming::{Circumstances, FreeSpans, GroupStart, Pop, Readable};
 use crate::consume::readiness::Walk;
 use crate::consume::{
-    Claimant, CursorKey, CursorParts, EngineGroup, Reservation, View, cursor_key, head, queue_of,
+    Claimant, CursorKey, CursorParts, EngineGroup, Isolation, Reservation, View, cursor_key, head,
 };
 
 /// Partitions without a deliverable message that one claim visits.
@@ -62,7 +62,7 @@ impl Engine {
                 }
                 continue;
             };
-            // 4. A message that may have kept a batch from completing is alone in its pop (D1).
+            // 4. A message that may crash its worker, or be given up, is alone in its pop (D1).
             let is_isolated = self.is_claim_isolated(state, key, request.token);
             if is_isolated && !claims.is_empty() {
                 self.limiter(state).put_back(key);
@@ -165,9 +165,8 @@ impl Engine {
         key: (PartitionId, EngineGroup),
         token: u64,
     ) -> bool {
-        let part = || self.cursors.of(key)?.reserved_by(token);
-        queue_of(state, key.0).is_some_and(|queue| queue.options.max_deliveries > 0)
-            && part().is_some_and(|part| part.is_isolated(state, key.0))
+        let part = self.cursors.of(key).and_then(|parts| parts.reserved_by(token));
+        part.is_some_and(|part| part.isolation(state, key.0) == Isolation::InPop)
     }
 
     /// Brings a group's ready list up to date. Filling it from the state may take several plans.
@@ -241,7 +240,7 @@ impl Engine {
                 self.readiness.wait_for_trials(key, now);
             }
         }
-        let retry = Pop { messages_max: messages_max(&intake, pop.messages_max), ..*pop };
+        let retry = Pop { messages_max: pop.jobs_max(&intake), ..*pop };
         let start = Pop { is_trial, ..retry };
         let fresh = free.fresh(stop.filter(|_| !is_trial)).map(|end| (end, &start));
         for (end, pop) in free.retries(&parked).map(|end| (end, &retry)).chain(fresh) {

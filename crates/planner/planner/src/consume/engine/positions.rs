@@ -17,6 +17,7 @@ impl Engine {
     /// Moves a group's cursor and ends its lease. The messages that it passes count as skipped.
     ///
     /// The partition may be created by this plan. A place below the oldest message is that message.
+    /// A seek past an open unordered job goes forward, so the later jobs that have ended stay so.
     pub fn seek_cursor(
         &mut self,
         state: &State,
@@ -24,7 +25,12 @@ impl Engine {
         route: QueueId,
         place: Place,
     ) {
-        self.put_cursor(state, key, route, place, None, Reason::Seek);
+        let first = place.offset_in(state.partition(key.0));
+        let found = self.view(state, head(key)).zip(self.load_cursor(state, key, Start::All));
+        match found.filter(|(view, parts)| parts.is_among_open_jobs(view, first)) {
+            Some((view, _)) => self.skip_spans(&view, first),
+            None => self.put_cursor(state, key, route, place, None, Reason::Seek),
+        }
     }
 
     /// Like [`Engine::seek_cursor`], for a consumer's commit. That completes the messages since its

@@ -86,6 +86,19 @@ impl Engine {
         self.readiness.unshare(key);
     }
 
+    /// Passes the jobs of the spans below `first`, and lets all others start anew.
+    pub(super) fn skip_spans(&mut self, view: &View<'_>, first: Offset) {
+        let key = cursor_key(view.key);
+        for span in self.cursors.keys_of(key).filter(|key| key.2 != NO_END) {
+            let next = self.cursors.get(span).map_or(first, |part| first.max(part.wanted()));
+            self.cursors.move_to(span, next, Reason::Seek);
+            self.cursors.close_if_settled(view, span);
+            self.span_changed(span);
+        }
+        self.cursors.reset_breaker(key);
+        self.offer_rest(view.state, view.key);
+    }
+
     /// A part has lost its first job, for which it may have waited.
     fn span_changed(&mut self, key: PartKey) {
         self.readiness.end_wait(key);

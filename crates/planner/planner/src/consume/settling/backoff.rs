@@ -29,6 +29,8 @@ impl Backoff<'_> {
             (None, Some(failures)) => self.policy_delay_us(draft, failures),
             (None, None) => 0,
         };
+        let backoff_us = settlement.backoff.map_or(0, |retry| self.policy_delay_us(draft, retry));
+        let delay_us = delay_us.max(backoff_us);
         let without_room = settlement.failures.filter(|_| settlement.waits_for_disk);
         let delay_us = delay_us.max(without_room.map_or(0, retry_delay_min_us));
         (delay_us > 0).then(|| Micros(draft.now().0.saturating_add(delay_us)))

@@ -7,11 +7,11 @@ use queen_planner_ingest::limits::shorten;
 use queen_record::ids::Offset;
 use smallvec::SmallVec;
 
-use super::decision::{Acks, Undecided};
+use super::decision::{Acks, Piece, Undecided};
 use super::order::no_room_for_spans;
 use super::places::Places;
 use super::settlement::ERROR_BYTES_MAX;
-use super::{AckContext, MessageAck, PartitionAcks};
+use super::{AckContext, ItemResult, MessageAck, PartitionAcks};
 use crate::ack::{Place, Verdict};
 use crate::consume::outcomes::Rejections;
 use crate::consume::{CursorParts, Ends, Part};
@@ -46,12 +46,16 @@ impl Acks {
         let Some(part) = jobs.first().map(|(offset, _)| parts.at(*offset)) else { return Ok(()) };
         let mut cuts = cuts(cx, part, jobs);
         if !cuts.is_empty() {
-            let room = parts.intake(cx.view, cx.now).room().saturating_sub(self.cuts.len());
+            let intake = parts.intake(cx.view, cx.now);
+            let room = intake.room().saturating_sub(self.cuts.len());
             if cuts.len() > room && part.lease.is_none() {
                 return Err(Undecided::Refused(no_room_for_spans()));
             }
-            // The rest of the batch is retried in order.
-            cuts.truncate(room);
+            // The rest of the batch is retried in order, so a completed job must not be part of it.
+            let completed = jobs.iter().rfind(|(_, at)| is_completed(cx, *at));
+            let needed = completed.map_or(0, |(job, _)| cuts.partition_point(|cut| cut <= job));
+            let reserve = intake.room_for_completions().saturating_sub(self.cuts.len());
+            cuts.truncate(room.max(needed.min(reserve)));
         }
         let (mut rest, earlier) = (Cow::Borrowed(part), self.pieces.len());
         for cut in &cuts {
@@ -91,8 +95,21 @@ impl Acks {
         let items = jobs.iter().map(|(_, at)| *at);
         let own = items.clone().ne(0..cx.call.items.len()).then(|| call_of(cx.call, jobs));
         let places: Places = jobs.iter().map(|(offset, _)| Place::InRange(*offset)).collect();
-        self.add_piece(cx, piece, own, &places, items, is_cut)
+        let earlier = self.pieces.len();
+        self.add_piece(cx, piece, own, &places, items, is_cut)?;
+        if let Some(Piece { settlement, .. }) = self.pieces.get(earlier) {
+            // Without room for its own piece, a job behind a rejected one runs again.
+            let stays = |job: Offset| settlement.decided.leaves(job) && !cx.view.is_cancelled(job);
+            for (_, at) in jobs.iter().filter(|(job, at)| is_completed(cx, *at) && stays(*job)) {
+                self.results.get_mut(*at).into_iter().for_each(|it| *it = ItemResult::Unresolved);
+            }
+        }
+        Ok(())
     }
+}
+
+fn is_completed(cx: &AckContext<'_>, item: usize) -> bool {
+    cx.call.items.get(item).is_some_and(|item| item.verdict == Verdict::Completed)
 }
 
 /// Whether an item only gives its job back.

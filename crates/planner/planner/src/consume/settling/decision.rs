@@ -178,6 +178,7 @@ fn settle(cx: &AckContext<'_>, part: &Part, places: &[Place]) -> Result<Settleme
             .map_err(Undecided::Refused)?;
     }
     let mut settlement = Settlement::new(cx, part, places, decided);
+    settlement.ends_cancelled = ends_cancelled(view, part, places, settlement.next_offset());
     settlement.late = LateCompletions::of(view, part, &sent.items, places);
     if matches!(effective, Cow::Owned(_)) {
         settlement.rejections = Rejections::of(view, &sent.items, places);
@@ -267,6 +268,21 @@ fn as_failures(call: &PartitionAcks) -> PartitionAcks {
         *item = MessageAck::new(item.hash, Verdict::Failed, item.error.take());
     }
     call
+}
+
+/// Whether a call that moves its part to `next` names or completes a leased message that has been
+/// cancelled.
+fn ends_cancelled(view: &View<'_>, part: &Part, places: &[Place], next: Offset) -> bool {
+    let Some(lease) = part.lease else { return false };
+    let was_delivered = |offset: Offset| match &part.offsets {
+        _ if lease.conflated => offset == lease.batch_end,
+        Some(offsets) => offsets.binary_search(&offset).is_ok(),
+        // A new leader does not know whether it had matched the filter. A retry is safe.
+        None => true,
+    };
+    view.cancelled_in(part.wanted()..Offset(lease.batch_end.0 + 1)).any(|offset| {
+        offset < next && was_delivered(offset) || places.contains(&Place::InRange(offset))
+    })
 }
 
 /// Whether the message of a conflated lease was cancelled, and had replaced one that is left.

@@ -1,6 +1,8 @@
 //! Settles a message without an ack: at `maxDeliveries`, or for an operator.
 //!
-//! - D1: the rest of an incomplete batch is redelivered one message at a time, alone in its pop.
+//! - D1: an incomplete batch is redelivered one message at a time after an expired lease, from its
+//!   fifth delivery on, and before the last one that either limit allows. After an expired lease,
+//!   and for the last delivery under `maxDeliveries`, the message is also alone in its pop.
 //! - D2: a message is exhausted when a delivery of it alone, at or above the limit, has ended
 //!   without completing it.
 //! - D3: an exhausted message is not delivered again, unless the disk has no room to give it up.

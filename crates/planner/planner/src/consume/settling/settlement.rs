@@ -17,6 +17,8 @@ pub(super) const ERROR_BYTES_MAX: usize = 1024;
 /// The same while all failures together take more than [`ALL_BYTES_MAX`]: no more than the cursor itself.
 const SHORT_ERROR_BYTES_MAX: usize = 80;
 const ALL_BYTES_MAX: usize = 4 << 20;
+/// How long a job may ask for waits before they count towards `maxDeliveries`.
+const FREE_WAITS_S: i64 = 86_400;
 
 /// How the failures of a partition are recorded.
 #[derive(Clone, Copy, Debug)]
@@ -110,8 +112,10 @@ pub(crate) struct Settlement {
     pub(crate) delay_ms: Option<u32>,
     /// How often the first `failed` message that is delivered again has failed now.
     pub(crate) failures: Option<u32>,
-    /// Set if the call only delays the key or waits for room, so that the delivery does not count
-    /// towards `maxDeliveries`. The value says whether it still raises the attempt.
+    /// The retry whose backoff is the least wait, if the call asks for that beside its delay.
+    pub(crate) backoff: Option<u32>,
+    /// Set if the call only delays the key, waits for room or asks for a wait, so that the delivery
+    /// does not count towards `maxDeliveries`. The value says whether it still raises the attempt.
     pub(crate) deferral: Option<bool>,
     /// Whether the call rejects a message that a purge or retention has removed.
     pub(crate) rejects_removed: bool,
@@ -121,6 +125,8 @@ pub(crate) struct Settlement {
     pub(crate) only_completes: bool,
     /// Whether its job counts as a failed trial, because one error has delayed its whole batch.
     pub(crate) is_parkable: bool,
+    /// Whether the call names or completes a leased message that has been cancelled.
+    pub(crate) ends_cancelled: bool,
     pub(crate) rejections: Rejections,
     pub(crate) late: LateCompletions,
 }
@@ -133,11 +139,13 @@ impl From<Decided> for Settlement {
             last: None,
             delay_ms: None,
             failures: None,
+            backoff: None,
             deferral: None,
             rejects_removed: false,
             waits_for_disk: false,
             only_completes: false,
             is_parkable: false,
+            ends_cancelled: false,
             rejections: Rejections::default(),
             late: LateCompletions::default(),
         }
@@ -179,8 +187,10 @@ impl Settlement {
         let is_deferred = |item: &&MessageAck| {
             (item.delays_key || item.waits_for_room) && item.delay_ms.is_some()
         };
+        let waits_since = waits_since(part, &rejected, now);
         let is_deferral = rejected.values().next().is_some_and(is_deferred)
-            && rejected.values().all(|item| item.verdict == Verdict::Retry);
+            && rejected.values().all(|item| item.verdict == Verdict::Retry)
+            || waits_since.is_some_and(|since| now < since.plus_seconds(FREE_WAITS_S));
         settlement.deferral = is_deferral.then_some(true);
         settlement.rejects_removed = rejected.range(..view.start).next().is_some();
         let Some((&offset, blocker)) = rejected.range(view.start..).next() else {
@@ -200,8 +210,10 @@ impl Settlement {
                 .as_deref()
                 .or_else(|| rejected.values().find_map(|item| item.error.as_deref()));
             let error = shorten(error.unwrap_or_default(), rules.error_bytes_max);
+            let attempt = attempts.max(earlier.saturating_add(1));
+            settlement.backoff = blocker.backs_off.then_some(attempt);
             let mut failure =
-                Failure::new(offset, attempts.max(earlier.saturating_add(1)), now, error.into());
+                Failure::new(offset, attempt, waits_since.unwrap_or(now), error.into());
             failure.is_held =
                 rules.holds() && is_failed && earlier >= part.retry_limit(view, queue)
                     || part.held(view).is_some_and(|held| decided.leaves(held));
@@ -229,4 +241,22 @@ impl Settlement {
             _ => None,
         })
     }
+}
+
+/// Since when the first rejected message has asked for waits, if this call asks for another and
+/// reports no failure.
+fn waits_since(
+    part: &Part,
+    rejected: &BTreeMap<Offset, &MessageAck>,
+    now: Micros,
+) -> Option<Micros> {
+    let (offset, first) = rejected.first_key_value()?;
+    let is_request = |item: &&MessageAck| {
+        item.verdict == Verdict::Retry && item.error.as_deref().is_none_or(str::is_empty)
+    };
+    if first.delay_ms <= Some(0) || first.waits_for_room || !rejected.values().all(is_request) {
+        return None;
+    }
+    let earlier = part.failures.as_ref().and_then(|failures| failures.request());
+    Some(earlier.filter(|it| it.offset == *offset && !it.waits_for_room).map_or(now, |it| it.at))
 }

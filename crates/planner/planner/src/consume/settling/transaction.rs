@@ -86,6 +86,11 @@ impl BundleStep {
         self.acks.pieces.iter().any(|piece| piece.settlement.waits_for_disk)
     }
 
+    /// Whether it ends the delivery of a message that has been cancelled.
+    pub fn ends_cancelled(&self) -> bool {
+        self.acks.pieces.iter().any(|piece| piece.settlement.ends_cancelled)
+    }
+
     /// Whether it moves a cursor beyond an offset.
     pub fn passes(&self, offset: Offset) -> bool {
         self.passed().any(|range| range.contains(&offset))

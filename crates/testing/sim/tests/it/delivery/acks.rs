@@ -22,6 +22,16 @@ type Verdicts = BTreeMap<usize, Item>;
 /// The retry limit of a call for which the disk has no room.
 const WITHOUT_ROOM: u32 = u32::MAX;
 
+/// The verdicts on the parts of a transaction that only a cap or a quota may refuse.
+pub(super) fn verdicts_of(
+    outcome: TransactionOutcome,
+) -> Result<Result<Vec<Vec<PushVerdict>>, Full>, String> {
+    match outcome {
+        TransactionOutcome::Committed { parts, .. } => Ok(Ok(parts)),
+        other => Full::of(&other).map(Err).ok_or_else(|| format!("it ended as {other:?}")),
+    }
+}
+
 impl World {
     pub(super) fn ack(&mut self, key: Key, route: Route, items: &[Item]) -> Result<(), String> {
         let Some(id) = self.usable(key) else { return Ok(()) };
@@ -73,7 +83,7 @@ impl World {
             Ack::new(name, self.id_of(partition), lease.map(|it| it.to_string()), item.status);
         (ack.error, ack.delay_ms, ack.delays_key) =
             (item.has_error().then(|| "boom".into()), item.delay_ms, item.delays_key);
-        ack.waits_for_room = item.waits_for_room;
+        (ack.waits_for_room, ack.backs_off) = (item.waits_for_room, item.backs_off());
         // It changes only the measured time, even if it exceeds the lease's.
         ack.waited_us = [0, 1500, u32::MAX][offset % 3];
         ack
@@ -91,10 +101,7 @@ impl World {
         &mut self,
         transaction: PreparedTransaction,
     ) -> Result<Result<Vec<Vec<PushVerdict>>, Full>, String> {
-        match self.node.ask(|reply| Command::Transaction(Box::new(transaction), reply))? {
-            TransactionOutcome::Committed { parts, .. } => Ok(Ok(parts)),
-            other => Full::of(&other).map(Err).ok_or_else(|| format!("it ended as {other:?}")),
-        }
+        verdicts_of(self.node.ask(|reply| Command::Transaction(Box::new(transaction), reply))?)
     }
 
     /// A stream processor completes some messages as it has received them, or gives the batch back.
@@ -290,7 +297,10 @@ impl Model {
         let least = failed
             .filter(|_| limit == WITHOUT_ROOM)
             .map(|(at, _)| i64::from(slots[*at].failures.min(30)) * 1_000_000);
-        let delay = delay.max(least);
+        let counted = self.reader(key).progress.attempt.filter(|it| pending.contains(&it.0));
+        let failures = slots[offset].failures + u32::from(item.status == AckStatus::Retry);
+        let attempt = counted.map_or(0, |it| it.1).max(failures);
+        let delay = delay.max(least).max(item.backs_off().then(|| policy.delay_us(attempt, || 0)));
         let waits_for_room = item.waits_for_room && only_delays(rejected);
         let mut left = rejected.iter().filter(|(_, item)| item.status != AckStatus::DeadLetter);
         let is_requested = !left.any(|(_, item)| item.has_error());
@@ -314,7 +324,7 @@ impl Model {
     }
 }
 
-/// Whether a call only delays the key or waits for room, so that its delivery does not count.
+/// Whether a call only delays the key, waits for room or asks for a wait, so that its delivery does not count.
 fn only_delays(rejected: &[(usize, Item)]) -> bool {
     let is_delay = |item: &Item| {
         let waits = item.waits_for_room && item.status == AckStatus::Retry;
@@ -322,6 +332,7 @@ fn only_delays(rejected: &[(usize, Item)]) -> bool {
     };
     rejected.iter().all(|(_, item)| item.status != AckStatus::Failed)
         && rejected.first().is_some_and(|(_, item)| is_delay(item))
+        || !rejected.is_empty() && rejected.iter().all(|(_, item)| !item.has_error())
 }
 
 fn delays_key(item: &Item) -> Option<u32> {

@@ -27,6 +27,7 @@ pub(super) enum Case {
     RefusedForPartitions(Way),
     JobWithinMargin,
     JobBeyondMargin,
+    WritesOfCancelledJob,
     JobAtCap,
     JobRefusedByCap,
     /// A job has waited for room more often than `maxDeliveries`.
@@ -86,6 +87,7 @@ impl Cases {
         let mut all = vec![
             Case::JobWithinMargin,
             Case::JobBeyondMargin,
+            Case::WritesOfCancelledJob,
             Case::JobAtCap,
             Case::JobRefusedByCap,
             Case::LongWait,

@@ -1,9 +1,12 @@
 //! Jobs: transactions that complete a message and write others, under caps and quotas.
 
-use queen_broker::api::{AckStatus, Acks, GroupAck};
-use queen_broker::cycle::{Command, PreparedTransaction};
+use std::collections::BTreeSet;
+
+use queen_broker::api::{AckStatus, Acks, GroupAck, RollbackReason};
+use queen_broker::cycle::{Command, PreparedTransaction, TransactionOutcome};
 use queen_planner_ingest::push::PushVerdict;
 
+use super::acks::verdicts_of;
 use super::cases::{Case, Way};
 use super::check;
 use super::model::{GROUPS, Key, Message, Next, Presence};
@@ -45,7 +48,11 @@ impl World {
         write.has_margin = counts.iter().map(|it| it.1).sum::<u64>() <= completed as u64;
         let fits_caps = self.model.fits_caps(&counts, input.map(|offset| (key, offset)));
 
-        let verdicts = match self.try_commit(transaction)? {
+        let outcome = self.node.ask(|reply| Command::Transaction(Box::new(transaction), reply))?;
+        if self.check_cancelled(key, input, &outcome)? {
+            return Ok(());
+        }
+        let verdicts = match verdicts_of(outcome)? {
             Ok(verdicts) => verdicts,
             Err(full) => {
                 self.check_refused_job(full, &write, fits_caps)?;
@@ -67,6 +74,25 @@ impl World {
             self.model.append_all(to, messages, bytes);
         }
         self.check_bound(write.has_margin)
+    }
+
+    /// Whether a job's writes were refused because its ack would complete a cancelled message.
+    fn check_cancelled(
+        &mut self,
+        key: Key,
+        input: Option<usize>,
+        outcome: &TransactionOutcome,
+    ) -> Result<bool, String> {
+        let is_refused = matches!(outcome, TransactionOutcome::RolledBack(it) if it.reason == RollbackReason::JobCancelled);
+        let (all, lease) =
+            (&self.model.partitions[key.1].cancelled, &self.model.reader(key).progress.lease);
+        let is_before = |cancelled: &BTreeSet<usize>| cancelled.iter().any(|it| Some(*it) < input);
+        let must = lease.as_ref().is_some_and(|it| is_before(&it.cancelled));
+        // A new leader does not know which messages were delivered.
+        let may = must || lease.as_ref().is_some_and(|it| it.is_inherited && is_before(all));
+        check!(if is_refused { may } else { !must }, "{key:?}: {input:?} ended as {outcome:?}");
+        self.cases.note_if(must, Case::WritesOfCancelledJob);
+        Ok(is_refused)
     }
 
     /// What the libraries do when a job is refused. However often that happens, its message must

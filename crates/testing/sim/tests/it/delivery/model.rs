@@ -374,13 +374,42 @@ impl Model {
             (pair[0] + 1..pair[1]).all(is_passed_over) && !is_exhausted
         };
         let count = 1 + due.windows(2).take_while(|pair| continues(pair)).count();
-        due.truncate(if self.is_isolated(key) { 1 } else { count });
+        due.truncate(if self.must_split(key) { 1 } else { count });
         due
     }
 
-    pub(super) fn is_isolated(&self, key: Key) -> bool {
+    /// Whether the next message was in a batch that was not completed, under `maxDeliveries`.
+    pub(super) fn is_redelivery(&self, key: Key) -> bool {
         let first = self.pending(key).first().copied();
         self.options.max_deliveries > 0 && first <= self.reader(key).progress.unfinished
+    }
+
+    /// The next message's failures, and its counted deliveries as the first of a batch.
+    fn history(&self, key: Key) -> (u32, u32) {
+        let Some(&first) = self.pending(key).first() else { return (0, 0) };
+        let Reader { slots, progress, .. } = self.reader(key);
+        (slots[first].failures, progress.attempt.filter(|it| it.0 == first).map_or(0, |it| it.1))
+    }
+
+    /// Whether the next message must be the only one of its pop.
+    pub(super) fn must_be_alone(&self, key: Key) -> bool {
+        let is_last = self.history(key).1 + 1 >= self.options.max_deliveries;
+        self.is_redelivery(key)
+            && (self.reader(key).progress.has_expired || is_last && !GROUPS[key.0].conflates)
+    }
+
+    fn must_split(&self, key: Key) -> bool {
+        let (failures, deliveries) = self.history(key);
+        self.must_be_alone(key)
+            || self.is_redelivery(key) && (deliveries >= 4 || failures >= self.retry_limit())
+    }
+
+    /// The node also splits the rest of a batch whose first message has ended, and counts a
+    /// message's failures as deliveries.
+    pub(super) fn may_split(&self, key: Key) -> bool {
+        let (failures, deliveries) = self.history(key);
+        self.is_redelivery(key)
+            && (deliveries == 0 || failures + 2 >= self.options.max_deliveries.min(5))
     }
 
     /// Settles the open messages before `end`.

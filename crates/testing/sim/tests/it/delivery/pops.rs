@@ -211,7 +211,8 @@ impl World {
         }
         batch.truncate(pop.batch.min(pop.per_partition.unwrap_or(u32::MAX)) as usize);
         let (certain, possible) = self.model.allowance(key);
-        let least = if is_alone && pop.partitions == 1 { batch.len().min(certain) } else { 1 };
+        let is_full = is_alone && pop.partitions == 1 && !self.model.may_split(key);
+        let least = if is_full { batch.len().min(certain) } else { 1 };
         check!(
             index(claim.first.0) == batch[0]
                 && (least..=batch.len().min(possible)).contains(&claim.count),
@@ -242,7 +243,7 @@ impl World {
             let (key, batch) = self.check_claim(pop, claim, is_alone)?;
             self.check_handover(key, claim, granted.sealed)?;
             let model = &mut self.model;
-            check!(granted.claims.len() == 1 || !model.is_isolated(key), "{key:?} was not alone");
+            check!(granted.claims.len() == 1 || !model.must_be_alone(key), "{key:?} was not alone");
             let (first, end) = (batch[0], model.partitions[key.1].messages.len());
             let opens_window = model.options.window_buffer > 0
                 && model.pending(key)[0] >= model.progress(key).window_end;
@@ -275,7 +276,7 @@ impl World {
                 message,
                 claim.attempt,
             );
-            let may_be = self.model.is_isolated(key) && self.model.progress(key).has_expired;
+            let may_be = self.model.is_redelivery(key) && self.model.progress(key).has_expired;
             let must_be = may_be && is_last && counted > 1;
             check!(if is_suspect { may_be } else { !must_be }, "{key:?}: suspect is {is_suspect}");
             self.model.progress(key).last_chance = is_last.then_some((first, counted));

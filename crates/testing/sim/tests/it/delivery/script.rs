@@ -101,6 +101,11 @@ impl Item {
         Self { pick: 0, status, delay_ms: None, delays_key: false, waits_for_room: false }
     }
 
+    /// A third of the delays are a minimum beside the queue's backoff.
+    pub(super) fn backs_off(self) -> bool {
+        self.delay_ms.is_some() && self.pick % 3 == 1
+    }
+
     /// Half of the plain retries with a delay only ask for that wait.
     pub(super) fn has_error(self) -> bool {
         let is_wait = self.status == AckStatus::Retry && self.delay_ms.is_some();

@@ -11,6 +11,7 @@ mod riders;
 mod script;
 mod storm;
 mod trials;
+mod waits;
 mod workers;
 mod world;
 

@@ -168,8 +168,14 @@ impl Model {
             from = offset + 1;
             if verdict == Verdict::DelayKey {
                 self.key_delay_ends[key.0] = self.now + i64::from(DELAY_MS) * 1000;
-                for offset in lease.iter().flat_map(|lease| &lease.jobs) {
+            }
+            if let (Verdict::Delay | Verdict::DelayKey, Some(lease)) = (verdict, &lease) {
+                for offset in &lease.jobs {
                     self.reader_mut(key).jobs[*offset].attempt = 0;
+                }
+                if is_open {
+                    let live = self.leases.iter_mut().filter(|it| it.id == lease.id);
+                    live.for_each(|it| it.is_final = false);
                 }
             }
             if verdict != Verdict::Complete {

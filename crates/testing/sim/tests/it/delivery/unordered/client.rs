@@ -58,6 +58,7 @@ pub(super) fn pop_request(group: &str, change: impl FnOnce(&mut PopRequest)) -> 
     let mut request = PopRequest {
         batch: Some(1),
         partitions: Some(1),
+        per_partition: Some(u32::MAX),
         conflation: Some(false),
         shares_partitions: true,
         ..PopRequest::new(TENANT, target, group.into(), Duration::from_hours(24))

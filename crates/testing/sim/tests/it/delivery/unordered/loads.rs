@@ -102,7 +102,8 @@ fn batches_that_fail_at_the_bound_lose_no_job() {
         workers.tick(if tick < 12 { 30 } else { 0 });
         let state = workers.node.state();
         let group = state.queue(TENANT, QUEUE).unwrap().group(GROUP).unwrap();
-        assert!(state.spans(id, group.number).is_none_or(|spans| spans.open().len() <= 256));
+        // Completed jobs may separate the failed ones of each of 256 batches.
+        assert!(state.spans(id, group.number).is_none_or(|spans| spans.open().len() <= 4 * 256));
     }
     assert_eq!((workers.completed.len(), workers.dead.len()), (1500, 0));
     assert!(!workers.node.state().has_spans());

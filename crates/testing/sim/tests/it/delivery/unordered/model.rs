@@ -293,6 +293,21 @@ impl Model {
         }
     }
 
+    /// A seek past an open job leaves the later ones that have ended.
+    pub(super) fn seek(&mut self, key: Key, first: usize) {
+        let Reader { jobs, frontier, .. } = self.reader(key);
+        let is_forward = first < *frontier && self.open(key).first().is_some_and(|it| *it < first);
+        let (fates, frontier): (Vec<_>, _) = (jobs.iter().map(|it| it.fate).collect(), *frontier);
+        self.move_to(key, first, Fate::Skipped);
+        if is_forward {
+            let reader = self.reader_mut(key);
+            reader.frontier = frontier;
+            for (job, fate) in reader.jobs.iter_mut().zip(fates).skip(first) {
+                job.fate = fate;
+            }
+        }
+    }
+
     /// Passes the jobs before `first`, and opens all others anew.
     pub(super) fn move_to(&mut self, key: Key, first: usize, fate: Fate) {
         self.leases.retain(|lease| lease.key != key);

@@ -87,7 +87,7 @@ impl World {
     pub(super) fn seek(&mut self, key: Key, pick: u64) -> Result<(), String> {
         let found = self.offset_in(key.1, pick, 1).filter(|_| self.model.reads(key));
         let Some((id, offset)) = found else { return Ok(()) };
-        self.model.move_to(key, offset, Fate::Skipped);
+        self.model.seek(key, offset);
         let places = vec![(id, Place::Next(Offset(offset as u64)))];
         let (queue, group) = (QUEUE.into(), GROUPS[key.0].into());
         let seek =

@@ -19,6 +19,13 @@ pub(super) struct Poll {
     pending: Pending<PopGranted>,
 }
 
+impl Pop {
+    /// Whether it is sent without `perPartition`.
+    fn is_single(self) -> bool {
+        self.batch == 2
+    }
+}
+
 impl World {
     pub(super) fn pop(&mut self, mut pop: Pop) -> Result<(), String> {
         let subscribes = self.model.served[pop.group].is_none();
@@ -37,6 +44,7 @@ impl World {
             request.commit_on_delivery = pop.lease_s.is_none();
         });
         request.shares_partitions = pop.shares;
+        request.per_partition.take_if(|_| pop.is_single());
         request.group_filter = (subscribes && pop.group == FILTERED).then(|| wanted(0));
         self.last_token += 1;
         let token = self.last_token;
@@ -83,10 +91,11 @@ impl World {
             self.model.served[key.0] = Some(self.model.now);
             if let Some((id, seconds)) = lease.zip(pop.lease_s) {
                 let expires = self.model.now + i64::from(seconds) * SECOND;
+                let attempt = self.counted_attempt(key, &claim)?;
                 let is_final =
-                    total == 1 && (1..=claim.attempt).contains(&self.model.options.max_deliveries);
+                    total == 1 && (1..=attempt).contains(&self.model.options.max_deliveries);
                 let acquired = self.model.now;
-                self.lease(Lease { id, key, jobs, acquired, expires, is_final }, claim.attempt)?;
+                self.lease(Lease { id, key, jobs, acquired, expires, is_final }, attempt)?;
             } else {
                 for offset in jobs {
                     self.model.reader_mut(key).jobs[offset].fate = Fate::Completed;
@@ -120,6 +129,9 @@ impl World {
             pop.pinned.is_none_or(|it| it == key.1) && jobs.iter().all(|it| allowed.contains(it)),
             "{pop:?} got {jobs:?} of {key:?}, and may get {allowed:?}"
         );
+        let may_have_several =
+            !pop.is_single() || pop.lease_s.is_none() || first >= model.unordered_end(key);
+        check!(may_have_several || jobs.len() == 1, "{pop:?} got {jobs:?} of {key:?}");
         let all = &model.reader(key).jobs;
         if first >= model.unordered_end(key) {
             check!(first == allowed[0], "{pop:?} got {jobs:?} of the ordered {key:?}");
@@ -128,6 +140,16 @@ impl World {
             check!(due.iter().all(|it| *it >= first), "{key:?}: {first} started before {due:?}");
         }
         Ok((key, jobs))
+    }
+
+    /// The attempt of a claim, without the deliveries that a delay has ended.
+    fn counted_attempt(&self, key: Key, claim: &ClaimData) -> Result<u32, String> {
+        let state = self.node.state();
+        let group = state.queue(TENANT, QUEUE).unwrap().group(GROUPS[key.0]).unwrap();
+        let cursor = state.cursor_at(claim.partition, group.number, claim.first).unwrap();
+        let most = self.model.reader(key).jobs[index(claim.first.0)].deliveries + 1;
+        check!(claim.attempt <= most, "{key:?}: attempt {} of {}", claim.attempt, claim.first);
+        Ok(claim.attempt - cursor.retry_state().delays_of(claim.first))
     }
 
     fn note_cases(&mut self, key: Key, first: usize) {
