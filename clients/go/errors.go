@@ -135,7 +135,7 @@ func rejection(code, text string) *Error {
 	switch {
 	case isFull(code):
 		kind = ErrFull
-	case code == "kv_precondition" || code == "duplicate" || code == "rejected_ack":
+	case code == "kv_precondition" || code == "duplicate" || code == "rejected_ack" || code == "job_cancelled":
 		kind = ErrConflict
 	case code == "queue_not_found":
 		kind = ErrNotFound

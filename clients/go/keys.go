@@ -165,11 +165,21 @@ func (c *Client) setPause(ctx context.Context, path string, scope KeyScope) erro
 }
 
 // Purged counts what a purge has removed. Pending is the number of unconsumed Messages.
-type Purged struct{ Partitions, Messages, Pending, Bytes int64 }
+// TimersLeft is the number of timers that will still push to the key.
+type Purged struct{ Partitions, Messages, Pending, Bytes, Timers, TimersLeft int64 }
 
 // PurgeKey removes the messages that a key has now. It acts for all groups, so the scope must not
 // name one. Dead letters and timers stay.
 func (c *Client) PurgeKey(ctx context.Context, scope KeyScope) (Purged, error) {
+	return c.purge(ctx, scope, false)
+}
+
+// PurgeKeyWithTimers is like [Client.PurgeKey], and also cancels the key's delayed jobs. Recurring timers stay.
+func (c *Client) PurgeKeyWithTimers(ctx context.Context, scope KeyScope) (Purged, error) {
+	return c.purge(ctx, scope, true)
+}
+
+func (c *Client) purge(ctx context.Context, scope KeyScope, cancelsTimers bool) (Purged, error) {
 	if scope.Group != "" {
 		return Purged{}, invalid("a purge removes messages for all groups: give no Group")
 	}
@@ -180,7 +190,10 @@ func (c *Client) PurgeKey(ctx context.Context, scope KeyScope) (Purged, error) {
 		Purged
 		Success bool
 	}
-	body := map[string]string{"queue": scope.Queue, "key": scope.Key, "idempotencyKey": newID()}
+	body := map[string]any{"queue": scope.Queue, "key": scope.Key, "idempotencyKey": newID()}
+	if cancelsTimers {
+		body["timers"] = true
+	}
 	err := c.transport.post(ctx, "/api/v1/purge", body, &response, func() bool { return response.Success })
 	if err == nil {
 		c.checkSeparator(ctx, scope.Queue)

@@ -90,6 +90,7 @@ func (c *consumer) poll(slots int) {
 		failed:  p.failed,
 
 		takesSpares: !c.options.NoSpareLeases,
+		checksGroup: c.options.startsNamed() == 0,
 	})
 	p.isAnswered.Store(err == nil)
 	if p.cancel(); !disarm() {

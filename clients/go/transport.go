@@ -74,6 +74,8 @@ type request struct {
 	popKey func() string
 	// takesSpares and mayWait are headers of such a pop (rules W27 and W28).
 	takesSpares, mayWait bool
+	// checksGroup refuses to create a group that looks misspelt (rule W29).
+	checksGroup bool
 	// isAside means that a timeout does not move the client.
 	isAside bool
 	check   versionCheck
@@ -424,6 +426,9 @@ func (t *transport) exchange(ctx context.Context, index int, r request, token *t
 	}
 	if r.takesSpares {
 		call.Header["Queen-Spare-Leases"] = []string{"true"}
+	}
+	if r.checksGroup {
+		call.Header["Queen-Check-Group"] = []string{"true"}
 	}
 	if r.mayWait {
 		call.Header["Queen-Ack-May-Wait"] = []string{"true"}

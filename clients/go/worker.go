@@ -32,9 +32,12 @@ type WorkerOptions struct {
 	Lease time.Duration
 	// Where is the group's filter, such as "headers.type = 'refund'".
 	Where string
-	// StartAt or StartAtEnd sets where a new group starts. The default is the oldest message.
-	StartAt    time.Time
-	StartAtEnd bool
+	// StartAt, StartAtEnd or StartAtOldest sets where a new group starts. The default is the oldest
+	// message, but the worker then refuses to create a group that looks like a misspelling of one
+	// with finished jobs.
+	StartAt       time.Time
+	StartAtEnd    bool
+	StartAtOldest bool
 	// TimeLimit cancels a handler, and fails its message. By default there is no limit.
 	TimeLimit time.Duration
 	// ResultTTL stores the result of each job for this long, for [Result]. By default it is not stored.
@@ -131,14 +134,23 @@ func (w *Worker) check() error {
 		return invalid("an option of the worker is negative")
 	case options.Prefetch > popMessagesMax:
 		return invalid("Prefetch must be at most %d", popMessagesMax)
-	case options.StartAtEnd && !options.StartAt.IsZero():
-		return invalid("give either StartAt or StartAtEnd")
+	case options.startsNamed() > 1:
+		return invalid("give only one of StartAt, StartAtEnd and StartAtOldest")
 	case w.isBatch && options.ResultTTL > 0:
 		return invalid("a batch worker stores no results: remove ResultTTL")
 	case w.hasRun.Swap(true):
 		return invalid("a worker can run only once")
 	}
 	return checkNames(w.queue, w.group)
+}
+
+func (o *WorkerOptions) startsNamed() (count int) {
+	for _, isNamed := range []bool{!o.StartAt.IsZero(), o.StartAtEnd, o.StartAtOldest} {
+		if isNamed {
+			count++
+		}
+	}
+	return count
 }
 
 // target returns the queue and the parameters that all pops have.

@@ -217,6 +217,7 @@ def make_worker(client):
     options = given(OPTIONS, concurrency="concurrency", prefetch="prefetch", lease="leaseSeconds", where="where")
     options |= given(OPTIONS, time_limit="timeLimitMs", result_ttl="resultTtlSeconds")
     options |= given(OPTIONS, poll_timeout="pollMs", stop_timeout="stopTimeoutMs")
+    options |= {"start": "earliest"} if OPTIONS.get("namesStart") else {}
     make = client.batch_worker if OPTIONS.get("style") == "batch" else client.worker
     handler = partial(handle_in_task if IS_ASYNC else handle_in_thread, client)
     return make(QUEUE, GROUP, handler, pipeline_acks=OPTIONS.get("style") == "pipelined", **options)
@@ -302,7 +303,8 @@ async def call(client, command):
         case "unlimitKey" | "pauseKey" | "resumeKey":
             await use(getattr(client, command["op"].replace("Key", "_key")), QUEUE, command["key"])
         case "purgeKey":
-            return {"messages": (await use(client.purge_key, QUEUE, command["key"])).messages}
+            purged = await use(client.purge_key, QUEUE, command["key"], timers=command.get("timers", False))
+            return {"messages": purged.messages, "timers": purged.timers, "timersLeft": purged.timers_left}
         case "keyBacklog":
             found = await use(client.key_backlog, QUEUE, command["key"])
             usage = {"workerShare": found.worker_share, "jobSeconds": found.job_seconds}

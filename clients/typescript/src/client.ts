@@ -6,7 +6,7 @@ import { InvalidError, NotFoundError } from "./errors.js";
 import type { BatchHandler, Handler } from "./handler.js";
 import { integer, json, type PushOptions, type Query, text, withQuery } from "./input.js";
 import type { Job } from "./job.js";
-import type { KeyBacklog, KeyLimits, KeyOptions, KeySettings, Purged } from "./keys.js";
+import type { KeyBacklog, KeyLimits, KeyOptions, KeySettings, Purged, PurgeOptions } from "./keys.js";
 import { changeLimits, configureKeys, keyBacklog, purgeKey, scopeOf, switchKey } from "./keys.js";
 import { checkOptions } from "./known-options.js";
 import { Kv } from "./kv.js";
@@ -184,10 +184,9 @@ export class Client {
     return switchKey(this.#transport, "resume", scopeOf(queue, key, options));
   }
 
-  /** Removes a key's messages for all groups, but not its timers and dead letters. */
-  async purgeKey(queue: string, key: string, options?: never): Promise<Purged> {
-    if (options !== undefined) throw new InvalidError("a purge removes messages for all groups: give no options");
-    return purgeKey(this.#transport, scopeOf(queue, key, {}));
+  /** Removes a key's messages for all groups, but not its dead letters. Its timers stay by default. */
+  async purgeKey(queue: string, key: string, options: PurgeOptions = {}): Promise<Purged> {
+    return purgeKey(this.#transport, scopeOf(queue, key, {}), options);
   }
 
   /** Reads a key's backlog in one group, or else in the slowest. */

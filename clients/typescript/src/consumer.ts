@@ -44,6 +44,8 @@ export interface Plan {
   pipelineAcks: boolean;
   spareLeases: boolean;
   leaseMs: number;
+  /** Whether it refuses to create a group that looks misspelt (rule W29). */
+  checksGroup: boolean;
   isFiltered: boolean;
   pollTimeoutMs: number;
   stopTimeoutMs: number | undefined;
@@ -237,7 +239,7 @@ export class Consumer<T> implements Owner {
       const { body, text, sentAt } = await this.#transport.send<Popped | undefined>({
         method: "GET",
         path: `/api/v1/pop/queue/${pop.target}&wait=true&timeout=${poll.waitMs}`,
-        headers: { ...pop.headers, "queen-poll-id": poll.id },
+        headers: { ...pop.headers, "queen-poll-id": poll.id, ...(this.#plan.checksGroup && { "queen-check-group": "true" }) },
         accepts: (body) => body === undefined || isPopped(body),
         attemptTimeoutMs: poll.timeoutMs,
         deadline: () => Infinity,

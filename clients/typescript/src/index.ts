@@ -19,7 +19,7 @@ export {
 export type { BatchHandler, Handler } from "./handler.js";
 export type { MessageHeaders, PushOptions } from "./input.js";
 export type { Job } from "./job.js";
-export type { KeyBacklog, KeyLimits, KeyOptions, KeySettings, Purged } from "./keys.js";
+export type { KeyBacklog, KeyLimits, KeyOptions, KeySettings, Purged, PurgeOptions } from "./keys.js";
 export type { DeleteOptions, Expiry, IncrOptions, KeyValue, Kv, PutOptions, Written } from "./kv.js";
 export type { Lock, LockOptions, Locks } from "./locks.js";
 export type { ClientOptions, Logger, TlsOptions } from "./options.js";

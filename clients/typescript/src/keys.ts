@@ -3,6 +3,7 @@
 import { randomUUID } from "node:crypto";
 import { describe, ForbiddenError, InvalidError } from "./errors.js";
 import { segment, text, withQuery } from "./input.js";
+import { checkOptions } from "./known-options.js";
 import { now } from "./time.js";
 import { having, isObject, type Transport } from "./transport.js";
 import { VersionCheck } from "./version.js";
@@ -68,7 +69,17 @@ export interface Purged {
   messages: number;
   pending: number;
   bytes: number;
+  timers: number;
+  /** The timers that will still push to the key. */
+  timersLeft: number;
 }
+
+export interface PurgeOptions {
+  /** Also cancel the key's delayed jobs. Recurring timers stay. */
+  timers?: boolean;
+}
+
+const PURGE_OPTIONS = new Set(["timers"]);
 
 const NO_BACKLOG: KeyBacklog = {
   backlog: 0,
@@ -139,12 +150,13 @@ export async function switchKey(transport: Transport, action: "pause" | "resume"
 }
 
 /** @internal */
-export async function purgeKey(transport: Transport, scope: Scope): Promise<Purged> {
-  const body = JSON.stringify({ ...scope, idempotencyKey: randomUUID() });
+export async function purgeKey(transport: Transport, scope: Scope, options: PurgeOptions): Promise<Purged> {
+  checkOptions("purgeKey", options, PURGE_OPTIONS);
+  const body = JSON.stringify({ ...scope, timers: options.timers || undefined, idempotencyKey: randomUUID() });
   const reply = await transport.send<Purged>({ path: "/api/v1/purge", body, accepts: having("pending") });
   await checkSeparator(transport, scope.queue);
-  const { partitions, messages, pending, bytes } = reply.body;
-  return { partitions, messages, pending, bytes };
+  const { partitions, messages, pending, bytes, timers = 0, timersLeft = 0 } = reply.body;
+  return { partitions, messages, pending, bytes, timers, timersLeft };
 }
 
 /** @internal */

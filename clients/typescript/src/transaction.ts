@@ -16,7 +16,12 @@ export function isTransactionResult(body: unknown): boolean {
   return isObject(body) && typeof body.success === "boolean" && Array.isArray(body.results);
 }
 
-const ROLLBACKS: Record<string, typeof QueenError> = { kv_precondition: ConflictError, duplicate: ConflictError, queue_not_found: NotFoundError };
+const ROLLBACKS: Record<string, typeof QueenError> = {
+  kv_precondition: ConflictError,
+  duplicate: ConflictError,
+  job_cancelled: ConflictError,
+  queue_not_found: NotFoundError,
+};
 
 /** Returns the result of the last of the encoded operations. */
 export function commit<T>(transport: Transport, list: "kv" | "timers", operations: string[], attemptTimeoutMs?: number): Promise<T> {

@@ -32,7 +32,7 @@ export interface WorkerOptions {
   spareLeases?: boolean;
   /** The lease is renewed while handlers run. After a crash, other workers wait this long. Default: 30. */
   leaseSeconds?: number;
-  /** Where a new group starts. Default: `earliest`. */
+  /** Where a new group starts. Default: `earliest`, but a name that looks like a misspelling is then refused. */
   from?: "earliest" | "latest" | Date;
   /** The group's filter, such as `headers.type = 'refund'`. The queue must exist. */
   where?: string;
@@ -85,6 +85,7 @@ export class Worker<T = unknown> {
       pipelineAcks,
       spareLeases: spareLeases && prefetch === 1,
       leaseMs: leaseSeconds * 1000,
+      checksGroup: options.from === undefined,
       isFiltered: where !== undefined,
       pollTimeoutMs: integer("pollTimeoutMs", options.pollTimeoutMs ?? 3000, 1),
       stopTimeoutMs: options.stopTimeoutMs === undefined ? undefined : integer("stopTimeoutMs", options.stopTimeoutMs, 0),

@@ -168,7 +168,7 @@ const commands = {
   unlimitKey: ({ key }) => client.unlimitKey(queue, key),
   pauseKey: ({ key }) => client.pauseKey(queue, key),
   resumeKey: ({ key }) => client.resumeKey(queue, key),
-  purgeKey: ({ key }) => client.purgeKey(queue, key),
+  purgeKey: ({ key, timers }) => client.purgeKey(queue, key, { timers }),
   keyBacklog: ({ key }) => client.keyBacklog(queue, key),
   incr: (command) => client.kv.incr(NAMESPACE, command.key, 1, keyOptions(command)),
   async lock({ ttlSeconds, withdrawMs }) {
@@ -203,7 +203,7 @@ let worker;
 if (given.concurrency > 0) {
   const { concurrency, prefetch, leaseSeconds, where, timeLimitMs, resultTtlSeconds, style } = given;
   const options = { concurrency, prefetch, leaseSeconds, where, timeLimitMs, resultTtlSeconds, pipelineAcks: style === "pipelined" };
-  Object.assign(options, { pollTimeoutMs: given.pollMs, stopTimeoutMs: given.stopTimeoutMs });
+  Object.assign(options, { pollTimeoutMs: given.pollMs, stopTimeoutMs: given.stopTimeoutMs, from: given.namesStart ? "earliest" : undefined });
   worker = style === "batch" ? client.batchWorker(queue, group, handle, options) : client.worker(queue, group, handle, options);
   worker.run().catch((error) => {
     emit("workerError", describe(error));

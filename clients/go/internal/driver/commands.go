@@ -20,6 +20,7 @@ type command struct {
 	N, Of, Callers                          int
 	Data                                    json.RawMessage
 	Spread, Alone, Guarded, Replay, Unread  bool
+	Timers                                  bool
 	WithdrawMs, TTLSeconds                  int
 	Seconds                                 float64
 	MessageID                               string
@@ -157,8 +158,12 @@ func (c command) call() (fields, error) {
 	case "resumeKey":
 		return fields{}, client.ResumeKey(ctx, scope)
 	case "purgeKey":
-		purged, err := client.PurgeKey(ctx, scope)
-		return fields{"messages": purged.Messages}, err
+		purge := client.PurgeKey
+		if c.Timers {
+			purge = client.PurgeKeyWithTimers
+		}
+		purged, err := purge(ctx, scope)
+		return fields{"messages": purged.Messages, "timers": purged.Timers, "timersLeft": purged.TimersLeft}, err
 	case "keyBacklog":
 		it, err := client.KeyBacklog(ctx, scope)
 		return fields{"backlog": it.Backlog, "paused": it.Paused, "maxInFlight": it.MaxInFlight,

@@ -30,6 +30,7 @@ var (
 		URLs                                  []string
 		Queue, Group, TokenFile, Style, Where string
 		CAFile                                string
+		NamesStart                            bool
 		TimeoutMs, DeadlineMs, TimeLimitMs    int
 		LeaseSeconds, ResultTTLSeconds        int
 		BufferSize, Concurrency, Prefetch     int
@@ -127,7 +128,7 @@ func connect() (*queen.Client, error) {
 func work(ctx context.Context) {
 	options := queen.WorkerOptions{
 		Concurrency: given.Concurrency, Prefetch: given.Prefetch, Lease: time.Duration(given.LeaseSeconds) * time.Second,
-		PipelineAcks: given.Style == "pipelined", Where: given.Where,
+		PipelineAcks: given.Style == "pipelined", Where: given.Where, StartAtOldest: given.NamesStart,
 		PollTimeout: time.Duration(given.PollMs) * time.Millisecond, StopTimeout: time.Duration(given.StopTimeoutMs) * time.Millisecond,
 		TimeLimit: time.Duration(given.TimeLimitMs) * time.Millisecond, ResultTTL: time.Duration(given.ResultTTLSeconds) * time.Second,
 	}

@@ -65,6 +65,7 @@ _BY_ROLLBACK = {
     "kv_precondition": Conflict,
     "duplicate": Conflict,
     "rejected_ack": Conflict,
+    "job_cancelled": Conflict,
     "queue_not_found": NotFound,
     **dict.fromkeys(FULL_CODES, Full),
 }

@@ -84,6 +84,9 @@ class Purged:
     messages: int
     pending: int
     bytes: int
+    timers: int = 0
+    timers_left: int = 0
+    """The timers that will still push to the key."""
 
 
 class KeyCalls(_Api):
@@ -110,9 +113,9 @@ class KeyCalls(_Api):
         """Ends the pause that has the same arguments."""
         await self._switch("resume", _scope(queue, key, group))
 
-    async def purge_key(self, queue: str, key: str) -> Purged:
-        """Removes a key's messages, but not its timers and dead letters."""
-        body = encode(_scope(queue, key, None) | {"idempotencyKey": new_id()})
+    async def purge_key(self, queue: str, key: str, *, timers: bool = False) -> Purged:
+        """Removes a key's messages, and with `timers` its delayed jobs. Dead letters and recurring timers stay."""
+        body = encode(_scope(queue, key, None) | {"idempotencyKey": new_id()} | ({"timers": timers} if timers else {}))
         purged = await self._transport.call(Request("POST", route("purge"), body, _purged))
         await self._check_separator(queue)
         return purged
@@ -170,7 +173,8 @@ def _scope(queue: str, key: str, group: str | None) -> dict[str, str]:
 
 
 def _purged(body: Any) -> Purged:
-    return Purged(**{field: body[field] for field in ("partitions", "messages", "pending", "bytes")})
+    counts = {field: body[field] for field in ("partitions", "messages", "pending", "bytes")}
+    return Purged(**counts, timers=body.get("timers", 0), timers_left=body.get("timersLeft", 0))
 
 
 def _backlog(body: Any) -> KeyBacklog:

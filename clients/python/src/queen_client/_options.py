@@ -53,7 +53,7 @@ class WorkerOptions(TypedDict, total=False):
     where: str | None
     """The group's filter."""
     start: Start
-    """Where a new group starts ("earliest")."""
+    """Where a new group starts ("earliest"). Without it, a name that looks like a misspelling is refused."""
     time_limit: float | None
     """Seconds after which a handler is cancelled, and its message fails (no limit)."""
     result_ttl: int | None
@@ -103,7 +103,7 @@ class WorkerSettings:
     prefetch: int = 1
     lease: int = 30
     where: str | None = None
-    start: Start = "earliest"
+    start: Start | None = None
     time_limit: float | None = None
     result_ttl: int | None = None
     tracebacks: bool = False
@@ -138,7 +138,7 @@ class WorkerSettings:
             "consumerGroup": name("group", self.group),
             "leaseSeconds": count("lease", self.lease),
             "perPartition": count("prefetch", self.prefetch, MESSAGES_MAX),
-            **_start(self.start),
+            **_start("earliest" if self.start is None else self.start),
             **present(where=None if self.where is None else name("where", self.where)),
         }
 

@@ -61,6 +61,8 @@ class Poll:
         self._wait = wait = min(wait, self._settings.poll_timeout)
         path = f"{pops.path('pop', slots)}&wait=true&timeout={max(round(wait * 1000), 1)}"
         headers = f"{POP_HEADERS}queen-poll-id: {self._id}\r\n"
+        if self._settings.start is None:
+            headers += "queen-check-group: true\r\n"
         request = Request("GET", path, None, pops.parse, timeout, headers=headers, is_poll=True, poll_length=wait)
         request.on_lost_pop = self._on_lost
         try:

@@ -49,7 +49,7 @@ class Feed:
         self.traces = Traces(broker.settings)
         self._missing_hooks = _versions.missing_order_hooks()
         self._core = core = broker.client._cores.available()
-        self._settings = WorkerSettings(queue, GROUP, lease=broker.settings.lease)
+        self._settings = WorkerSettings(queue, GROUP, lease=broker.settings.lease, start="earliest")
         self._pops = Pops(self._settings, core.settings.hooks)
         self._tasks = core.runtime.tasks(self._task_ended)
         self._tasks.threads_max = _THREADS_MAX
