@@ -72,7 +72,7 @@ pub use open_transaction::{
 pub use options::{
     LEASE_TIME_DEFAULT, LEASE_TIME_IMPLICIT, OnRetriesExhausted, OptionChanges, OptionKind,
     OptionRange, OptionUnit, OptionValue, Patch, Preset, QUEUE_OPTIONS, QueueOption, QueueOptions,
-    SINK_HOLD_MAX_SECONDS_DEFAULT,
+    SINK_HOLD_MAX_SECONDS_DEFAULT, STREAM_GROUP_PREFIX,
 };
 pub use quota::Quota;
 pub use refusal::{NAMES_BYTES_MAX, Refusal, RefusalKind, TRANSACTION_ID_BYTES_MAX};

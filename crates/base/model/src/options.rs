@@ -7,7 +7,7 @@ mod declaration;
 mod table;
 
 pub use changes::{OptionChanges, Patch};
-pub use choices::{OnRetriesExhausted, Preset};
+pub use choices::{OnRetriesExhausted, Preset, STREAM_GROUP_PREFIX};
 pub use declaration::{OptionKind, OptionRange, OptionUnit, OptionValue, QueueOption};
 pub use table::QUEUE_OPTIONS;
 

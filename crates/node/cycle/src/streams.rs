@@ -189,7 +189,7 @@ pub(super) fn carry_out_cycle(
 
 /// The default consumer group of a query.
 pub(super) fn group_of(query: &str) -> String {
-    format!("streams.{query}")
+    format!("{}{query}", queen_model::STREAM_GROUP_PREFIX)
 }
 
 /// Bytes that a cycle's changes add to an entry.

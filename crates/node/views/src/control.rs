@@ -114,7 +114,11 @@ pub fn is_suspect(
         let progress =
             state.group_log(group, (id, partition)).progress(Some(cursor), cursor.committed);
         let counted = attempt.saturating_sub(progress.retry.delays_of(offset));
-        Some((progress.expired_leases(offset, now), counted, queue.options.max_deliveries))
+        Some((
+            progress.expired_leases(offset, now),
+            counted,
+            queue.options.delivery_limit(group).unwrap_or(0),
+        ))
     };
     attempt > 1
         && expired_leases().is_some_and(|(expired, counted, max)| {

@@ -225,7 +225,8 @@ impl<'s> GroupLog<'s> {
         if first < terms.removing || self.selection.is_some_and(|it| it.result(first).is_none()) {
             return Next::Undecided;
         }
-        let is_last = (1..=progress.attempts.1).contains(&queue.options.max_deliveries);
+        let is_last =
+            queue.options.delivery_limit(self.group).is_some_and(|max| max <= progress.attempts.1);
         if is_last && progress.retry.final_delivery >= Some(first) {
             return Next::Exhausted;
         }

@@ -83,13 +83,26 @@ impl Preset {
             options.retry_backoff = 2000;
             options.retry_delay_max_ms = 300_000;
             options.retry_jitter = 200;
-            options.max_deliveries = 20;
+            options.max_deliveries = RECOMMENDED_DELIVERIES;
         }
         options
     }
 }
 
+const RECOMMENDED_DELIVERIES: u32 = 20;
+/// The group of a stream query has this prefix and the query's name.
+pub const STREAM_GROUP_PREFIX: &str = "streams.";
+
 impl QueueOptions {
+    /// The `maxDeliveries` that applies to a group. The preset's own does not apply to a stream
+    /// query, whose gate holds a message back by letting its lease expire.
+    pub fn delivery_limit(&self, group: &str) -> Option<u32> {
+        let is_waived = self.max_deliveries == RECOMMENDED_DELIVERIES
+            && self.preset == Preset::Recommended
+            && group.starts_with(STREAM_GROUP_PREFIX);
+        Some(self.max_deliveries).filter(|max| *max > 0 && !is_waived)
+    }
+
     /// Changes the preset. Options that have the old preset's default get the new one's, and the others keep their values.
     #[must_use]
     pub fn with_preset(mut self, preset: Preset) -> Self {

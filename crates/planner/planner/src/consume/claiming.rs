@@ -224,7 +224,7 @@ impl Pop<'_> {
         let (request, first, log) = (&self.request, part.wanted(), view.log(part));
         let (messages, offsets) = if readable.probe_us.is_some() || request.conflates {
             (1, None)
-        } else if part.isolation(view.state, view.key.0) != Isolation::None {
+        } else if part.isolation(view.state, view.key.0, &view.group) != Isolation::None {
             (1, log.selection().map(|_| vec![first]))
         } else {
             let end = part.before_exhausted(view, &request.queue, readable.end);

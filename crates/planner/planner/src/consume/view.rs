@@ -170,9 +170,9 @@ impl<'s> View<'s> {
         self.state.is_unordered(&self.group, self.row) && !self.is_conflating_pop
     }
 
-    /// `maxDeliveries`, if the queue has it.
+    /// `maxDeliveries`, if it applies to the group.
     pub(super) fn max_deliveries(&self) -> Option<u32> {
-        self.queue().map(|queue| queue.options.max_deliveries).filter(|max| *max > 0)
+        self.queue()?.options.delivery_limit(&self.group)
     }
 
     /// Whether a message that is out of retries holds its partition.

@@ -171,9 +171,11 @@ impl Part {
     }
 
     /// How much its next delivery may have (D1).
-    pub(crate) fn isolation(&self, state: &State, id: PartitionId) -> Isolation {
+    pub(crate) fn isolation(&self, state: &State, id: PartitionId, group: &str) -> Isolation {
         let queue = self.retry.redeliver_until.and_then(|_| queue_of(state, id));
-        let Some(options) = queue.map(|it| &it.options).filter(|it| it.max_deliveries > 0) else {
+        let Some(options) =
+            queue.map(|it| &it.options).filter(|it| it.delivery_limit(group).is_some())
+        else {
             return Isolation::None;
         };
         let attempt = self.attempts.saturating_add(1);

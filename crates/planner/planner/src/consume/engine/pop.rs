@@ -166,7 +166,8 @@ impl Engine {
         token: u64,
     ) -> bool {
         let part = self.cursors.of(key).and_then(|parts| parts.reserved_by(token));
-        part.is_some_and(|part| part.isolation(state, key.0) == Isolation::InPop)
+        let group = &self.groups.get(key.1).name;
+        part.is_some_and(|part| part.isolation(state, key.0, group) == Isolation::InPop)
     }
 
     /// Brings a group's ready list up to date. Filling it from the state may take several plans.
