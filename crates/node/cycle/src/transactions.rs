@@ -344,15 +344,19 @@ fn judge_transaction(
     match cx.engine.judge_transaction(state, draft.now(), &acks) {
         BundleVerdict::Holds(found) => {
             steps = found;
-            if steps.iter().any(BundleStep::ends_cancelled) && pending.has_writes() {
-                return Judged::Ends(rolled_back(RollbackReason::JobCancelled, JOB_CANCELLED));
-            }
             if let Some(member) = &pending.prepared.member {
                 let own = (ticket, &*pending, member);
                 match order::judge(cx, (state, draft.now()), own, (&acks, &steps)) {
                     Ok(needed) => lookups = needed,
                     Err(rollback) => return Judged::Ends(TransactionOutcome::RolledBack(rollback)),
                 }
+            }
+            // An earlier member of its request may still settle the cancelled message.
+            if lookups.is_empty()
+                && steps.iter().any(BundleStep::ends_cancelled)
+                && pending.has_writes()
+            {
+                return Judged::Ends(rolled_back(RollbackReason::JobCancelled, JOB_CANCELLED));
             }
         }
         BundleVerdict::Refused { at, result } => {

@@ -225,7 +225,7 @@ fn transactions_that_name_the_same_id_take_turns() {
 }
 
 #[test]
-fn the_transaction_of_a_cancelled_message_keeps_its_turn_and_blocks_no_other() {
+fn the_ack_of_a_cancelled_message_keeps_its_turn() {
     let mut rig = Rig::with_messages("q", 0..4);
     rig.push("out", "Default", 0..1);
     let popped = rig.pop("q", WHOLE_POP);
@@ -233,7 +233,11 @@ fn the_transaction_of_a_cancelled_message_keeps_its_turn_and_blocks_no_other() {
         rig.client
             .post("/api/v1/cancel", &json!({"queue": "q", "partition": "p", "transactionId": id}));
     }
-    let reversed =
-        [(3, "d"), (2, "Default-0"), (1, "b"), (0, "a")].map(|(at, id)| forward(&popped[at], id));
-    assert_eq!(commits(&mut rig, &reversed), [true, false, true, true]);
+    let mut reversed =
+        [(3, "d"), (2, "c"), (1, "b"), (0, "a")].map(|(at, id)| forward(&popped[at], id));
+    assert_eq!(commits(&mut rig, &reversed), [false; 4], "their writes are refused");
+    for cancelled in [1, 3] {
+        reversed[cancelled]["operations"].as_array_mut().unwrap().retain(|it| it["type"] == "ack");
+    }
+    assert_eq!(commits(&mut rig, &reversed), [true; 4]);
 }
