@@ -180,7 +180,7 @@ impl Group {
         self.check(name).map_err(|error| format!("{subject}: {error}"))?;
         let filter = self.filter.as_deref().map(normalized).transpose();
         let filter = filter.map_err(|error| format!("{subject}: {error}"))?;
-        if stored.is_none() && self.start.is_some() {
+        if stored.is_none() && self.is_declared() {
             let fields = [
                 ("start", json!(self.start)),
                 ("conflation", json!(self.conflation)),
@@ -189,11 +189,13 @@ impl Group {
             let given = fields.into_iter().filter(|(_, value)| !value.is_null());
             let body: Value =
                 given.map(|(name, value)| (name.to_owned(), value)).collect::<Map<_, _>>().into();
-            let request = Request::new(
-                "PUT",
-                &["consumer-groups", name, "queues", queue],
-                Some(body.clone()),
-            );
+            // A group with only a filter starts now.
+            let mut sent = body.clone();
+            if let Some(fields) = sent.as_object_mut() {
+                fields.entry("start").or_insert_with(|| "new".into());
+            }
+            let request =
+                Request::new("PUT", &["consumer-groups", name, "queues", queue], Some(sent));
             return Ok(Change::between(&subject, (None, &body), request));
         }
         let pops_by_name = stored.is_some_and(|stored| stored.start().is_none());
@@ -207,23 +209,17 @@ impl Group {
             return Ok(change.map(|change| Change { cautions: vec![caution.to_owned()], ..change }));
         }
         let Some(filter) = filter else { return Ok(None) };
-        let before = match stored.map(Stored::filter).transpose()? {
-            Some(None) => {
-                return Err(format!(
-                    "{subject} has no filter, and its consumers expect every message: give the filter to a new group"
-                ));
-            }
-            Some(Some(before)) => Some(json!({"where": before})),
-            None => None,
+        let Some(before) = stored.map(Stored::filter).transpose()?.flatten() else {
+            return Err(format!(
+                "{subject} has no filter, and its consumers expect every message: give the filter to a new group"
+            ));
         };
         let body = json!({"queue": queue, "where": self.filter});
         let request = Request::new("POST", &["consumer-groups", name, "subscription"], Some(body));
-        let risk = before
-            .is_some()
-            .then(|| "the group skips later messages that only the old filter matches".to_owned());
-        let change =
-            Change::between(&subject, (before.as_ref(), &json!({"where": filter})), request);
-        Ok(change.map(|change| Change { risks: risk.into_iter().collect(), ..change }))
+        let risks = vec!["the group skips later messages that only the old filter matches".into()];
+        let (before, after) = (json!({"where": before}), json!({"where": filter}));
+        let change = Change::between(&subject, (Some(&before), &after), request);
+        Ok(change.map(|change| Change { risks, ..change }))
     }
 
     /// Describes how the group will differ from what the file suggests.
