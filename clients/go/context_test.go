@@ -112,7 +112,10 @@ func (f *frozen) calls(ctx context.Context) map[string]func() error {
 		"PauseKey":      func() error { return f.PauseKey(ctx, scope) },
 		"ResumeKey":     func() error { return f.ResumeKey(ctx, scope) },
 		"PurgeKey":      func() error { return second(f.PurgeKey(ctx, scope)) },
-		"KeyBacklog":    func() error { return second(f.KeyBacklog(ctx, scope)) },
+
+		"PurgeKeyWithTimers": func() error { return second(f.PurgeKeyWithTimers(ctx, scope)) },
+
+		"KeyBacklog": func() error { return second(f.KeyBacklog(ctx, scope)) },
 		"AllDeadLetters": func() (err error) {
 			for _, err = range f.AllDeadLetters(ctx, filter) {
 			}

@@ -39,7 +39,7 @@ async function confirm(name, outcome) {
 }
 
 test("a failing job is found without its ID, read and retried", async () => {
-  await configure("orders", { ...HOLD, retryLimit: 1 });
+  await configure("orders", { ...HOLD, retryLimit: 1, retryDelay: 0 });
   await store("orders", "order-13", { card: "visa" });
   await fail("orders");
   await fail("orders", "the bank timed out");

@@ -153,7 +153,7 @@ test("key delays are shown as neither redeliveries nor failures", async () => {
     assert.doesNotMatch(await row.innerText(), /redeliver|failed/i);
     assert.match(await row.innerText(), /delayed 4 times/);
   }
-  await assertState("retrying", /0 failures \(retry limit 3\) · 4 deliveries/);
+  await assertState("retrying", /0 failures \(retry limit 10\) · 4 deliveries/);
 });
 
 test("Timers lists those of all queues before one is named", async () => {
@@ -170,7 +170,7 @@ test("Timers lists those of all queues before one is named", async () => {
 test("Create queue offers the preset and spares an existing queue, and the editor has the options for jobs", async () => {
   const dialog = page.getByRole("dialog");
   const options = async (queue) => (await configure(queue, {})).options;
-  await configure("existing", {});
+  await configure("existing", { preset: "none" });
   await dash.go("queues");
   await press("Create queue");
   assert.equal(await dialog.getByLabel("Preset").inputValue(), "recommended");

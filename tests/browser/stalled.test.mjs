@@ -16,7 +16,7 @@ const press = (name, within = page) => within.getByRole("button", { name, exact:
 const next = async () => (await pop("ledger", "billing", { batch: 1 }))?.messages[0];
 
 before(async () => {
-  await api("POST", "api/v1/configure", { queue: "ledger", options: { retryLimit: 0, onRetriesExhausted: "hold" } });
+  await api("POST", "api/v1/configure", { queue: "ledger", options: { preset: "none", retryLimit: 0, onRetriesExhausted: "hold" } });
   await push([1, 2, 3].map((payload) => ({ queue: "ledger", partition: CUSTOMER, transactionId: `t${payload}`, payload })));
   await ack("billing", await next(), "failed", ERROR);
   dash = await open();

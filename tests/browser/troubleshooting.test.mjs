@@ -88,7 +88,7 @@ test("only a group that polls is shown as active", async () => {
 test("the retry options are saved and take effect", async () => {
   await configure("retried", {});
   await dash.go("queues", "retried");
-  await page.getByText("All options use their defaults.").waitFor();
+  await page.getByText("All other options use their defaults.").waitFor();
   await press("Edit options");
   const wanted = [
     ["Retry limit", "retryLimit", 5],

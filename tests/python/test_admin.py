@@ -31,7 +31,7 @@ async def test_queues_and_groups_are_listed(client, queue):
         assert found["messages"]["total"] == 3
     detail = await admin.get_queue_detail(queue)
     assert detail["queue"]["name"] == queue
-    assert detail["queue"]["config"]["leaseTime"] == 60
+    assert detail["queue"]["config"]["leaseTime"] == 300
     assert detail["totals"]["messages"] == {
         "total": 3,
         "pending": 1,

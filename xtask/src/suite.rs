@@ -60,12 +60,11 @@ const FORMS: [&str; 10] = [
 ];
 
 /// Those that are run through a follower in every test; the others, and every binary form, with the slow ones.
-const FOLLOWED: [&str; 13] = [
+const FOLLOWED: [&str; 12] = [
     "test_queue",
     "test_push",
     "test_pop",
     "test_ack_commit",
-    "test_dlq",
     "test_transaction",
     "test_transaction_lease_fencing",
     "test_reads",
@@ -102,7 +101,9 @@ impl Run {
     fn of(file: &'static str) -> Self {
         // The other tests of this file need a node with a secret.
         let only = (file == "test_auth").then_some("without_auth");
-        Self { file, only, secret: None, forms: false, tls: false, preset: None }
+        // This test gives up after 2 seconds, and the default's second retry waits 1.6 to 2.
+        let preset = (file == "test_dlq").then_some("none");
+        Self { file, only, secret: None, forms: false, tls: false, preset }
     }
 
     fn with_tokens() -> Self {
@@ -131,14 +132,19 @@ pub(crate) fn single_runs() -> impl Iterator<Item = Run> {
     plain.chain([Run::with_tokens(), errors]).chain(FORMS.map(Run::with_forms))
 }
 
+/// The files that can share a node with the default preset.
+fn default_runs() -> impl Iterator<Item = Run> {
+    FILES.into_iter().map(Run::of).filter(|run| run.preset.is_none())
+}
+
 /// Each needs a new cluster, because a file that runs twice on one directory finds its old data.
 pub(crate) fn slow_follower_runs() -> [(&'static str, Vec<Run>); 5] {
-    let others = FILES.into_iter().filter(|file| !FOLLOWED.contains(file)).map(Run::of);
+    let others = default_runs().filter(|run| !FOLLOWED.contains(&run.file));
     [
         ("others", others.collect()),
         ("binary", FORMS.map(Run::with_forms).to_vec()),
         ("tokens", vec![Run::with_tokens()]),
-        ("TLS", FILES.map(|file| Run { tls: true, ..Run::of(file) }).to_vec()),
+        ("TLS", default_runs().map(|run| Run { tls: true, ..run }).collect()),
         ("TLS, tokens", vec![Run { tls: true, ..Run::with_tokens() }]),
     ]
 }
@@ -187,20 +193,20 @@ impl<'a> Suite<'a> {
         let options = NodeOptions::below(scratch.path(), self.binary)?.with(&[KEY]);
         let mut sum = Tally::default();
         let mut node = Node::start(&options)?;
-        for (at, file) in FILES.into_iter().enumerate() {
+        for (at, run) in default_runs().enumerate() {
             if at % 2 == 1 {
                 node.stop()?;
             } else {
                 node.kill();
             }
             node = Node::start(&options)?;
-            sum.add(self.run(&Run::of(file), &options, scratch.path())?);
+            sum.add(self.run(&run, &options, scratch.path())?);
         }
         node.stop()?;
         Ok(sum)
     }
 
-    /// Files one after the other, all through one member that does not lead. The runs have the same secret and TLS.
+    /// Files one after the other, all through one member that does not lead. The runs have the same secret, preset and TLS.
     pub(crate) fn following(&self, runs: &[Run]) -> anyhow::Result<Tally> {
         let scratch = Scratch::new("following")?;
         let mut cluster = Cluster::new(scratch.path(), self.binary)?;
@@ -208,6 +214,9 @@ impl<'a> Suite<'a> {
         if let Some(secret) = runs.first().and_then(|run| run.secret) {
             cluster.set("JWT_ENABLED", "true");
             cluster.set("JWT_SECRET", secret);
+        }
+        if let Some(preset) = runs.first().and_then(|run| run.preset) {
+            cluster.set("QUEEN_DEFAULT_PRESET", preset);
         }
         if runs.first().is_some_and(|run| run.tls) {
             cluster.require_tls(scratch.path())?;

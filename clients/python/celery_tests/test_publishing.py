@@ -66,7 +66,7 @@ def test_tls_from_the_url_or_the_environment(tmp_path, monkeypatch):
 
 def test_a_worker_warns_of_what_is_missing_and_changes_nothing(new_site):
     site = new_site(is_set_up=False)
-    before = site.admin.configure(site.name, {"completedRetentionSeconds": 0})
+    before = site.admin.configure(site.name, {"preset": "none", "completedRetentionSeconds": 0})
     site.admin.request("PUT", f"/api/v1/limits/{site.name}", json={"maxInFlight": 5})
     reader = token("--grant", f"produce,consume,read queue={site.name}*", "--grant", f"write kv={site.name}")
     site.settings["broker_url"] = site.broker_url(reader)

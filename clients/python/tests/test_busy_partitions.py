@@ -101,6 +101,7 @@ async def test_an_ack_that_arrives_after_later_ones_changes_nothing(connect, kin
             worker.stop()
             raise ValueError("later")
 
+    await admin.configure(queue, {"retryDelay": 0})
     await fill(admin, queue, 5)
     started, late, is_lost = [], [], threading.Event()
     proxy.once("ack", keep)

@@ -151,6 +151,7 @@ export async function switchKey(transport: Transport, action: "pause" | "resume"
 
 /** @internal */
 export async function purgeKey(transport: Transport, scope: Scope, options: PurgeOptions): Promise<Purged> {
+  if (Object.hasOwn(Object(options) as object, "group")) throw new InvalidError("a purge removes messages for all groups: give no group");
   checkOptions("purgeKey", options, PURGE_OPTIONS);
   const body = JSON.stringify({ ...scope, timers: options.timers || undefined, idempotencyKey: randomUUID() });
   const reply = await transport.send<Purged>({ path: "/api/v1/purge", body, accepts: having("pending") });

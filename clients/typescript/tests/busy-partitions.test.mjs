@@ -106,6 +106,7 @@ describe("pipelined acks", limits, () => {
     let late;
     const intercept = (request) => (request.path.startsWith("ack") && !late ? ((late = request), lost.open(), refuse(503)) : undefined);
     const { client, queue } = setup(t, { intercept });
+    await client.configure(queue, { retryDelay: 0 });
     await fill(client, queue, 5);
     const handle = async (job) => {
       started.push(job.data);

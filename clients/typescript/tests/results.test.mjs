@@ -39,6 +39,7 @@ describe("a result", limits, () => {
 
   it("fails its job if it cannot be stored", async (t) => {
     const [test, values] = [direct(t), [NaN, "x".repeat(2 << 20)]];
+    await test.client.configure(test.queue, { retryDelay: 0 });
     const pushes = await fill(test, 2);
     background(test, (job) => values[job.data], KEPT);
     for (const pushed of pushes) await assert.rejects(test.client.result(pushed, "g"), JobFailedError);

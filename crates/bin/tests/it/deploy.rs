@@ -37,7 +37,7 @@ fn the_settings_of_the_compose_file_are_taken() {
     let all = set(&compose, ": ");
     let (own, mut shared): (Vec<_>, Vec<_>) =
         all.into_iter().partition(|(name, _)| name == "QUEEN_RAFT_NODE_ID");
-    assert_eq!((own.len(), shared.len()), (3, 7), "three nodes, seven shared settings");
+    assert_eq!((own.len(), shared.len()), (3, 6), "three nodes, six shared settings");
     for (name, value) in &mut shared {
         if name == "QUEEN_RAFT_TOKEN" {
             "a-secret".clone_into(value);

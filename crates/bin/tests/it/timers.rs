@@ -98,10 +98,10 @@ fn what_is_overdue_comes_after_the_start_and_what_is_stored_does_not_come_again(
     assert_eq!((rest["rows"].as_array().unwrap().len(), &rest["nextAfter"]), (50, &Value::Null));
     assert_eq!(node.get("/api/v1/timers/q?mode=count&prefix=1")["count"], 111);
     let node = node.crashed_and_restarted(&[]);
-    let mut found: Vec<u64> = (0..200).map(|_| pop(&node)["data"].as_u64().unwrap()).collect();
+    let mut found: Vec<u64> = (0..201).map(|_| pop(&node)["data"].as_u64().unwrap()).collect();
     found.sort_unstable();
-    // The seventh was there before, as another payload.
-    let mut expected: Vec<u64> = (0..200).filter(|n| *n != 7).chain([0]).collect();
+    // The seventh has the ID of a pushed message, and is a job of its own.
+    let mut expected: Vec<u64> = (0..200).chain([0]).collect();
     expected.sort_unstable();
     assert_eq!(found, expected);
     assert!(is_empty(&node));

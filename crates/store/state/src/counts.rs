@@ -12,7 +12,7 @@ use crate::tables::State;
 pub struct PartitionCounts {
     /// Retained messages.
     pub total: u64,
-    /// Not consumed by the slowest named group; by queue mode when no named group takes the partition.
+    /// Not consumed by the slowest group, which may be that of queue mode.
     pub pending: u64,
     /// Of these, the ones that the same group has under a live lease.
     pub processing: u64,
@@ -285,10 +285,10 @@ mod tests {
     }
 
     #[test]
-    fn the_slowest_named_group_counts_or_else_queue_mode() {
+    fn the_slowest_group_counts() {
         check(Vec::new(), 0, (10, 10, 0));
         check(vec![cursor(QUEUE_MODE, 3, None)], 0, (10, 6, 0));
-        check(vec![cursor(QUEUE_MODE, 3, None), cursor("g", 8, None)], 0, (10, 1, 0));
+        check(vec![cursor(QUEUE_MODE, 3, None), cursor("g", 8, None)], 0, (10, 6, 0));
         check(vec![cursor("h", 2, Some(4)), cursor("g", 8, None)], 0, (10, 7, 2));
         check(vec![cursor("h", 9, None)], 0, (10, 0, 0));
         check(vec![cursor("busy", 2, Some(4)), cursor("idle", 2, None)], 0, (10, 7, 0));

@@ -49,7 +49,7 @@ impl Fresh {
     }
 
     pub(super) fn pop_from(&self, partition: &str, batch: usize) -> Value {
-        self.node.get(&format!("/api/v1/pop/queue/q/partition/{partition}?consumerGroup=g&subscriptionMode=all&batch={batch}"))
+        self.node.get(&format!("/api/v1/pop/queue/q/partition/{partition}?consumerGroup=g&subscriptionMode=all&batch={batch}&perPartition={batch}"))
     }
 
     pub(super) fn ack(&self, message: &Value, status: &str) {

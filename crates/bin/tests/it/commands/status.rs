@@ -192,8 +192,11 @@ fn a_new_leader_knows_the_running_jobs_and_not_the_idle_workers() {
     let push = json!({"items": [{"queue": "q", "payload": 1}]}).to_string();
     trio.json(follower, "POST", "/api/v1/push", &push);
     worker(&trio.http(follower), "busy").get(POP);
-    let idle =
-        worker(&trio.http(follower), "idle").send("GET", "/api/v1/pop/queue/q?consumerGroup=h", "");
+    let idle = worker(&trio.http(follower), "idle").send(
+        "GET",
+        "/api/v1/pop/queue/q?consumerGroup=h&subscriptionMode=new",
+        "",
+    );
     assert_eq!(idle.0, 204);
     let live = |trio: &Trio| {
         let (status, report) = trio.call_json(follower, "GET", "/api/v1/resources/workers", "");

@@ -161,7 +161,7 @@ fn key_delays_are_neither_failures_nor_redeliveries() {
     let done = cli(&rig, "lag q");
     let text = done.warned("");
     assert!(!text.contains("Redelivered") && !text.contains("failed"), "{text}");
-    assert!(text.contains("delayed 4 times"), "{text}");
+    assert!(text.contains("Postponed 4 times"), "{text}");
     let counts = json!({"reason": "key_delayed", "failures": 0, "keyDelays": 4});
     assert_has(&rig.client.get("/api/v1/resources/partition-lag")["partitions"][0], &counts);
     assert_has(&job(&mut rig, "p-0")["groups"][0], &counts);

@@ -35,6 +35,7 @@ const ORDER: &[&str] = &[
     "dead_letters",
     "paused",
     "key_delayed",
+    "postponed_job",
     "no_group",
     "shared_logs",
 ];

@@ -251,10 +251,8 @@ impl Run {
                 "{group}"
             );
             for (partition, count) in &mut reported {
-                if group != QUEUE_MODE {
-                    let most = slowest.entry(partition.clone()).or_default();
-                    *most = (*count).max(*most);
-                }
+                let most = slowest.entry(partition.clone()).or_default();
+                *most = (*count).max(*most);
                 if group == CONFLATING {
                     *count = 1;
                 }

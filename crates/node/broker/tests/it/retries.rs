@@ -96,9 +96,11 @@ async fn only_the_message_that_fails_its_consumer_is_dead_lettered() {
                 rig.advance_seconds(2);
             }
         }
+        // A rejected batch is split only for its last delivery, and an expired one at once.
+        let others = if failure.is_some() { max } else { 2 };
         assert_eq!(
             deliveries.into_values().collect::<Vec<_>>(),
-            [2, 2, 2, 2, max.max(2)],
+            [others, others, others, others, max.max(2)],
             "{failure:?}"
         );
         assert_eq!(dead_letters(&rig), 1);

@@ -147,7 +147,13 @@ impl Model {
     }
 
     /// Where the log of a partition starts after retention came by, and where its hashes.
-    fn expire(&self, partition: u64, options: &QueueOptions, now: Micros) -> (u64, u64) {
+    fn expire(
+        &self,
+        partition: u64,
+        options: &QueueOptions,
+        now: Micros,
+        is_read: bool,
+    ) -> (u64, u64) {
         let age = |made: &Made| now.0 - made.created.0;
         let older = |made: &Made, seconds: i32, hold: bool| {
             let held = hold && !options.retention_sink_hold.is_empty();
@@ -163,6 +169,7 @@ impl Model {
         let goes_done = |made: &Made| {
             let completed = options.completed_retention_seconds;
             options.retention_enabled
+                && is_read
                 && completed > 0
                 && older(made, completed, true)
                 && self.is_done(partition, made)
@@ -424,7 +431,10 @@ impl World {
         let expiry = &seen[usize::try_from(partition - 1).unwrap()];
         let before = self.model.start(partition);
         let is_first = expiry.from.0 == before && !self.overlay.has_retention(expiry.partition);
-        let (log, hashes) = self.model.expire(partition, options, self.now);
+        let (queue, id) = (self.state.queue(T, QUEUE).unwrap(), expiry.partition);
+        let hold =
+            queen_planner::retention::UnreadHold::of(&self.state, (queue, id), options, self.now);
+        let (log, hashes) = self.model.expire(partition, options, self.now, hold.is_none());
         let mut context = RetentionContext {
             state: &self.state,
             overlay: &mut self.overlay,

@@ -143,7 +143,8 @@ fn forbidden_token(case: &mut Case<'_>) -> Result<()> {
 }
 
 fn outcomes(case: &mut Case<'_>) -> Result<()> {
-    // A dead letter starts the count of attempts again for the messages behind it.
+    // Without a delivery limit, a dead letter starts the count of attempts again behind it.
+    case.configure(&json!({"maxDeliveries": 0}))?;
     for (n, action) in (1..).zip(["", "fail", "dead", "retry", "dead", "panic"]) {
         case.store("p", n, json!({"do": action, "writes": [case.increment("k")]}))?;
     }

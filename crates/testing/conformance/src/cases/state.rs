@@ -304,6 +304,7 @@ fn wait_for_a_lock_in_a_new_process(case: &mut Case<'_>) -> Result<()> {
     let held = case.post("locks", json!([{"op": "acquire", "name": busy, "ttlSeconds": 600}]))?;
     case.store("p", 1, json!({"locks": [guard, busy], "lockedUntil": case.file()}))?;
     case.create_file()?;
+    case.configure(&json!({"maxDeliveries": 100}))?;
     return_deliveries(case, 20)?;
     let _driver = case.worker(json!({}))?;
     let gave_way = case.relay.wait_for("/ack", 1)?[0].at;

@@ -25,15 +25,15 @@ fn let_retention_pass(rig: &Fresh) {
 }
 
 #[test]
-fn a_look_at_a_backlog_does_not_start_the_default_retention() {
+fn a_look_at_a_backlog_starts_neither_retention() {
     let rig = Fresh::new(&SETTINGS);
-    let queues = ["filter", "new", "seek"];
+    let queues = ["filter", "new", "seek", "own"];
     rig.cli("queue create own --completed-retention 1s").warned("");
     // A deleted queue of the same name does not count.
     rig.push("new", "p", &["0"]);
     assert_eq!(consume(&rig, "new", "g"), 1);
     rig.cli("queue delete new --yes").warned("");
-    for queue in queues.into_iter().chain(["own"]) {
+    for queue in queues {
         rig.push(queue, "p", &["1", "2"]);
     }
     assert_eq!(consume(&rig, "filter", "look&where=data%3E9"), 0);
@@ -41,8 +41,7 @@ fn a_look_at_a_backlog_does_not_start_the_default_retention() {
     rig.apply(&[], "queues.seek.groups.look.start = 'all'").printed();
     rig.cli("group seek look seek --to end --yes").printed();
     let_retention_pass(&rig);
-    eventually(|| retained(&rig, "own") == 0);
-    assert_eq!(queues.map(|queue| retained(&rig, queue)), [2; 3]);
+    assert_eq!(queues.map(|queue| retained(&rig, queue)), [2; 4]);
     let usage = rig.cli("usage --json").out;
     assert!(usage.contains("noGroup") && !usage.contains("completed-retention"), "{usage}");
     for queue in queues {

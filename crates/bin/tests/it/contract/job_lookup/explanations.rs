@@ -24,7 +24,7 @@ fn cancel(rig: &mut Rig, message: &Value) {
 }
 
 #[test]
-fn a_commit_with_writes_after_a_cancellation_is_an_event() {
+fn a_commit_with_writes_after_a_cancellation_is_refused_and_is_no_event() {
     for partition in ["p", "spread-0"] {
         let mut rig = Rig::with_queue("q", &json!({"timeline": true}));
         if partition != "p" {
@@ -36,22 +36,18 @@ fn a_commit_with_writes_after_a_cancellation_is_an_event() {
             if cancels {
                 cancel(&mut rig, &message);
             }
-            assert!(commit(&rig, &message, pays));
+            assert_eq!(commit(&rig, &message, pays), !(cancels && pays));
         }
         let [plain, unpaid, paid] = [0, 1, 2].map(|n| format!("{partition}-{n}"));
         assert_says(&job(&mut rig, &unpaid)["groups"][0]["explanation"], CAVEAT);
-        await_events(&rig, 1);
         assert_has(&job(&mut rig, &plain), &json!({"status": "completed", "timeline": []}));
         assert_has(&job(&mut rig, &unpaid), &json!({"status": "cancelled", "timeline": []}));
-        let paid = job(&mut rig, &paid);
-        assert_eq!(paid["status"], "cancelled");
-        assert_has(&paid["timeline"][0], &json!({"type": "completed", "after": "cancellation"}));
-        assert_says(&paid["timeline"][0]["text"], "completed after its cancellation");
+        assert_has(&job(&mut rig, &paid), &json!({"status": "cancelled", "timeline": []}));
     }
 }
 
 #[test]
-fn a_commit_covers_the_cancelled_jobs_that_its_batch_had() {
+fn a_commit_with_writes_is_refused_for_the_cancelled_jobs_that_it_covers() {
     for (partition, restarts) in [("p", false), ("p", true), ("spread-0", false)] {
         let options = json!({"timeline": true, "unorderedSpread": partition != "p"});
         let mut rig = Rig::with_queue("q", &options);
@@ -60,20 +56,16 @@ fn a_commit_covers_the_cancelled_jobs_that_its_batch_had() {
             &mut rig,
             &json!({"partition": partition, "transactionId": format!("{partition}-0")}),
         );
-        let batch = rig.pop("q", &NEXT.replace("batch=1", "batch=4"));
+        let batch = rig.pop("q", &NEXT.replace("batch=1", "batch=4&perPartition=4"));
         assert_eq!(batch.len(), 4);
         cancel(&mut rig, &batch[1]);
         cancel(&mut rig, &batch[3]);
         if restarts {
             rig = rig.restarted(&[]);
         }
-        assert!(commit(&rig, &batch[2], true));
-        await_events(&rig, 1);
-        let events = [0, 1, 2, 3, 4].map(|n| {
-            let found = job(&mut rig, &format!("{partition}-{n}"));
-            rows(&found["timeline"]).map(|it| it["after"].clone()).collect::<Value>()
-        });
-        assert_eq!(json!(events), json!([[], [], ["cancellation"], [], []]), "{partition}");
+        assert!(!commit(&rig, &batch[2], true), "{partition}");
+        assert!(commit(&rig, &batch[0], true) && commit(&rig, &batch[1], false), "{partition}");
+        assert!(commit(&rig, &batch[2], true), "{partition}");
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! - R1: after a confirmed negative ack, the partition delivers nothing until the shortest delay of the policy has passed.
 //! - R2: no message is delivered more than `maxDeliveries` times while its dead letter has room,
-//!   and a redelivered message is alone in its pop.
+//!   unless it was behind another in a batch. It is alone in its pop after a crash, and at the end.
 //! - R3: a message is dead-lettered only if it was not completed and can have had `maxDeliveries` deliveries.
 //! - R4: a replayed copy reaches the group that failed it, and no other.
 //! - R5: in the end both groups have received every confirmed message, and each crashing message was dead-lettered once.
@@ -145,13 +145,19 @@ impl Client {
         };
         let names: Vec<_> = claims.iter().flat_map(|held| ledger.names(held)).collect();
         let ids = || names.iter();
+        let firsts: Vec<_> =
+            claims.iter().filter_map(|it| ledger.names(it).into_iter().next()).collect();
         for id in ids() {
             let deliveries = ledger.deliveries.entry(id.clone()).or_default();
-            *deliveries += 1;
+            // The rejection of a batch counts only against its first message.
+            let is_first = firsts.contains(id);
+            *deliveries += u32::from(*deliveries == 0 || is_first);
             let last = ledger.last_deliveries.insert(id.clone(), mark);
             let is_excused = last.is_some_and(|last| self.lacked_room_since(last));
             self.require(*deliveries <= MAX_DELIVERIES || is_excused, "R2 too many deliveries", id);
-            self.require(*deliveries == 1 || ids().count() == 1, "R2 redelivered in a batch", id);
+            let may_share =
+                *deliveries == 1 || *deliveries < MAX_DELIVERIES && !id.starts_with("crash");
+            self.require(may_share || ids().count() == 1, "R2 redelivered in a batch", id);
         }
         for held in &claims {
             if let Some(until) = ledger.waits.remove(&held.partition) {
