@@ -121,6 +121,9 @@ fn call(args: &Args, wait: Duration) -> Call {
     // A pop that does not wait keeps the default timeout, within which a new filter can scan old messages.
     let timeout = (!wait.is_zero()).then(|| wait.as_millis().max(1));
     let call = call.query("batch", args.batch).query("wait", !wait.is_zero());
+    // The command acknowledges all of its messages or none, so unordered jobs can share a lease.
+    let call =
+        call.query_some("perPartition", (!args.keep && args.batch > 1).then_some(args.batch));
     call.query_some("timeout", timeout).waiting(wait)
 }
 
