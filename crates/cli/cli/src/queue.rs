@@ -315,7 +315,15 @@ fn info(node: &Node, queue: &str, json: bool) -> Result<(), Failure> {
 }
 
 fn delete(node: &Node, queue: &str, confirmation: &Confirmation) -> Result<(), Failure> {
-    let contents = match (detail_if_served(node, queue)?, names::subscriptions_if_served(node)?) {
+    // A timer creates its queue only when it fires.
+    let has_timers = || {
+        let timers = node.call(&Call::get(&["api", "v1", "timers", queue]).query("limit", 1));
+        let timers = timers.ok().and_then(|reply| reply.read::<Value>().ok());
+        timers.is_some_and(|it| it.pointer("/rows/0").is_some())
+    };
+    let detail = detail_if_served(node, queue)
+        .or_else(|error| if has_timers() { Ok(None) } else { Err(error) })?;
+    let contents = match (detail, names::subscriptions_if_served(node)?) {
         (Some(Detail { totals, .. }), Some(groups)) => {
             let groups = groups.iter().filter(|row| row.queue_name == queue);
             format!(

@@ -66,7 +66,7 @@ impl<N: Node> Service<N> {
         Ok(Some(done))
     }
 
-    /// Removes the messages of some partitions; `None` without the queue.
+    /// Removes the messages of some partitions; `None` if the queue does not exist and has no timers.
     pub async fn purge(
         &self,
         request: PurgeRequest,
@@ -76,10 +76,14 @@ impl<N: Node> Service<N> {
         let PurgeRequest { selection, is_dry_run, idempotency_key, cancels_timers, .. } = request;
         let (now, queue) = {
             let state = self.data.state.read();
-            let Some(queue) = state.queue(selection.tenant, &selection.queue) else {
+            let queue = state.queue(selection.tenant, &selection.queue).map(|queue| queue.id);
+            let mut timers =
+                state.timers_from(selection.tenant, &selection.queue, std::ops::Bound::Unbounded);
+            // A timer creates its queue only when it fires.
+            if queue.is_none() && timers.next().is_none() {
                 return Ok(None);
-            };
-            (state.last_time(), queue.id)
+            }
+            (state.last_time(), queue)
         };
         let row =
             idempotency_key.map(|key| Uuid(tx_hash(&purge_key(&selection, &key)).0).to_string());
@@ -110,7 +114,9 @@ impl<N: Node> Service<N> {
             goes
         });
         let timers = timers.await?;
-        purged.counts = self.purge_until((&selection, queue), cutoff, limit).await?;
+        if let Some(queue) = queue {
+            purged.counts = self.purge_until((&selection, queue), cutoff, limit).await?;
+        }
         purged.counts.timers = timers;
         if let Some(row) = row {
             let has_removed = purged.counts != Removed::default();
