@@ -1,12 +1,12 @@
 //! Decides when a queue has had a real reader, and writes the rows that [`State::was_consumed`] reads.
 //!
-//! A group that reads the whole queue is one from its first message. Any other group may be
-//! somebody's look at a backlog that no worker has read yet. Those count once they have polled or
-//! consumed throughout the queue's retention, or if one of them was declared.
+//! A group that reads the whole queue is one from its first message, in the partitions that it reads.
+//! Any other group may be somebody's look at a backlog that no worker has read yet. Those count once
+//! they have polled or consumed throughout the queue's retention, or if one of them was declared.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use queen_model::{CursorSet, Effect, Feature, Features};
+use queen_model::{CursorSet, Effect, Feature, Features, INTERNAL_TENANT};
 use queen_ops::kv::{Expiry, KvAction};
 use queen_planner_ingest::draft::Draft;
 use queen_planner_ingest::overlay::Subscription;
@@ -15,7 +15,6 @@ use queen_state::{CONSUMED_QUEUES_NAMESPACE, PartialReads, Queue, QueueNumber, S
 
 use super::{Context, kv};
 
-const STARTED: &str = "true";
 /// The occasions that make partial reads steady. Each is a tenth of the retention after the last.
 const OCCASIONS: u32 = 10;
 
@@ -27,7 +26,7 @@ pub(super) fn record_completions(cx: &mut Context, state: &State, draft: &mut Dr
         if !is_whole {
             record_partial_read(cx, state, draft, queue);
         } else if retention_s(queue) > 0 {
-            put(cx, state, draft, queue, STARTED.to_owned(), None);
+            put(cx, state, draft, queue, row(queue.consumption_key(), &true, None));
         }
     }
 }
@@ -41,8 +40,8 @@ pub(super) fn record_poll(
     group: &str,
 ) {
     if retention_s(queue) > 0
-        && !state.was_consumed(queue)
         && reads_whole_queue(cx, state, queue, group) == Some(false)
+        && !state.has_steady_partial_readers(queue)
     {
         record_partial_read(cx, state, draft, queue);
     }
@@ -58,29 +57,37 @@ pub(super) fn record_declaration(
     group: &str,
 ) {
     if counts_reads(cx, state)
-        && !state.was_consumed(queue)
+        && !state.has_steady_partial_readers(queue)
         && reads_whole_queue(cx, state, queue, group) == Some(false)
     {
         let steady = PartialReads { count: OCCASIONS, ..PartialReads::first(Micros(0)) };
-        put(cx, state, draft, queue, steady.to_string(), None);
+        put(cx, state, draft, queue, row(queue.partial_reads_key(), &steady, None));
     }
 }
 
 fn record_partial_read(cx: &mut Context, state: &State, draft: &mut Draft<'_>, queue: &Queue) {
     let (now, retention_s) = (draft.now(), retention_s(queue));
-    let Some((reads, version)) = state.partial_reads(queue) else {
-        return put(cx, state, draft, queue, PartialReads::first(now).to_string(), Some(0));
-    };
+    // The cursors of these groups must not count as those of a real reader.
+    let key = queue.consumption_key();
+    if !queue.has_consuming_cursor()
+        && state.kv(INTERNAL_TENANT, CONSUMED_QUEUES_NAMESPACE, &key).is_none()
+    {
+        put(cx, state, draft, queue, row(key, &now.0, Some(0)));
+    }
     if retention_s == 0 || !counts_reads(cx, state) {
         return;
     }
+    let key = queue.partial_reads_key();
+    let Some((reads, version)) = state.partial_reads(queue) else {
+        return put(cx, state, draft, queue, row(key, &PartialReads::first(now), Some(0)));
+    };
     if reads.count >= OCCASIONS {
         if reads.first.plus_seconds(retention_s) <= now {
-            put(cx, state, draft, queue, STARTED.to_owned(), Some(version));
+            put(cx, state, draft, queue, row(key, &true, Some(version)));
         }
     } else if reads.latest.plus_millis(retention_s * 1000 / i64::from(OCCASIONS)) <= now {
         let reads = PartialReads { latest: now, count: reads.count + 1, ..reads };
-        put(cx, state, draft, queue, reads.to_string(), Some(version));
+        put(cx, state, draft, queue, row(key, &reads, Some(version)));
     }
 }
 
@@ -98,6 +105,7 @@ fn consumed_queues(cx: &Context, state: &State, draft: &Draft<'_>) -> BTreeMap<Q
             let waits = |queue: &&Queue| {
                 (retention_s(queue) > 0 || !queue.has_consuming_cursor())
                     && !state.was_consumed(queue)
+                    && !state.has_steady_partial_readers(queue)
             };
             last = Some((number, state.queue_by_number(number).filter(waits)));
         }
@@ -159,15 +167,16 @@ pub(super) fn record_deletions(cx: &mut Context, state: &State, draft: &mut Draf
     let losing: BTreeSet<QueueNumber> = losing.collect();
     for queue in losing.into_iter().filter_map(|number| state.queue_by_number(number)) {
         if retention_s(queue) > 0 && queue.has_consuming_cursor() {
-            put(cx, state, draft, queue, STARTED.to_owned(), Some(0));
+            put(cx, state, draft, queue, row(queue.consumption_key(), &true, Some(0)));
         }
     }
 }
 
-/// Deletes the row of a queue that this plan deletes.
+/// Deletes the rows of a queue that this plan deletes.
 pub(super) fn forget(cx: &mut Context, state: &State, draft: &mut Draft<'_>, queue: &Queue) {
-    let delete = KvAction::Delete { key: queue.consumption_key(), expect: None };
-    kv::change_internal_rows(cx, state, draft, CONSUMED_QUEUES_NAMESPACE, vec![delete]);
+    let keys = [queue.consumption_key(), queue.partial_reads_key()];
+    let deletes = keys.map(|key| KvAction::Delete { key, expect: None });
+    kv::change_internal_rows(cx, state, draft, CONSUMED_QUEUES_NAMESPACE, deletes.into());
 }
 
 /// How long the queue keeps completed messages, or 0 for ever.
@@ -177,20 +186,15 @@ fn retention_s(queue: &Queue) -> i64 {
 }
 
 /// With `expect`, it leaves a row that has another version. 0 stands for none.
-fn put(
-    cx: &mut Context,
-    state: &State,
-    draft: &mut Draft<'_>,
-    queue: &Queue,
-    value: String,
-    expect: Option<u64>,
-) {
+fn row(key: String, value: &dyn ToString, expect: Option<u64>) -> KvAction {
+    KvAction::Put { key, value: value.to_string().into(), expires: Expiry::Never, expect }
+}
+
+fn put(cx: &mut Context, state: &State, draft: &mut Draft<'_>, queue: &Queue, put: KvAction) {
     let planned = cx.overlay.queue(state, queue.tenant, &queue.name);
     let is_deleted = planned.is_none_or(|view| view.id != queue.id);
     if is_deleted {
         return;
     }
-    let key = queue.consumption_key();
-    let put = KvAction::Put { key, value: value.into(), expires: Expiry::Never, expect };
     kv::change_internal_rows(cx, state, draft, CONSUMED_QUEUES_NAMESPACE, vec![put]);
 }

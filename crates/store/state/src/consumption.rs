@@ -3,7 +3,9 @@
 //! Cursors count their consumed messages, also in data of earlier releases. But that count includes
 //! a look at a part of the queue, a committed position adds nothing to it, and a cursor can be
 //! deleted. So a queue can also have an internal KV row, keyed by its number. The value is `true`,
-//! or the [`PartialReads`] so far.
+//! or the time of the first partial read.
+//!
+//! From cluster version 14, a second row has the [`PartialReads`] so far, and then `true`.
 
 use std::fmt;
 
@@ -17,8 +19,7 @@ pub const CONSUMED_QUEUES_NAMESPACE: &str = "consumed-queues";
 
 /// The occasions on which groups have read only a part of a queue.
 ///
-/// It is stored as its three numbers, the times in microseconds. The first occasion is only its
-/// time, which is all that cluster version 13 has.
+/// It is stored as its three numbers, the times in microseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PartialReads {
     /// The time of the first.
@@ -38,7 +39,6 @@ impl PartialReads {
     fn parse(text: &str) -> Option<Self> {
         let time = |word: &str| word.parse().ok().map(Micros);
         match text.split(' ').collect::<Vec<_>>()[..] {
-            [first] => time(first).map(Self::first),
             [first, latest, count] => Some(Self {
                 first: time(first)?,
                 latest: time(latest)?,
@@ -51,10 +51,7 @@ impl PartialReads {
 
 impl fmt::Display for PartialReads {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.count {
-            1 => write!(out, "{}", self.first.0),
-            count => write!(out, "{} {} {count}", self.first.0, self.latest.0),
-        }
+        write!(out, "{} {} {}", self.first.0, self.latest.0, self.count)
     }
 }
 
@@ -64,6 +61,11 @@ impl Queue {
         self.number.0.to_string()
     }
 
+    /// The key of its second row.
+    pub fn partial_reads_key(&self) -> String {
+        format!("{}/partial", self.number.0)
+    }
+
     /// Whether one of its cursors has counted a consumed message.
     pub fn has_consuming_cursor(&self) -> bool {
         self.consuming_cursors > 0
@@ -71,16 +73,22 @@ impl Queue {
 }
 
 impl State {
-    /// Whether the queue has had a real reader. Filter skips, seeks and start positions do not make
-    /// one, and neither do a few looks at a part of the queue.
+    /// Whether a group that skips nothing has consumed a message of the queue.
     pub fn was_consumed(&self, queue: &Queue) -> bool {
         let row = self.kv(INTERNAL_TENANT, CONSUMED_QUEUES_NAMESPACE, &queue.consumption_key());
         row.map_or(queue.has_consuming_cursor(), |row| row.value() == b"true")
     }
 
-    /// The partial reads of a queue that has had no real reader, and the version of their row.
+    /// Whether the groups that read a part of the queue have proved to be more than looks.
+    pub fn has_steady_partial_readers(&self, queue: &Queue) -> bool {
+        let row = self.kv(INTERNAL_TENANT, CONSUMED_QUEUES_NAMESPACE, &queue.partial_reads_key());
+        row.is_some_and(|row| row.value() == b"true")
+    }
+
+    /// Their reads until then, and the version of the row.
     pub fn partial_reads(&self, queue: &Queue) -> Option<(PartialReads, u64)> {
-        let row = self.kv(INTERNAL_TENANT, CONSUMED_QUEUES_NAMESPACE, &queue.consumption_key())?;
+        let row =
+            self.kv(INTERNAL_TENANT, CONSUMED_QUEUES_NAMESPACE, &queue.partial_reads_key())?;
         Some((PartialReads::parse(str::from_utf8(row.value()).ok()?)?, row.version()))
     }
 }

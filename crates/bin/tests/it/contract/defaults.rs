@@ -148,6 +148,41 @@ fn a_few_looks_remove_nothing_under_either_retention_and_a_steady_reader_does() 
 }
 
 #[test]
+fn a_look_removes_nothing_beside_a_reader_of_another_partition_or_one_that_was_deleted() {
+    let own = json!({"retentionEnabled": true, "completedRetentionSeconds": 1});
+    for options in [own, json!({"consumedRetentionSeconds": 1})] {
+        let mut rig = Rig::plain(&options);
+        for queue in ["named", "deleted"] {
+            rig.configure(queue, &options);
+            rig.push(queue, "p", 0..100);
+            assert!(rig.pop(queue, "consumerGroup=look&subscriptionMode=new").is_empty());
+        }
+        rig.push("named", "other", 0..1);
+        assert_eq!(rig.pop("named/partition/other", "consumerGroup=b&autoAck=true").len(), 1);
+        assert_eq!(rig.pop("deleted", "consumerGroup=b&autoAck=true&batch=1").len(), 1);
+        rig.client.send("DELETE", "/api/v1/consumer-groups/b/queues/deleted", "");
+        for round in 0..2 {
+            rig.push("q", "p", round..round + 1);
+            assert_eq!(rig.pop("q", "autoAck=true").len(), 1);
+            eventually(|| rig.totals("q")["total"] == 0);
+        }
+        assert_eq!(["named", "deleted"].map(|it| rig.totals(it)["total"].take()), [101, 100]);
+    }
+}
+
+#[test]
+fn the_timers_of_a_queue_that_does_not_exist_yet_can_be_removed() {
+    let mut rig = Rig::plain(&json!({}));
+    for command in ["purge later --partition acme --yes", "queue delete later --yes"] {
+        let timer = json!([{"op": "schedule", "queue": "later", "partition": "acme",
+            "timerKey": "r", "delayMs": 600_000, "txn": "r", "payload": 1}]);
+        rig.client.post("/api/v1/timers", &timer);
+        rig.command(command, "");
+        assert_eq!(rig.client.get("/api/v1/timers/later")["rows"], json!([]), "{command}");
+    }
+}
+
+#[test]
 fn a_pop_leases_one_job_of_an_unordered_partition_unless_it_asks_for_more() {
     let mut rig = Rig::plain(&json!({"unorderedSpread": true}));
     rig.push("q", SPREAD, 0..50);

@@ -253,11 +253,12 @@ async fn a_consumer_that_fell_behind_goes_on_at_the_start() {
     let options = retained(60).lease_time(30).retry_limit(1);
     rig.configure("q", options).await;
     for n in 0..3 {
+        rig.advance_seconds(if n == 0 { 0 } else { 25 });
         rig.push("q", "p", &[&format!("a{n}"), &format!("b{n}")]).await;
-        rig.advance_seconds(25);
     }
     let taken = rig.pop("q", "g", 1).await;
     assert_eq!(ids(&taken), ["a0"]);
+    rig.advance_seconds(25);
     // Its message is removed while it is leased: the lease holds, and so does its ack.
     wait_start(&rig, "q", 2).await;
     let counts = rig.detail("q").await.summary.counts.unwrap();

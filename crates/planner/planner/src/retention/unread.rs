@@ -13,7 +13,7 @@ use queen_state::{Group, QUEUE_MODE, Queue, State};
 /// Why completed retention removes nothing from a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum UnreadHold {
-    /// The queue has had no real reader.
+    /// The partition has no real reader.
     NotConsumed,
     /// This Kafka group has a member, and no offset in the partition yet.
     KafkaGroup(String),
@@ -27,14 +27,24 @@ impl UnreadHold {
         options: &QueueOptions,
         now: Micros,
     ) -> Option<Self> {
-        if options.own_completed_retention().is_some() {
-            let is_read = options.declared_groups_only
-                || state.was_consumed(queue)
-                || queue.groups().any(|group| receives_all(state, group, id));
-            return (!is_read).then_some(Self::NotConsumed);
+        let is_own = options.own_completed_retention().is_some();
+        if let Some(group) = (!is_own).then(|| kafka_group(state, (queue, id), now)).flatten() {
+            return Some(Self::KafkaGroup(group));
         }
-        let group = kafka_group(state, (queue, id), now).map(Self::KafkaGroup);
-        group.or_else(|| (!state.was_consumed(queue)).then_some(Self::NotConsumed))
+        let was_consumed = state.was_consumed(queue);
+        let is_reader = |group: &Group| {
+            let cursor = state.cursor(id, group.number);
+            if was_consumed {
+                // A group that names its partitions, as Kafka clients do, makes no polls to count.
+                receives_all(state, group, id) || group.subscription.is_none() && cursor.is_some()
+            } else {
+                is_own && cursor.is_some_and(|it| it.consumed > 0) && receives_all(state, group, id)
+            }
+        };
+        let is_read = options.declared_groups_only && (is_own || was_consumed)
+            || queue.groups().any(is_reader)
+            || state.has_steady_partial_readers(queue);
+        (!is_read).then_some(Self::NotConsumed)
     }
 }
 

@@ -68,6 +68,9 @@ fn the_start_of_the_default_retention_outlives_the_group_and_the_process() {
         json!({"queue": "position", "partition": "p", "consumerGroup": "g", "offset": 1});
     rig.node.post("/api/v1/transaction", &json!({"positions": [position]}));
     rig.cli("group delete g --queue deleted --yes").warned("");
+    // Its successor consumes nothing, so only the earlier start lets it release the message.
+    rig.apply(&[], "queues.deleted.groups.h.start = 'all'").printed();
+    rig.cli("group seek h deleted --to end --yes").printed();
     let rig = Fresh { node: rig.node.restarted(&SETTINGS) };
     let usage = rig.cli("usage --json").out;
     assert_eq!(usage.matches("consumedRetentionSeconds=300").count(), 3, "{usage}");
