@@ -119,7 +119,7 @@ fn serve(fault: &str) -> anyhow::Result<()> {
     };
     let node = Node::start(&node_options(&dir), parts, &metrics::NoopRecorder)?;
     let gate = Arc::new(Gate::new());
-    gate.open(node.api());
+    gate.open(queen_api::Api::of(node.api()));
     let app = Arc::new(App::new(gate, app_options(fault == "handler")));
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
     runtime.worker_threads(1).thread_name(HTTP_THREAD).enable_all().build()?.block_on(async {
@@ -127,7 +127,7 @@ fn serve(fault: &str) -> anyhow::Result<()> {
             tokio::net::TcpListener::bind(format!("127.0.0.1:{}", std::env::var("PORT")?)).await?;
         println!("serving address={}", listener.local_addr()?);
         let never = Box::pin(std::future::pending());
-        queen_front::serve(listener, app, ServeOptions::default(), never).await;
+        queen_http::serve(listener, app, ServeOptions::default(), never).await;
         Ok(())
     })
 }

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use anyhow::Context;
 use metrics::Recorder;
-use queen_broker::Broker;
 use queen_config::{Environment, Settings, kafka};
 use queen_http::Gate;
 use queen_kafka::{Address, Options, Security, Server};
@@ -24,13 +23,13 @@ const MEMORY_DIVISOR: u64 = 16;
 /// The listener of a node that has `QUEEN_KAFKA_EMBEDDED`.
 pub(crate) struct Kafka {
     runtime: Option<Runtime>,
-    bound: Option<(TcpListener, Server<Broker>)>,
+    bound: Option<(TcpListener, Server)>,
     serving: Option<(oneshot::Sender<()>, JoinHandle<()>)>,
 }
 
 /// What the listener shares with the HTTP server.
 pub(crate) struct Parts<'a> {
-    pub(crate) gate: Arc<Gate<Broker>>,
+    pub(crate) gate: Arc<Gate>,
     pub(crate) security: Security,
     pub(crate) connections_max: u32,
     pub(crate) hooks: &'a Hooks,
@@ -71,16 +70,15 @@ impl Kafka {
     }
 
     /// Call it once the gate is open.
-    pub(crate) fn serve(&mut self, gate: &Gate<Broker>) {
+    pub(crate) fn serve(&mut self, gate: &Gate) {
         if let (Some(runtime), Some((listener, mut server))) = (&self.runtime, self.bound.take()) {
             let forwarded = server.accept_forwarded();
             for broker in (0..).map_while(|group| gate.group(group).ok()) {
-                broker.set_kafka_listener(forwarded.clone());
+                broker.topics.set_kafka_listener(forwarded.clone());
             }
             let (stop, stopped) = oneshot::channel();
-            let until = Box::pin(async { drop(stopped.await) });
-            self.serving =
-                Some((stop, runtime.spawn(queen_front::serve_kafka(listener, server, until))));
+            let until = async { drop(stopped.await) };
+            self.serving = Some((stop, runtime.spawn(server.serve(listener, until))));
         }
     }
 

@@ -16,12 +16,12 @@ use std::time::Duration;
 use anyhow::Context;
 use metrics::{NoopRecorder, Recorder};
 use metrics_exporter_prometheus::PrometheusBuilder;
-use queen_api::Api;
+use queen_api::prelude::*;
 use queen_broker::cycle::CycleLimits;
 use queen_broker::standby::LinkOptions;
 use queen_broker::{
-    Broker, BrokerOptions, End, Node, NodeOptions, NodeParts, PageLimits, Readiness,
-    RetentionOptions, ScrubPace, SpaceLimits, StartError, StorageOptions, StoreScrubPace,
+    BrokerOptions, End, Node, NodeOptions, NodeParts, PageLimits, Readiness, RetentionOptions,
+    ScrubPace, SpaceLimits, StartError, StorageOptions, StoreScrubPace,
 };
 use queen_config::Environment;
 use queen_config::{Replicator, Settings};
@@ -187,8 +187,11 @@ pub(crate) fn checkpoint(dir: &Path, environment: &Environment) -> anyhow::Resul
 }
 
 impl start::Broker for OpenNode {
-    fn open(&self, gate: &Gate<Broker>) {
-        gate.open_groups(self.nodes.iter().map(Node::api).collect(), self.placement.clone());
+    fn open(&self, gate: &Gate) {
+        gate.open_groups(
+            self.nodes.iter().map(|node| queen_api::Api::of(node.api())).collect(),
+            self.placement.clone(),
+        );
     }
 
     fn must_end(&self) -> impl Future<Output = End> + Send + 'static {

@@ -18,13 +18,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use metrics::Recorder;
-use queen_broker::{Broker as RealBroker, End};
+use queen_broker::End;
 use queen_config::{Environment, Replicator, Settings, access};
-use queen_front::serve;
 use queen_history::History;
 use queen_history::queues::QueueHistory;
 use queen_host::descriptors;
 use queen_host::usage::resident_bytes;
+use queen_http::serve;
 use queen_http::{
     App, AppOptions, Audience, Gate, HttpMetrics, HttpStats, KvLimits, KvRates, LoadLimits,
     NodeHistory, Rate, ServeOptions, SubscribeDefault, TimerLimits,
@@ -69,7 +69,7 @@ const REELECTION_MIN: Duration = Duration::from_secs(1);
 /// The node as this program needs it.
 pub(crate) trait Broker {
     /// Lets the calls through the gate; they are refused after [`Broker::stop`].
-    fn open(&self, gate: &Gate<RealBroker>);
+    fn open(&self, gate: &Gate);
 
     /// Completes with the reason when nothing that the node holds is to be believed any more.
     fn must_end(&self) -> impl Future<Output = End> + Send + 'static;
@@ -240,7 +240,9 @@ impl Node<'_> {
         if let Some(kafka) = &mut kafka {
             kafka.serve(&gate);
         }
-        let maintenance = self.runtime.spawn(queen_front::maintain_groups(app));
+        let maintenance = self.runtime.spawn(async move {
+            tokio::join!(app.maintain_groups(), app.probe_leaders());
+        });
         self.is_open.store(true, Ordering::SeqCst);
         service::report_ready(self.settings, self.environment);
         let took_ms = millis(started.elapsed());
@@ -543,7 +545,7 @@ mod tests {
 
     impl Broker for FakeBroker {
         /// Stays closed: no test asks it.
-        fn open(&self, _: &Gate<RealBroker>) {}
+        fn open(&self, _: &Gate) {}
 
         fn must_end(&self) -> impl Future<Output = End> + Send + 'static {
             std::future::pending()

@@ -31,30 +31,22 @@ use queen_record::ids::Tenant;
 use crate::grants::Resource;
 use crate::{Action, Error, Forbidden, Grants};
 
-/// The broker behind a caller's grants. Each method is that of [`Api`] with the same name, and documents the grant it needs.
-#[derive(Debug)]
-pub struct Scoped<'a, A> {
-    api: &'a A,
+/// The broker behind a caller's grants. Each method is that of a subject of [`Api`] with the same name, and documents the grant it needs.
+#[derive(Clone, Copy, Debug)]
+pub struct Scoped<'a> {
+    api: &'a Api,
     /// `None` allows everything.
     grants: Option<&'a Arc<Grants>>,
 }
 
-impl<A> Clone for Scoped<'_, A> {
-    fn clone(&self) -> Self {
-        *self
-    }
-}
-
-impl<A> Copy for Scoped<'_, A> {}
-
-impl<'a, A> Scoped<'a, A> {
+impl<'a> Scoped<'a> {
     /// Limits `api` to `grants`, if there are any.
-    pub fn new(api: &'a A, grants: Option<&'a Arc<Grants>>) -> Self {
+    pub fn new(api: &'a Api, grants: Option<&'a Arc<Grants>>) -> Self {
         Self { api, grants }
     }
 
     /// The broker itself, for operations on the whole node. A caller with grants is refused.
-    pub fn unlimited(self) -> Result<&'a A, Forbidden> {
+    pub fn unlimited(self) -> Result<&'a Api, Forbidden> {
         if self.grants.is_some() { Err(Forbidden::limited()) } else { Ok(self.api) }
     }
 
@@ -72,10 +64,10 @@ impl<'a, A> Scoped<'a, A> {
     }
 }
 
-impl<A: Api> Scoped<'_, A> {
+impl Scoped<'_> {
     /// Needs no grant.
     pub fn flags(self) -> Flags {
-        self.api.flags()
+        self.api.switches.flags()
     }
 
     /// Checks a partition that the request names by ID; returns whether it exists. The caller must then not pass on the ID
@@ -89,7 +81,9 @@ impl<A: Api> Scoped<'_, A> {
         if self.grants.is_none() {
             return Ok(true);
         }
-        let Some((_, queue, name)) = self.api.traced(tenant, id).await? else { return Ok(false) };
+        let Some((_, queue, name)) = self.api.browse.traced(tenant, id).await? else {
+            return Ok(false);
+        };
         if self.allows(action, resource(&queue, &name)) {
             return Ok(true);
         }

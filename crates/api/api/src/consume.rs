@@ -1,7 +1,6 @@
 //! Requests and responses of pops, acknowledgments and lease extensions.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -100,8 +99,8 @@ pub struct PopRequest {
     /// Whether it and the acks that it follows may wait a few milliseconds for another request's
     /// entry. The caller has a long poll open, which takes any job that appears meanwhile.
     pub may_wait: bool,
-    /// Set if the pop gets messages, and its worker may lease jobs before it has slots for them.
-    pub allows_spares: Option<Arc<AtomicBool>>,
+    /// Whether its worker can lease jobs before it has slots for them.
+    pub takes_spares: bool,
 }
 
 impl PopRequest {
@@ -133,7 +132,7 @@ impl PopRequest {
             shares_partitions: false,
             lease: None,
             may_wait: false,
-            allows_spares: None,
+            takes_spares: false,
         }
     }
 }
@@ -231,6 +230,8 @@ pub struct PopAnswer {
     pub is_scanning: bool,
     /// Whether its message may have crashed earlier consumers, and should be processed alone.
     pub is_suspect: bool,
+    /// Whether the worker has asked to lease jobs before it has slots for them, and may.
+    pub allows_spares: bool,
     /// The queues on which the pop has created a group that repeats the work of another.
     pub second_runs: Vec<SecondRun>,
     /// The claimed partitions whose jobs are leased and settled independently of each other.

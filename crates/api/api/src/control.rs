@@ -21,7 +21,7 @@ pub struct CursorName {
     pub partition: String,
     /// Group name.
     pub group: String,
-    /// In an unordered partition, the job that [`crate::Api::cursor_status`] describes. Default:
+    /// In an unordered partition, the job that [`crate::subjects::Delivery::cursor_status`] describes. Default:
     /// the one that an unblock would choose.
     pub job: Option<Offset>,
 }
@@ -108,7 +108,7 @@ impl Unblock {
 /// The message that an [`Unblock`] applied to, or why it did nothing.
 pub type Unblocked = Result<Offset, NotUnblocked>;
 
-/// What [`crate::Api::retry_in`] has ended.
+/// What [`crate::subjects::Delivery::retry_in`] has ended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Retried {
     /// Partitions that were held or waited for a retry.

@@ -2,14 +2,14 @@
 //! always the same, empty queues.
 
 use std::borrow::Cow;
-use std::future::Future;
 use std::time::Duration;
 
+use async_trait::async_trait;
 use queen_model::EphemeralOptions;
 use queen_record::headers::HeaderBlock;
 use queen_record::ids::Tenant;
 
-use super::CallError;
+use crate::CallError;
 pub use queen_ephemeral::{
     Delivered, Depth, Drops, GivenOptions, GroupDepth, MessageId, Outcome, PartitionDepth, Pop,
     QueueFigures, Rates, Refused, Verdict,
@@ -112,7 +112,8 @@ pub struct EphemeralList {
 }
 
 /// What the edges call. Names are checked by them.
-pub trait EphemeralQueues: Send + Sync + 'static {
+#[async_trait]
+pub trait EphemeralQueues: Send + Sync {
     /// Adds messages.
     ///
     /// # Errors
@@ -120,10 +121,7 @@ pub trait EphemeralQueues: Send + Sync + 'static {
     fn ephemeral_push(&self, push: EphemeralPush<'_>) -> Result<(), EphemeralError>;
 
     /// Takes messages. If the call is dropped, it has taken none.
-    fn ephemeral_pop(
-        &self,
-        request: EphemeralPop,
-    ) -> impl Future<Output = Result<Vec<Delivered>, EphemeralError>> + Send;
+    async fn ephemeral_pop(&self, request: EphemeralPop) -> Result<Vec<Delivered>, EphemeralError>;
 
     /// Ends the leases of a pop whose response was not delivered, without counting an attempt. `leases` has one message of each
     /// partition.
@@ -136,13 +134,13 @@ pub trait EphemeralQueues: Send + Sync + 'static {
     fn ephemeral_settle(&self, settle: Settle<'_>) -> Result<Vec<Outcome>, EphemeralError>;
 
     /// Declares a queue with these options, in the place of all that it had; answers all of them.
-    fn ephemeral_configure(
+    async fn ephemeral_configure(
         &self,
         tenant: Tenant,
         queue: String,
         given: GivenOptions,
         deadline: Duration,
-    ) -> impl Future<Output = Result<EphemeralOptions, EphemeralError>> + Send;
+    ) -> Result<EphemeralOptions, EphemeralError>;
 
     /// Drops all that a queue holds, with leases and cursors; how many messages.
     ///
@@ -151,24 +149,21 @@ pub trait EphemeralQueues: Send + Sync + 'static {
     fn ephemeral_reset(&self, tenant: Tenant, queue: &str) -> Result<u64, EphemeralError>;
 
     /// Removes a queue, its messages and its declaration.
-    fn ephemeral_delete(
+    async fn ephemeral_delete(
         &self,
         tenant: Tenant,
         queue: String,
         deadline: Duration,
-    ) -> impl Future<Output = Result<Removed, EphemeralError>> + Send;
+    ) -> Result<Removed, EphemeralError>;
 
     /// The queues of a tenant.
-    fn ephemeral_queues(
-        &self,
-        tenant: Tenant,
-    ) -> impl Future<Output = Result<EphemeralList, EphemeralError>> + Send;
+    async fn ephemeral_queues(&self, tenant: Tenant) -> Result<EphemeralList, EphemeralError>;
 
     /// What is left in a queue, for one group or for all; none without such a queue.
-    fn ephemeral_depth(
+    async fn ephemeral_depth(
         &self,
         tenant: Tenant,
         queue: String,
         group: Option<String>,
-    ) -> impl Future<Output = Result<Option<Depth>, EphemeralError>> + Send;
+    ) -> Result<Option<Depth>, EphemeralError>;
 }

@@ -2,23 +2,36 @@
 
 use std::time::Duration;
 
-use queen_model::{Flag, Refusal, RefusalKind};
+use queen_model::{Flag, Refusal};
 
-/// The reason of a refusal. It travels between members as the text of [`CallError::NotServing`], which older builds decode.
-const REFUSAL: &str = "memory use is close to the limit: retry later";
-
-/// The reason with which a standby or demoted cluster refuses a write.
-const STANDBY: &str =
-    "this cluster is a standby and accepts no writes: use the primary, or promote this one";
-
-/// The reason with which a cluster refuses to store encrypted payloads.
-const KEYS_DIFFER: &str = "the members of this cluster have different encryption keys, so it \
-    accepts no encrypted payloads: `queen check` names the members";
-
-/// The reason with which a node refuses a write to an encrypted queue.
-const NO_KEY: &str = "the queue is encrypted, but a node that must store the write has no key: \
-    start every node with the same QUEEN_ENCRYPTION_KEY, or end the queue's encryption. See \
-    docs/encryption.md";
+/// Why a node does not serve a call.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Unserved {
+    /// The node is short of memory.
+    #[error("memory use is close to the limit: retry later")]
+    MemoryPressure,
+    /// The cluster is a standby, or has been demoted.
+    #[error(
+        "this cluster is a standby and accepts no writes: use the primary, or promote this one"
+    )]
+    Standby,
+    /// The payload is encrypted, and the members have different keys.
+    #[error(
+        "the members of this cluster have different encryption keys, so it accepts no encrypted \
+         payloads: `queen check` names the members"
+    )]
+    KeysDiffer,
+    /// The queue is encrypted, and a node has no key.
+    #[error(
+        "the queue is encrypted, but a node that must store the write has no key: start every \
+         node with the same QUEEN_ENCRYPTION_KEY, or end the queue's encryption. See \
+         docs/encryption.md"
+    )]
+    NoKey,
+    /// The node starts, stops or has failed.
+    #[error("{0}")]
+    Other(String),
+}
 
 /// Why a call has no result.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -71,107 +84,38 @@ pub enum CallError {
     /// The same call arrived before and has not ended yet.
     #[error("timeout: this request is still in progress: retry to get its result")]
     UnderWay,
-    /// The node is stopping, or it stopped after a fault; nothing was done.
+    /// This node cannot take the call now; nothing was done.
     #[error("timeout: this node is not serving: {0}")]
-    NotServing(String),
+    NotServing(Unserved),
     /// A fault or damaged data; logged where it was found.
     #[error("{0}")]
     Internal(String),
 }
 
-/// The cause of a [`CallError`], where one variant has several.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CallErrorKind {
-    /// [`CallError::Refused`].
-    Refused(RefusalKind),
-    /// [`CallError::standby`].
-    Standby,
-    /// [`CallError::memory_pressure`].
-    MemoryPressure,
-    /// Match it with `_` and look at the variant: a later release may give the error a kind.
-    Other,
-    /// [`CallError::keys_differ`] and [`CallError::no_key`].
-    CannotEncrypt,
+impl From<Unserved> for CallError {
+    fn from(reason: Unserved) -> Self {
+        Self::NotServing(reason)
+    }
 }
 
 impl CallError {
-    /// The refusal of a request under memory pressure.
-    pub fn memory_pressure() -> Self {
-        Self::NotServing(REFUSAL.to_owned())
+    /// [`Unserved::Other`] with this reason.
+    pub fn not_serving(reason: impl Into<String>) -> Self {
+        Unserved::Other(reason.into()).into()
     }
 
-    /// The refusal of a write by a standby or demoted cluster. Nothing was done.
-    pub fn standby() -> Self {
-        Self::NotServing(STANDBY.to_owned())
+    /// Whether a standby or demoted cluster has refused a write.
+    pub fn is_standby(&self) -> bool {
+        matches!(self, Self::NotServing(Unserved::Standby))
     }
 
-    /// The refusal of an encrypted payload while members have different keys. Nothing was done.
-    pub fn keys_differ() -> Self {
-        Self::NotServing(KEYS_DIFFER.to_owned())
+    /// Whether the node is short of memory.
+    pub fn is_memory_pressure(&self) -> bool {
+        matches!(self, Self::NotServing(Unserved::MemoryPressure))
     }
 
-    /// The refusal of a write to an encrypted queue by a node without a key. Nothing was done.
-    pub fn no_key() -> Self {
-        Self::NotServing(NO_KEY.to_owned())
-    }
-
-    /// Its cause. Match on this, never on the text.
-    pub fn kind(&self) -> CallErrorKind {
-        match self {
-            Self::Refused(refusal) => CallErrorKind::Refused(refusal.kind()),
-            Self::NotServing(reason) if reason == STANDBY => CallErrorKind::Standby,
-            Self::NotServing(reason) if reason == REFUSAL => CallErrorKind::MemoryPressure,
-            Self::NotServing(reason) if reason == KEYS_DIFFER || reason == NO_KEY => {
-                CallErrorKind::CannotEncrypt
-            }
-            _ => CallErrorKind::Other,
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use queen_record::ids::Offset;
-
-    use super::*;
-    use crate::FilterConflict::{self, Mismatch, NoQueue, TooManyGroups};
-    use crate::{IdempotencyKey, Link, Rollback, RollbackReason};
-
-    #[test]
-    fn a_name_cannot_change_the_kind_or_the_room() {
-        let version = queen_model::Features::of(6)
-            .require(queen_model::Feature::Standby, "a")
-            .unwrap_err()
-            .to_string();
-        for name in ["a", "a: it has room for 9", "quota_exceeded: a", "source_gone: a", &version] {
-            let full = Refusal::backlog_full(name, (8, 10), 3);
-            assert!(matches!(full.kind(), RefusalKind::BacklogFull { room: Some(2), .. }));
-            let quota = Refusal::quota_exceeded(name, (8, 10), 3);
-            for (refusal, code) in [(full, "backlog_full"), (quota, "quota_exceeded")] {
-                let reason = RollbackReason::of(&refusal);
-                assert_eq!(Rollback { reason, error: refusal.to_string() }.kind(), refusal.kind());
-                assert_eq!(refusal.code(), code);
-            }
-            for conflict in [Mismatch, NoQueue, TooManyGroups] {
-                let refusal = conflict.refusal(name);
-                assert_eq!(FilterConflict::of(&refusal), Some((conflict, name)));
-                assert_eq!(refusal.code(), "bad_request");
-            }
-            let link = Link::new(None, Offset(0), name.to_owned());
-            assert_eq!(Rollback::of_link(&link, false).kind(), RefusalKind::SourceGone);
-            assert_eq!(Rollback::of_link(&link, true).kind(), RefusalKind::SourceMismatch);
-            let error = format!("repeated {name}");
-            assert_eq!(Rollback { reason: RollbackReason::Duplicate, error }.code(), "duplicate");
-            assert_eq!(Refusal::BadRequest(format!("{name:?}")).kind(), RefusalKind::BadRequest);
-        }
-    }
-
-    #[test]
-    fn each_fixed_error_has_its_kind() {
-        use CallErrorKind::{MemoryPressure, Other, Refused, Standby};
-        assert_eq!(CallError::standby().kind(), Standby);
-        assert_eq!(CallError::memory_pressure().kind(), MemoryPressure);
-        assert_eq!(CallError::NotServing(format!("queue {STANDBY}")).kind(), Other);
-        assert_eq!(IdempotencyKey::reused().kind(), Refused(RefusalKind::IdempotencyKeyReused));
+    /// Whether a payload could not be encrypted.
+    pub fn cannot_encrypt(&self) -> bool {
+        matches!(self, Self::NotServing(Unserved::KeysDiffer | Unserved::NoKey))
     }
 }

@@ -3,7 +3,8 @@
 use queen_model::Preset;
 use queen_record::ids::{Micros, Tenant, Uuid};
 
-use super::{Api, LetterOrigin, PartitionRef, PushAnswer, Rollback};
+use super::{LetterOrigin, PartitionRef, PushAnswer, Rollback};
+use crate::subjects::Queues;
 
 /// Which dead letter is meant.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -123,17 +124,18 @@ impl ReplayRequest {
     }
 
     /// Decides who receives the copy of this dead letter, if the request leaves that to the preset.
-    pub fn apply_preset(&mut self, api: &impl Api, letter: &LetterOrigin) {
+    pub fn apply_preset(&mut self, queues: &dyn Queues, letter: &LetterOrigin) {
         if std::mem::take(&mut self.follows_preset) {
             self.is_group_only = self.to.queue.as_ref().is_none_or(|queue| *queue == letter.queue)
                 && self.to.partition.as_ref().is_none_or(|name| *name == letter.partition)
-                && replays_to_failed_group(api, self.tenant, &letter.queue);
+                && replays_to_failed_group(queues, self.tenant, &letter.queue);
         }
     }
 }
 
 /// Whether a replay within a queue goes only to the group that failed the message, unless the request says otherwise.
-pub fn replays_to_failed_group(api: &impl Api, tenant: Tenant, queue: &str) -> bool {
-    api.queue_options(tenant, queue)
+pub fn replays_to_failed_group(queues: &dyn Queues, tenant: Tenant, queue: &str) -> bool {
+    queues
+        .queue_options(tenant, queue)
         .is_some_and(|options| options.preset == Preset::Recommended || options.cleanup.compaction)
 }

@@ -1,4 +1,4 @@
-//! What the edges call: one trait, plain types, no wire format.
+//! What the front ends call: one trait for each [subject](subjects), with plain types.
 //!
 //! Every call is asynchronous and may be dropped at any time: a pop whose future is dropped gives its claim
 //! back. A write's answer means that its entry is durable and applied on this node.
@@ -12,12 +12,10 @@ mod control;
 mod dead_letters;
 mod delivery_limits;
 mod depth;
-mod dynamic;
 pub mod ephemeral;
 mod error;
 mod fetch;
 mod filter;
-mod flags;
 mod group_filters;
 mod groups;
 mod health;
@@ -35,7 +33,6 @@ mod overview;
 pub mod panic;
 mod push;
 mod queues;
-mod reads;
 mod removal;
 mod rendered;
 mod request_id;
@@ -45,6 +42,7 @@ mod search;
 mod shared_request;
 mod stream_state;
 mod streams;
+pub mod subjects;
 mod timeline;
 mod timers;
 pub mod together;
@@ -54,12 +52,12 @@ mod transfer;
 pub mod usage;
 mod within;
 mod work;
-mod writes;
 
 pub use activity::{
     ConsumerActivity, GroupActivity, LagReason, LastPoll, PartitionLag, PartitionLagQuery,
 };
 pub use admission::Admission;
+pub use async_trait::async_trait;
 pub use backup::{Backup, ForeignBackups};
 pub use consume::{
     Ack, AckAnswer, AckDone, AckStatus, Acks, BATCH_DEFAULT, BATCH_MAX, Chosen, ClaimedMessages,
@@ -75,16 +73,14 @@ pub use delivery_limits::{
     Demand, GroupDemand, LimitScope, LimitsChanged, LimitsPatched, StoredLimits,
 };
 pub use depth::{Backlog, BusyPartition, BusyPartitions, QueueDepth};
-pub use dynamic::DynApi;
-pub use error::{CallError, CallErrorKind};
+pub use error::{CallError, Unserved};
 pub use fetch::{
     Bounds, CHANGED_LIMIT_MAX, Changed, ChangedError, ChangedPage, ChangedPartition, ChangedQuery,
     FETCH_ENTRIES_MAX, FETCH_ENTRY_BYTES_MAX, FETCH_WAIT_MAX, FetchEntry, FetchError, FetchRequest,
     FetchedMessages, OffsetFound, OffsetQuery,
 };
 pub use filter::{LetterOrigin, PartitionFilter};
-pub use flags::Switches;
-pub use group_filters::{FilterChange, FilterConflict, WantedFilter};
+pub use group_filters::{FilterChange, WantedFilter};
 pub use groups::{
     GroupDeclaration, GroupDeleted, GroupOnQueue, GroupPartition, GroupSummary, LaggingCursor,
     Position, SubscriptionView,
@@ -123,7 +119,7 @@ pub use queen_cluster_types::{
     ReaderStatus, Refused, Skipped, SnapshotReport, Traffic, WriteHold,
 };
 pub use queen_filter::{Filter, InvalidFilter, Limits as FilterLimits};
-pub use queen_model::INTERNAL_TENANT;
+pub use queen_model::{FilterConflict, INTERNAL_TENANT, RefusalKind};
 pub use queen_ops::consume::Throttle;
 pub use queen_ops::consume::{BatchSettled, BatchStep, NotUnblocked, UnblockAction};
 pub use queen_ops::kafka;
@@ -138,7 +134,6 @@ pub use queues::{
     Configured, Counts, PartitionSummary, QueueChange, QueueDefinition, QueueDetail, QueueLiveness,
     QueueSummary, QueueTally, Stored,
 };
-pub use reads::Reads;
 pub use removal::{
     CancelRequest, Cancelled, ErasureStatus, PurgeRequest, Purged, QuotaUse, Renewed, Selection,
 };
@@ -154,11 +149,12 @@ pub use stream_state::{
 pub use streams::{
     BatchSettle, CycleAnswer, CycleCommit, CycleDone, QueryCycle, QueryStateQuery, QueryStateRow,
 };
+pub use subjects::Api;
 pub use timeline::{JobEvent, JobEventKind};
 pub use timers::{TimerPage, TimerQuery, TimerRow};
 pub use traces::{Trace, TraceName, TraceNames, TracePage, TraceQuery, TracesOf};
 pub use transaction::{
-    GroupAck, IdempotencyKey, PositionSet, Rollback, RollbackReason, Transaction, TransactionAnswer,
+    GroupAck, IdempotencyKey, PositionSet, Rollback, Transaction, TransactionAnswer,
 };
 pub use transfer::{ExportPage, ExportRequest, ImportBatch, ImportReport, ImportStart, Imported};
 pub use within::{BrowseRequest, BulkReplayRequest, DeadLetterRequest, LagRequest, SearchRequest};
@@ -167,7 +163,15 @@ pub use work::{
     ResultCounts, ResultLog, TroubledKey, WholeQueue, WorkReport,
 };
 pub use work::{GroupWorkers, RecentAttempts, RunningJob, WorkQuery, Worker, WorkerReport};
-pub use writes::Api;
+
+/// The traits of all subjects, for code that calls a broker by its own type.
+pub mod prelude {
+    pub use crate::subjects::{
+        Backups as _, Browse as _, Cluster as _, DeadLetters as _, Delivery as _,
+        EphemeralQueues as _, Groups as _, Lookup as _, Messages as _, Monitoring as _,
+        Queues as _, Standby as _, State as _, Switches as _, Tenants as _, Topics as _,
+    };
+}
 
 /// The most connections that are open beyond the connection limit.
 pub const OVERFLOW_CONNECTIONS_MAX: u32 = 48;

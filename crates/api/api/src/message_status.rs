@@ -42,7 +42,7 @@ pub struct GroupReport {
     pub skip_reason: Option<SkipReason>,
     /// `None` once the message has ended for the group: the cursor then forgets them.
     pub attempts: Option<Attempts>,
-    /// Why it is pending. Only [`Reads::find_job`](crate::Reads::find_job) sets this.
+    /// Why it is pending. Only [`crate::subjects::Lookup::find_job`] sets this.
     pub wait: Option<crate::JobWait>,
 }
 

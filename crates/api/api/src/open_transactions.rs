@@ -89,6 +89,6 @@ pub struct History {
     pub is_truncating: bool,
     /// When the cluster last became a standby, was demoted or was promoted.
     pub role_since: Option<Micros>,
-    /// Whether that role accepts no writes. Unlike [`crate::Reads::is_standby_cluster`], followers know it too.
+    /// Whether that role accepts no writes. Unlike [`crate::subjects::Standby::is_standby_cluster`], followers know it too.
     pub is_standby: bool,
 }

@@ -119,7 +119,7 @@ impl Pushes<'_> {
     }
 }
 
-/// What [`Api::push_batches`](crate::Api::push_batches) does with the batches that fit.
+/// What [`crate::subjects::Topics::push_batches`] does with the batches that fit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BatchAction {
     /// Stores them.

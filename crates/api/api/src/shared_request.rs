@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock};
 use queen_record::hash::tx_hash;
 use queen_record::ids::{Offset, PartitionId, TxHash};
 
-use crate::{Rollback, RollbackReason};
+use crate::{RefusalKind, Rollback};
 
 /// The members that name each message or position.
 type Owners<K> = BTreeMap<K, Vec<usize>>;
@@ -177,7 +177,7 @@ impl RequestMember {
     /// not ended.
     pub fn check_turn(&self, earlier: &[(&Vec<usize>, bool)]) -> Result<(), Rollback> {
         let rollback = |other: usize| Rollback {
-            reason: RollbackReason::RejectedAck,
+            reason: RefusalKind::RejectedAck,
             error: format!(
                 "transaction rolled back: transactions[{other}] of this request is for an earlier \
                  message of the same partition, and has not completed it"

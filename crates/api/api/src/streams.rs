@@ -31,7 +31,7 @@ pub struct CycleCommit<'a> {
     pub request: RequestId,
     /// A flush is rolled back while this group has leased the partition.
     pub flush_group: Option<String>,
-    /// [`crate::Reads::applied_time`] before the caller read the state. A flush is rolled back if
+    /// [`crate::subjects::State::applied_time`] before the caller read the state. A flush is rolled back if
     /// a row that it deletes was written later.
     pub flush_read_at: Option<Micros>,
 }

@@ -57,7 +57,7 @@ impl IdempotencyKey {
 
     /// The refusal of a key that an earlier transaction used with another body.
     pub fn reused() -> CallError {
-        Refusal::idempotency_key_reused().into()
+        Refusal::IdempotencyKeyReused.into()
     }
 }
 
@@ -138,7 +138,7 @@ pub enum TransactionAnswer {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rollback {
     /// Which kind of guard failed.
-    pub reason: RollbackReason,
+    pub reason: RefusalKind,
     /// For a person.
     pub error: String,
 }
@@ -146,85 +146,37 @@ pub struct Rollback {
 impl Rollback {
     /// The message that a link names is gone, or with `is_mismatch` another one is at its offset.
     pub fn of_link(link: &crate::Link, is_mismatch: bool) -> Self {
-        let (code, what) = if is_mismatch {
-            (RefusalKind::SourceMismatch.code(), "has another transactionId")
+        let (reason, what) = if is_mismatch {
+            (RefusalKind::SourceMismatch, "has another transactionId")
         } else {
-            (RefusalKind::SourceGone.code(), "is not stored")
+            (RefusalKind::SourceGone, "is not stored")
         };
         let error = format!(
-            "{code}: the source of the link to {:?}, at offset {}, {what}",
-            link.transaction_id, link.offset
+            "{}: the source of the link to {:?}, at offset {}, {what}",
+            reason.code(),
+            link.transaction_id,
+            link.offset
         );
-        Self { reason: RollbackReason::BadRequest, error }
+        Self { reason, error }
     }
 
-    /// Its cause, which includes those that [`RollbackReason`] has no variant for.
-    pub fn kind(&self) -> RefusalKind {
-        match RefusalKind::of_text(&self.error) {
-            kind @ (RefusalKind::SourceGone | RefusalKind::SourceMismatch) => kind,
-            kind if kind.is_cap() => kind,
-            _ => self.reason.kind(),
-        }
+    /// A refusal by the planner. Only sizes and caps keep their code in a transaction.
+    pub fn of_refusal(refusal: &Refusal, error: String) -> Self {
+        let is_kept = refusal.is_about_size() || refusal.kind().is_cap();
+        Self { reason: if is_kept { refusal.kind() } else { RefusalKind::BadRequest }, error }
     }
 
     /// The stable code string.
     pub fn code(&self) -> &'static str {
-        self.kind().code()
+        self.reason.code()
     }
 
     /// The text for a response, with the prefix by which applications of Queen MQ tell rollbacks apart.
     pub fn prefixed(&self) -> String {
         match self.reason {
-            RollbackReason::Duplicate => format!("QDUP {}", self.error),
-            RollbackReason::RejectedAck => format!("QTXN {}", self.error),
+            RefusalKind::Duplicate => format!("QDUP {}", self.error),
+            RefusalKind::RejectedAck => format!("QTXN {}", self.error),
             _ => self.error.clone(),
-        }
-    }
-}
-
-/// The kind of guard that failed first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RollbackReason {
-    /// An acknowledgment does not hold.
-    RejectedAck,
-    /// A pushed transactionId is stored already.
-    Duplicate,
-    /// It has writes, and acknowledges a message that has been cancelled.
-    JobCancelled,
-    /// A position names no queue.
-    QueueNotFound,
-    /// More bytes than one entry may have.
-    TooLarge,
-    /// Names beyond their budget.
-    NameTooLong,
-    /// A field that cannot be meant.
-    BadRequest,
-}
-
-impl RollbackReason {
-    /// The kind of a planner's refusal.
-    pub fn of(refusal: &Refusal) -> Self {
-        match refusal {
-            Refusal::NameTooLong { .. } => Self::NameTooLong,
-            Refusal::TooLarge { .. } => Self::TooLarge,
-            Refusal::BadRequest(_) => Self::BadRequest,
-        }
-    }
-
-    /// The stable code string.
-    pub fn code(self) -> &'static str {
-        self.kind().code()
-    }
-
-    fn kind(self) -> RefusalKind {
-        match self {
-            Self::RejectedAck => RefusalKind::RejectedAck,
-            Self::Duplicate => RefusalKind::Duplicate,
-            Self::JobCancelled => RefusalKind::JobCancelled,
-            Self::QueueNotFound => RefusalKind::QueueNotFound,
-            Self::TooLarge => RefusalKind::TooLarge,
-            Self::NameTooLong => RefusalKind::NameTooLong,
-            Self::BadRequest => RefusalKind::BadRequest,
         }
     }
 }

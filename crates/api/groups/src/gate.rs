@@ -3,23 +3,23 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use queen_api::{Api, CallError, DynApi, Health};
+use queen_api::{Api, CallError, Health};
 use queen_record::ids::Tenant;
 
 use crate::{GroupState, Placement};
 
 /// Holds the broker of each Raft group once they are open; until then every call is refused as "not serving".
-#[derive(Debug)]
-pub struct Gate<A>(OnceLock<Open<A>>);
+#[derive(Debug, Default)]
+pub struct Gate(OnceLock<Open>);
 
 #[derive(Debug)]
-struct Open<A> {
-    apis: Vec<Arc<A>>,
-    states: Arc<[GroupState]>,
+struct Open {
+    apis: Vec<Arc<Api>>,
+    states: Vec<GroupState>,
     placement: Placement,
 }
 
-impl<A> Gate<A> {
+impl Gate {
     /// A closed gate.
     #[must_use]
     pub fn new() -> Self {
@@ -27,15 +27,16 @@ impl<A> Gate<A> {
     }
 
     /// Lets every call from now on through to `api`; a second call changes nothing.
-    pub fn open(&self, api: Arc<A>) {
+    pub fn open(&self, api: Api) {
         self.open_groups(vec![api], Placement::default());
     }
 
     /// Like [`Gate::open`], with one broker for each group of `placement`, in order.
     ///
     /// With several groups, tenants are served only while `queen_http::App::maintain_groups` runs.
-    pub fn open_groups(&self, apis: Vec<Arc<A>>, placement: Placement) {
+    pub fn open_groups(&self, apis: Vec<Api>, placement: Placement) {
         let states = apis.iter().map(|_| GroupState::default()).collect();
+        let apis = apis.into_iter().map(Arc::new).collect();
         self.0.get_or_init(|| Open { apis, states, placement });
     }
 
@@ -43,7 +44,7 @@ impl<A> Gate<A> {
     ///
     /// # Errors
     /// [`CallError::NotServing`] while the gate is closed.
-    pub fn api(&self) -> Result<&A, CallError> {
+    pub fn api(&self) -> Result<&Api, CallError> {
         self.group(0)
     }
 
@@ -51,7 +52,7 @@ impl<A> Gate<A> {
     ///
     /// # Errors
     /// [`CallError::NotServing`] while the gate is closed.
-    pub fn all(&self) -> Result<&[Arc<A>], CallError> {
+    pub fn all(&self) -> Result<&[Arc<Api>], CallError> {
         self.0.get().map(|open| &*open.apis).ok_or_else(closed)
     }
 
@@ -59,13 +60,13 @@ impl<A> Gate<A> {
     ///
     /// # Errors
     /// [`CallError::NotServing`] while the gate is closed, or the group has not confirmed that it owns the tenant.
-    pub fn serving(&self, tenant: Tenant) -> Result<(usize, Arc<A>), CallError> {
+    pub fn serving(&self, tenant: Tenant) -> Result<(usize, Arc<Api>), CallError> {
         let group = self.placement().map_or(0, |placement| placement.group_of(tenant));
         let api = self.all()?.get(group).ok_or_else(closed)?;
         if self.placement().is_some()
             && !self.state(group).is_some_and(|state| state.owns(tenant, group))
         {
-            return Err(CallError::NotServing(format!(
+            return Err(CallError::not_serving(format!(
                 "Raft group {group} does not own the tenant yet"
             )));
         }
@@ -76,7 +77,7 @@ impl<A> Gate<A> {
     ///
     /// # Errors
     /// [`CallError::NotServing`] while the gate is closed, or if there is no such group.
-    pub fn group(&self, group: usize) -> Result<&A, CallError> {
+    pub fn group(&self, group: usize) -> Result<&Api, CallError> {
         self.all()?.get(group).map(Arc::as_ref).ok_or_else(closed)
     }
 
@@ -89,33 +90,23 @@ impl<A> Gate<A> {
     pub fn placement(&self) -> Option<&Placement> {
         self.0.get().map(|open| &open.placement).filter(|placement| placement.count() > 1)
     }
-}
-
-fn closed() -> CallError {
-    CallError::NotServing("the data directory is loading".to_owned())
-}
-
-impl<A: Api> Gate<A> {
-    /// Opens `other` to the same brokers and group states, if this gate is open.
-    pub fn share_with(&self, other: &Gate<DynApi>) {
-        let Some(Open { apis, states, placement }) = self.0.get() else { return };
-        other.0.get_or_init(|| Open {
-            apis: apis.iter().map(|api| Arc::new(DynApi::new(Arc::clone(api)))).collect(),
-            states: Arc::clone(states),
-            placement: placement.clone(),
-        });
-    }
 
     /// The node's health; a closed gate is a node that loads.
     ///
     /// With several groups it has the figures of group 0, but the worst readiness, lag and cluster version of any group.
     pub fn health(&self) -> Health {
         match self.all() {
-            Ok([api]) => api.health(),
-            Ok(apis) => combined(apis.iter().map(|api| api.health())).unwrap_or_else(loading),
+            Ok([api]) => api.cluster.health(),
+            Ok(apis) => {
+                combined(apis.iter().map(|api| api.cluster.health())).unwrap_or_else(loading)
+            }
             Err(_) => loading(),
         }
     }
+}
+
+fn closed() -> CallError {
+    CallError::not_serving("the data directory is loading")
 }
 
 fn combined(groups: impl Iterator<Item = Health>) -> Option<Health> {
@@ -166,11 +157,5 @@ fn loading() -> Health {
         storage_ready: false,
         reason: Some("the data directory is loading".to_owned()),
         damage: None,
-    }
-}
-
-impl<A> Default for Gate<A> {
-    fn default() -> Self {
-        Self::new()
     }
 }

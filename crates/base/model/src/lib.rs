@@ -75,7 +75,10 @@ pub use options::{
     SINK_HOLD_MAX_SECONDS_DEFAULT, STREAM_GROUP_PREFIX,
 };
 pub use quota::Quota;
-pub use refusal::{NAMES_BYTES_MAX, Refusal, RefusalKind, TRANSACTION_ID_BYTES_MAX};
+pub use refusal::{
+    Excess, FilterConflict, NAMES_BYTES_MAX, Refusal, RefusalKind, TRANSACTION_ID_BYTES_MAX,
+    UnknownGroup,
+};
 pub use retry::{DelaySource, RETRY_DELAY_DEFAULT_MS, RetryPolicy, RetryState};
 pub use scope::{Partitions, PauseScope};
 pub use span::{Breaker, Span, SpanChanges, Trial};

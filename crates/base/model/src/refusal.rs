@@ -22,6 +22,131 @@ pub enum Refusal {
     /// A field is missing or invalid.
     #[error("{0}")]
     BadRequest(String),
+    /// A member does not support the feature yet.
+    #[error("{what} needs cluster version {version}: upgrade every node first")]
+    ClusterVersion {
+        /// What was asked for.
+        what: Box<str>,
+        /// The version that it needs.
+        version: u32,
+    },
+    /// A push would take a queue or a key beyond its `maxBacklog`.
+    #[error(
+        "backlog_full: {} has a backlog of {} and a maxBacklog of {}, and the push would add {}: it has room for {}",
+        Self::capped(.key.as_deref()), .excess.used, .excess.max, .excess.adding, .excess.room()
+    )]
+    BacklogFull {
+        /// `None` for the cap of the whole queue.
+        key: Option<Box<str>>,
+        /// In messages.
+        excess: Box<Excess>,
+    },
+    /// A push would take a tenant beyond its quota.
+    #[error(
+        "quota_exceeded: the tenant uses {} of its {name} of {}, and the push would add {}",
+        .excess.used, .excess.max, .excess.adding
+    )]
+    QuotaExceeded {
+        /// The field of the quota.
+        name: &'static str,
+        /// In the unit of that field.
+        excess: Box<Excess>,
+    },
+    /// A valid filter cannot be set.
+    #[error("{}: {reason}", .conflict.kind().code())]
+    Filter {
+        /// The cause.
+        conflict: FilterConflict,
+        /// The cause in words.
+        reason: Box<str>,
+    },
+    /// A pop would create a group on a queue with `declaredGroupsOnly`.
+    #[error(
+        "group_not_declared: queue {:?} has declaredGroupsOnly and no group {:?}: check the \
+         consumer's group name, or declare the group with queen apply",
+        .0.queue, .0.group
+    )]
+    GroupNotDeclared(Box<UnknownGroup>),
+    /// A worker would create a group whose name looks like a misspelling of another's.
+    #[error(
+        "group_misspelt: queue {:?} has no group {:?}, and {} has a similar name and finished \
+         jobs: correct the name. If you mean a new group that runs the same jobs, give the worker \
+         its start position",
+        .unknown.queue, .unknown.group,
+        .similar.as_ref().map_or_else(|| "another group".to_owned(), |it| format!("{it:?}"))
+    )]
+    GroupMisspelt {
+        /// The group that the worker names.
+        unknown: Box<UnknownGroup>,
+        /// The other group, if the caller may know its name.
+        similar: Option<Box<str>>,
+    },
+    /// An earlier transaction has used the `idempotencyKey` with another body.
+    #[error(
+        "this idempotencyKey was already used with a different body: send the same bytes again, \
+         or use a new key"
+    )]
+    IdempotencyKeyReused,
+    /// The leader has refused a push that this member relayed.
+    #[error("{text}")]
+    Relayed {
+        /// The kind of the leader's refusal.
+        kind: Box<RefusalKind>,
+        /// Its text.
+        text: Box<str>,
+    },
+}
+
+/// By how much a push would exceed a limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Excess {
+    /// What counts towards the limit now.
+    pub used: u64,
+    /// The limit.
+    pub max: u64,
+    /// What the push would add.
+    pub adding: u64,
+}
+
+impl Excess {
+    fn room(self) -> u64 {
+        self.max.saturating_sub(self.used)
+    }
+}
+
+/// A group that a pop names, and that its queue does not have.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UnknownGroup {
+    /// The queue's name.
+    pub queue: String,
+    /// The group's name.
+    pub group: String,
+}
+
+/// Why a valid filter is refused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FilterConflict {
+    /// The group has another filter, or exists without one.
+    Mismatch,
+    /// The queue does not exist.
+    NoQueue,
+    /// The queue has as many filtered groups as it may.
+    TooManyGroups,
+}
+
+impl FilterConflict {
+    fn kind(self) -> RefusalKind {
+        match self {
+            Self::Mismatch => RefusalKind::FilterMismatch,
+            Self::NoQueue => RefusalKind::QueueNotFound,
+            Self::TooManyGroups => RefusalKind::TooManyFilteredGroups,
+        }
+    }
+
+    /// The refusal with this reason.
+    pub fn refusal(self, reason: &str) -> Refusal {
+        Refusal::Filter { conflict: self, reason: reason.into() }
+    }
 }
 
 /// The cause of a [`Refusal`], or of a transaction's rollback.
@@ -68,37 +193,7 @@ pub enum RefusalKind {
     JobCancelled,
 }
 
-/// Ends the text of a refusal for the cluster version.
-const NEEDS_UPGRADE: &str = ": upgrade every node first";
-/// Precedes the number that ends the text of a full backlog.
-const ROOM: &str = ": it has room for ";
-const KEY_REUSED: &str = "this idempotencyKey was already used with a different body: send the \
-                          same bytes again, or use a new key";
-
 impl RefusalKind {
-    /// Decodes the text of a [`Refusal::BadRequest`] or of a rollback. Call `kind()` instead of
-    /// this.
-    pub fn of_text(text: &str) -> Self {
-        // The start decides first, because the rest may quote a user's names.
-        match text.split_once(": ").map(|(code, _)| code) {
-            Some("backlog_full") => Self::BacklogFull {
-                room: text.rsplit_once(ROOM).and_then(|(_, room)| room.parse().ok()),
-                is_whole_queue: text.starts_with("backlog_full: the queue "),
-            },
-            Some("quota_exceeded") => Self::QuotaExceeded,
-            Some("queue_not_found") => Self::QueueNotFound,
-            Some("where_mismatch") => Self::FilterMismatch,
-            Some("too_many_readers") => Self::TooManyFilteredGroups,
-            Some("group_not_declared") => Self::GroupNotDeclared,
-            Some("group_misspelt") => Self::GroupMisspelt,
-            Some("source_gone") => Self::SourceGone,
-            Some("source_mismatch") => Self::SourceMismatch,
-            _ if text == KEY_REUSED => Self::IdempotencyKeyReused,
-            _ if is_about_version(text) => Self::ClusterVersion,
-            _ => Self::BadRequest,
-        }
-    }
-
     /// Its stable code string.
     pub fn code(self) -> &'static str {
         match self {
@@ -130,55 +225,48 @@ impl RefusalKind {
 
 impl Refusal {
     pub(crate) fn needs_version(what: &str, version: u32) -> Self {
-        Self::BadRequest(format!("{what} needs cluster version {version}{NEEDS_UPGRADE}"))
+        Self::ClusterVersion { what: what.into(), version }
     }
 
-    /// `owner` is a queue or a key, which `adding` more messages would take beyond its `maxBacklog`.
-    pub fn backlog_full(owner: &str, (backlog, max): (u64, u64), adding: u64) -> Self {
-        let room = max.saturating_sub(backlog);
-        Self::BadRequest(format!(
-            "backlog_full: {owner} has a backlog of {backlog} and a maxBacklog of {max}, and the push \
-             would add {adding}{ROOM}{room}"
-        ))
-    }
-
-    /// A tenant that stores `used` of something would exceed its quota `name`.
-    pub fn quota_exceeded(name: &str, (used, max): (u64, u64), adding: u64) -> Self {
-        Self::BadRequest(format!(
-            "quota_exceeded: the tenant uses {used} of its {name} of {max}, and the push would add {adding}"
-        ))
+    /// Names the owner of a `maxBacklog`: a key, or else the queue.
+    pub fn capped(key: Option<&str>) -> String {
+        key.map_or_else(|| "the queue".to_owned(), |key| format!("key {key:?}"))
     }
 
     /// A pop would create `group` on a queue with `declaredGroupsOnly`.
     pub fn group_not_declared(queue: &str, group: &str) -> Self {
-        Self::BadRequest(format!(
-            "group_not_declared: queue {queue:?} has declaredGroupsOnly and no group {group:?}: \
-             check the consumer's group name, or declare the group with queen apply"
-        ))
+        Self::GroupNotDeclared(UnknownGroup { queue: queue.into(), group: group.into() }.into())
     }
 
     /// A worker would create `group` beside one with a similar name, if the caller may know that.
     pub fn group_misspelt(queue: &str, group: &str, similar: Option<&str>) -> Self {
-        let similar = similar.map_or_else(|| "another group".to_owned(), |it| format!("{it:?}"));
-        Self::BadRequest(format!(
-            "group_misspelt: queue {queue:?} has no group {group:?}, and {similar} has a similar \
-             name and finished jobs: correct the name. If you mean a new group that runs the same \
-             jobs, give the worker its start position"
-        ))
+        let unknown = UnknownGroup { queue: queue.into(), group: group.into() }.into();
+        Self::GroupMisspelt { unknown, similar: similar.map(Box::from) }
     }
 
-    /// An earlier transaction has used the `idempotencyKey` with another body.
-    pub fn idempotency_key_reused() -> Self {
-        Self::BadRequest(KEY_REUSED.to_owned())
-    }
-
-    /// Its cause. Match on this, never on the text.
+    /// Its cause.
     pub fn kind(&self) -> RefusalKind {
         match self {
             Self::NameTooLong { .. } => RefusalKind::NameTooLong,
             Self::TooLarge { .. } => RefusalKind::TooLarge,
-            Self::BadRequest(text) => RefusalKind::of_text(text),
+            Self::BadRequest(_) => RefusalKind::BadRequest,
+            Self::ClusterVersion { .. } => RefusalKind::ClusterVersion,
+            Self::BacklogFull { key, excess } => RefusalKind::BacklogFull {
+                room: Some(excess.room()),
+                is_whole_queue: key.is_none(),
+            },
+            Self::QuotaExceeded { .. } => RefusalKind::QuotaExceeded,
+            Self::Filter { conflict, .. } => conflict.kind(),
+            Self::GroupNotDeclared(_) => RefusalKind::GroupNotDeclared,
+            Self::GroupMisspelt { .. } => RefusalKind::GroupMisspelt,
+            Self::IdempotencyKeyReused => RefusalKind::IdempotencyKeyReused,
+            Self::Relayed { kind, .. } => **kind,
         }
+    }
+
+    /// Whether names or a command are too long.
+    pub fn is_about_size(&self) -> bool {
+        matches!(self, Self::NameTooLong { .. } | Self::TooLarge { .. })
     }
 
     /// The stable code string of the error body. The kinds that belong to certain routes are
@@ -195,11 +283,6 @@ impl Refusal {
             _ => BadRequest.code(),
         }
     }
-}
-
-fn is_about_version(text: &str) -> bool {
-    let parts = text.strip_suffix(NEEDS_UPGRADE).and_then(|it| it.rsplit_once("cluster version "));
-    parts.is_some_and(|(_, version)| version.parse::<u32>().is_ok())
 }
 
 /// Bytes that tenant, queue and the longer of partition and group may have together: a store key of 511 bytes

@@ -1,4 +1,6 @@
-//! Quotes a text as one word of a shell. Quotes do not keep a command from reading a word as an
+//! Quotes a text for a message, or as one word of a shell.
+//!
+//! Quotes do not keep a command from reading a word as an
 //! option, so the caller must deal with a leading dash.
 #![forbid(unsafe_code)]
 
@@ -14,6 +16,25 @@ pub fn for_script(text: &str) -> Cow<'_, str> {
 pub fn quoted(text: &str) -> Cow<'_, str> {
     let is_visible = |letter: char| "'\"\\".contains(letter) || letter.escape_debug().len() == 1;
     if text.chars().all(is_visible) { for_script(text) } else { escaped(text) }
+}
+
+/// A command line in which no name can be read as an option or as shell syntax.
+pub fn command_line(verb: &str, options: &[(&str, Option<&str>)], operand: &str) -> String {
+    let options: String = options
+        .iter()
+        .filter_map(|(name, value)| Some(format!(" --{name}={}", quoted((*value)?))))
+        .collect();
+    let end = if operand.starts_with('-') { " --" } else { "" };
+    format!("queen {verb}{options}{end} {}", quoted(operand))
+}
+
+/// The characters that [`abridged`] keeps.
+pub const QUOTED_CHARS_MAX: usize = 64;
+
+/// The start of a user's text, in double quotes, for a message.
+pub fn abridged(text: &str) -> String {
+    let shown: String = text.chars().take(QUOTED_CHARS_MAX).collect();
+    format!("{shown:?}{}", if shown.len() < text.len() { "..." } else { "" })
 }
 
 /// The form `$'...'`. With bytes as its input, the library escapes everything outside ASCII too.

@@ -29,7 +29,7 @@ pub(super) fn watch(pinned: &'static PinnedDir, nodes: &[Node]) -> anyhow::Resul
         while stopped.recv_timeout(CHECK_EVERY) == Err(RecvTimeoutError::Timeout) {
             if let Err(error) = pinned.check() {
                 tracing::error!("the node stops: {error}");
-                return hooks.iter().for_each(|fail| fail(&error.to_string()));
+                return hooks.iter().for_each(|fail| fail(&error));
             }
         }
     };

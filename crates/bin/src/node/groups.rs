@@ -4,7 +4,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use anyhow::{Context, ensure};
-use queen_api::Api;
+use queen_api::prelude::*;
 use queen_broker::{Node, NodeOptions};
 use queen_config::Settings;
 use queen_groups::{Placement, Record, layout, raft_address};

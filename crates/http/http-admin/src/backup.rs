@@ -5,7 +5,7 @@ mod merged;
 use std::time::Duration;
 
 use hyper::header::{CONTENT_DISPOSITION, HeaderValue};
-use queen_api::{Api, Backup, CallError, ForeignBackups};
+use queen_api::{Backup, CallError, ForeignBackups};
 use queen_http_core::answer::AnswerBody;
 use queen_http_core::call::Call;
 use queen_http_core::error::{self, ApiError, Handled};
@@ -41,10 +41,10 @@ routes! {
         (status = 409, body = ErrorResponse, description = "`backup_running`: another backup is in progress"),
     ),
 )]
-async fn take<A: Api>(call: &Call<'_, A>) -> Handled {
+async fn take(call: &Call<'_>) -> Handled {
     let (groups, must_be_current) = (call.groups()?, call.query.boolean("current")? == Some(true));
     for api in groups {
-        if api.may_read(CATCH_UP_MAX).await {
+        if api.cluster.may_read(CATCH_UP_MAX).await {
             continue;
         }
         if must_be_current {
@@ -56,7 +56,7 @@ async fn take<A: Api>(call: &Call<'_, A>) -> Handled {
         break;
     }
     let Backup { index, bytes, pieces } = match groups {
-        [api] => api.backup().await?,
+        [api] => api.backups.backup().await?,
         groups => merged::take(groups).await?,
     };
     let mut answer = error::streamed("application/x-tar", AnswerBody::pieces(bytes, pieces));
@@ -77,8 +77,8 @@ async fn take<A: Api>(call: &Call<'_, A>) -> Handled {
         (status = 200, body = BackupHistory, description = "The history ID"),
     ),
 )]
-async fn history<A: Api>(call: &Call<'_, A>) -> Handled {
-    let id = call.node()?.assign_history_id(call.deadline()).await?;
+async fn history(call: &Call<'_>) -> Handled {
+    let id = call.node()?.backups.assign_history_id(call.deadline()).await?;
     wire::ok(&BackupHistory { history_id: id.to_string() })
 }
 
@@ -104,7 +104,7 @@ pub(crate) struct BackupHistory {
         (status = 400, body = ErrorResponse, description = "A parameter is missing or invalid"),
     ),
 )]
-async fn verified<A: Api>(call: &Call<'_, A>) -> Handled {
+async fn verified(call: &Call<'_>) -> Handled {
     if let Some(count) = call.query.integer("unrelated")? {
         let name = call.query.filled("name")?.unwrap_or_default().into_owned();
         let replaces = call.query.filled("replaces")?.unwrap_or_default();
@@ -116,9 +116,9 @@ async fn verified<A: Api>(call: &Call<'_, A>) -> Handled {
         };
         let replaces = replaces.split(',').filter(|it| !it.is_empty()).map(str::to_owned).collect();
         let found = ForeignBackups { count, name, replaces };
-        call.node()?.record_foreign_backups(found, call.deadline()).await?;
+        call.node()?.backups.record_foreign_backups(found, call.deadline()).await?;
     }
-    call.node()?.record_backup(call.deadline()).await?;
+    call.node()?.backups.record_backup(call.deadline()).await?;
     wire::ok(&BackupRecorded { success: true })
 }
 

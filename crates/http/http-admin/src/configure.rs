@@ -2,7 +2,7 @@
 
 pub(super) mod advice;
 
-use queen_api::{Api, QueueChange};
+use queen_api::QueueChange;
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::read::{self, Fields, Object, Raw, Text, skip};
@@ -43,7 +43,7 @@ routes! {
     request_body = ConfigureRequest,
     responses((status = 200, body = ConfigureResponse<'static>, description = "The queue's options after the change")),
 )]
-async fn configure<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
+async fn configure(call: &Call<'_>, body: &[u8]) -> Handled {
     let Request { queue, changes, replace, named } = request(body)?;
     let preset_limits = changes.preset_limits();
     let turns_encryption_off =

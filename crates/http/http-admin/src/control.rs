@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use hyper::StatusCode;
 use queen_api::{
-    Api, CursorName, NotUnblocked, Pause, PauseChange, QUEUE_MODE, Selection, StopQuery, Unblock,
+    CursorName, NotUnblocked, Pause, PauseChange, QUEUE_MODE, Selection, StopQuery, Unblock,
     UnblockAction,
 };
 use queen_http_core::blocker::LastError;
@@ -49,7 +49,7 @@ routes! {
         (status = 404, body = ErrorResponse, description = "The queue does not exist"),
     ),
 )]
-async fn pause<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
+async fn pause(call: &Call<'_>, body: &[u8]) -> Handled {
     change(call, body, true).await
 }
 
@@ -65,11 +65,11 @@ async fn pause<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
         (status = 404, body = ErrorResponse, description = "The queue does not exist"),
     ),
 )]
-async fn resume<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
+async fn resume(call: &Call<'_>, body: &[u8]) -> Handled {
     change(call, body, false).await
 }
 
-async fn change<A: Api>(call: &Call<'_, A>, body: &[u8], is_paused: bool) -> Handled {
+async fn change(call: &Call<'_>, body: &[u8], is_paused: bool) -> Handled {
     let request = read::body::<Object<PauseRequest<'_>>>(body)?.0;
     let queue = required("queue", request.queue)?;
     let group = optional("consumerGroup", request.group)?;
@@ -138,8 +138,8 @@ async fn change<A: Api>(call: &Call<'_, A>, body: &[u8], is_paused: bool) -> Han
 }
 
 /// The pauses of a key as they were stored, because the queue's separator may have changed since.
-fn pauses_of_key<A: Api>(
-    call: &Call<'_, A>,
+fn pauses_of_key(
+    call: &Call<'_>,
     (queue, group): (&str, Option<&str>),
     key: &str,
 ) -> Result<Vec<PauseScope>, ApiError> {
@@ -152,12 +152,7 @@ fn pauses_of_key<A: Api>(
     Ok(pauses.into_iter().map(|pause| pause.scope).filter(is_of_key).collect())
 }
 
-fn affecting<A>(
-    call: &Call<'_, A>,
-    queue: Option<String>,
-    scope: PauseScope,
-    limit: usize,
-) -> StopQuery {
+fn affecting(call: &Call<'_>, queue: Option<String>, scope: PauseScope, limit: usize) -> StopQuery {
     let PauseScope { group, partition, prefix, .. } = scope;
     StopQuery { tenant: Some(call.tenant), queue, group, partition, prefix, limit }
 }
@@ -194,7 +189,7 @@ fn scope_fields(
         (status = 409, body = ErrorResponse, description = "Nothing was done. `not_blocked`: no message blocks the partition. `leased`: a consumer has the message, so it cannot be retried. `offset_changed`: another message than `offset` blocks it"),
     ),
 )]
-async fn unblock<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
+async fn unblock(call: &Call<'_>, body: &[u8]) -> Handled {
     let request = read::body::<Object<UnblockRequest<'_>>>(body)?.0;
     let queue = required("queue", request.queue)?;
     let group = shared::group(optional("consumerGroup", request.group)?.as_deref());
@@ -240,11 +235,7 @@ async fn unblock<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
     })
 }
 
-async fn retry_all<A: Api>(
-    call: &Call<'_, A>,
-    (queue, group): (&str, &str),
-    scope: Partitions,
-) -> Handled {
+async fn retry_all(call: &Call<'_>, (queue, group): (&str, &str), scope: Partitions) -> Handled {
     let selection = Selection::new(call.tenant, queue.to_owned(), scope);
     let retried = call.api()?.retry_in(selection, group.to_owned(), call.deadline()).await?;
     let retried = retried.ok_or_else(|| {
@@ -310,7 +301,7 @@ fn optional(field: &str, name: Option<Name<'_>>) -> Result<Option<String>, ApiEr
         (status = 404, body = ErrorResponse, description = "`key` is given, and the queue does not exist"),
     ),
 )]
-async fn pauses<A: Api>(call: &Call<'_, A>) -> Handled {
+async fn pauses(call: &Call<'_>) -> Handled {
     let StopQuery { queue, group, limit, .. } = query(call)?;
     let names = (queue.as_deref(), group.as_deref());
     let partitions = ScopeFields::of_query(call)?.resolve(call, names, Purpose::Watch)?;
@@ -328,7 +319,7 @@ async fn pauses<A: Api>(call: &Call<'_, A>) -> Handled {
     params(StopFilters, ("partition" = Option<String>, Query, description = "Filter by partition")),
     responses((status = 200, body = HeldResponse<'static>, description = "The affected groups share the limit evenly")),
 )]
-async fn held<A: Api>(call: &Call<'_, A>) -> Handled {
+async fn held(call: &Call<'_>) -> Handled {
     let groups = call.api()?.held_partitions(&query(call)?);
     let rows = groups.iter().flat_map(|held| {
         held.partitions.iter().map(|(partition, failure)| HeldRow {
@@ -350,7 +341,7 @@ queen_http_core::parameters!(StopFilters {
     "limit": i64 = "Maximum number of rows, 1 to 10,000. Default: 100",
 });
 
-fn query<A>(call: &Call<'_, A>) -> Result<StopQuery, ApiError> {
+fn query(call: &Call<'_>) -> Result<StopQuery, ApiError> {
     let owned = |name| call.query.filled(name).map(|text| text.map(Cow::into_owned));
     let mut query = StopQuery::default();
     (query.tenant, query.limit) = (Some(call.tenant), truncation::limit(call, LIMIT_DEFAULT)?);

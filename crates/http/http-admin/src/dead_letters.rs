@@ -4,8 +4,8 @@ pub(super) mod bulk;
 
 use hyper::StatusCode;
 use queen_api::{
-    Api, DeadLetterQuery, DeadLetterRequest, LetterRef, LetterSelect, ListedLetter, PushStatus,
-    Replay, ReplayEnd, ReplayTo, escaped_len,
+    DeadLetterQuery, DeadLetterRequest, LetterRef, LetterSelect, ListedLetter, PushStatus, Replay,
+    ReplayEnd, ReplayTo, escaped_len,
 };
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
@@ -64,7 +64,7 @@ routes! {
         (status = 404, body = ErrorResponse, description = "`key` is given, and the queue does not exist"),
     ),
 )]
-async fn list<A: Api>(call: &Call<'_, A>) -> Handled {
+async fn list(call: &Call<'_>) -> Handled {
     let query = page_query(call)?;
     let (limit, offset) = (query.limit, query.offset);
     let scope = scope_of(call, &query, Purpose::Read)?;
@@ -87,7 +87,7 @@ pub(crate) struct DeadLettersResponse<'a> {
 }
 
 /// The filters and the page of a query string. Listing, deleting and replaying all use this.
-fn page_query<A>(call: &Call<'_, A>) -> Result<DeadLetterQuery, ApiError> {
+fn page_query(call: &Call<'_>) -> Result<DeadLetterQuery, ApiError> {
     let query = &call.query;
     let owned = |name| query.filled(name).map(|text| text.map(std::borrow::Cow::into_owned));
     Ok(DeadLetterQuery {
@@ -102,8 +102,8 @@ fn page_query<A>(call: &Call<'_, A>) -> Result<DeadLetterQuery, ApiError> {
     })
 }
 
-fn scope_of<A: Api>(
-    call: &Call<'_, A>,
+fn scope_of(
+    call: &Call<'_>,
     query: &DeadLetterQuery,
     purpose: Purpose,
 ) -> Result<Partitions, ApiError> {
@@ -112,7 +112,7 @@ fn scope_of<A: Api>(
 }
 
 /// A filter that is present and empty. An unset variable of a script must not widen a deletion or a replay.
-fn empty_filter<A>(call: &Call<'_, A>) -> Option<&'static str> {
+fn empty_filter(call: &Call<'_>) -> Option<&'static str> {
     ["consumerGroup", "partition", "from", "to"]
         .into_iter()
         .find(|name| call.query.pairs().any(|pair| pair == (name, "")))
@@ -188,8 +188,8 @@ pub(crate) struct DeadLetterRow<'a> {
         (status = 409, body = ReplayRefused<'static>, description = "The replay was rejected"),
     ),
 )]
-async fn replay<A: Api>(
-    call: &Call<'_, A>,
+async fn replay(
+    call: &Call<'_>,
     id: Option<&str>,
     partition: Option<&str>,
     transaction_id: Option<String>,
@@ -355,7 +355,7 @@ impl ReplayRequest<'_> {
         (status = 404, body = ErrorResponse, description = "`key` is given, and the queue does not exist"),
     ),
 )]
-async fn purge<A: Api>(call: &Call<'_, A>) -> Handled {
+async fn purge(call: &Call<'_>) -> Handled {
     let mut filter = page_query(call)?;
     let refused = |error: &str, message: &str| {
         wire::with_status(StatusCode::BAD_REQUEST, &PurgeRefused { success: false, error, message })
@@ -423,7 +423,7 @@ pub(crate) struct PurgeRefused<'a> {
         (status = 404, body = ErrorResponse, description = "The dead letter does not exist"),
     ),
 )]
-async fn delete<A: Api>(call: &Call<'_, A>, id: &str) -> Handled {
+async fn delete(call: &Call<'_>, id: &str) -> Handled {
     let missing = || ApiError::unsuccessful_missing("Dead letter not found");
     let id = queen_record::ids::Uuid::parse(id).ok_or_else(missing)?;
     match call.api()?.delete_dead_letter(call.tenant, id, call.deadline()).await? {
@@ -448,11 +448,7 @@ pub(crate) struct DeleteLetterResponse {
         (status = 404, body = ErrorResponse, description = "The message has no dead letter"),
     ),
 )]
-async fn delete_of_message<A: Api>(
-    call: &Call<'_, A>,
-    partition: &str,
-    transaction_id: String,
-) -> Handled {
+async fn delete_of_message(call: &Call<'_>, partition: &str, transaction_id: String) -> Handled {
     let missing = || ApiError::unsuccessful_missing("Message not found");
     let of = partition_ref(partition).ok_or_else(missing)?;
     let id = transaction_id.clone();

@@ -1,6 +1,6 @@
 //! Declares consumer groups and Kafka topics ahead of their first use.
 
-use queen_api::{Api, GroupDeclaration, RequestId, Subscribe};
+use queen_api::{GroupDeclaration, RequestId, Subscribe};
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::options::SubscribeDefault;
@@ -34,12 +34,7 @@ routes! {
         (status = 404, body = ErrorResponse, description = "The queue does not exist"),
     ),
 )]
-async fn declare_group<A: Api>(
-    call: &Call<'_, A>,
-    group: String,
-    queue: String,
-    body: &[u8],
-) -> Handled {
+async fn declare_group(call: &Call<'_>, group: String, queue: String, body: &[u8]) -> Handled {
     let DeclareGroupRequest { start, conflation, filter } = object(body)?;
     let start = match SubscribeDefault::known(&start) {
         Some(SubscribeDefault::All) => Subscribe::All,
@@ -96,7 +91,7 @@ pub(crate) struct DeclareGroupResponse {
         (status = 400, body = ErrorResponse, description = "The topic has more partitions, or the name or number is invalid"),
     ),
 )]
-async fn declare_topic<A: Api>(call: &Call<'_, A>, queue: String, body: &[u8]) -> Handled {
+async fn declare_topic(call: &Call<'_>, queue: String, body: &[u8]) -> Handled {
     let KafkaPartitions { partitions } = object(body)?;
     // A repeated request is checked against the stored number again, so it needs no earlier outcome.
     let request = RequestId { id: attempt::new_id(), asked_before: None };

@@ -1,6 +1,5 @@
 //! The route that ends the suspension of expiry after a restore.
 
-use queen_api::Api;
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::read::{self, Name, Object};
@@ -26,7 +25,7 @@ routes! {
         (status = 400, body = ErrorResponse, description = "The body has neither `queue` nor `all: true`, or both"),
     ),
 )]
-async fn resume<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
+async fn resume(call: &Call<'_>, body: &[u8]) -> Handled {
     let request = read::body::<Object<ResumeExpiryRequest<'_>>>(body)?.0;
     let queue = match (request.queue.map(|name| name.0.into_owned()), request.all) {
         (Some(queue), None) if !queue.is_empty() => Some(queue),

@@ -2,7 +2,7 @@
 
 use std::time::UNIX_EPOCH;
 
-use queen_api::{Api, FilterChange, Seek, SeekTo, Selection};
+use queen_api::{FilterChange, Seek, SeekTo, Selection};
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::options::SubscribeDefault;
@@ -48,7 +48,7 @@ routes! {
     params(("deleteMetadata" = Option<bool>, Query, description = "Set to `false` to keep the subscription")),
     responses((status = 200, body = DeleteGroupResponse, description = "The group was deleted, or did not exist")),
 )]
-async fn delete<A: Api>(call: &Call<'_, A>, group: String, queue: Option<String>) -> Handled {
+async fn delete(call: &Call<'_>, group: String, queue: Option<String>) -> Handled {
     let metadata = call.query.boolean("deleteMetadata")?.unwrap_or(true);
     let (name, on) = (group.clone(), queue.clone());
     let api = call.api()?;
@@ -99,7 +99,7 @@ pub(crate) struct DeleteGroupResponse {
         (status = 404, body = ErrorResponse, description = "The queue does not exist"),
     ),
 )]
-async fn consumed<A: Api>(call: &Call<'_, A>, group: String, queue: String) -> Handled {
+async fn consumed(call: &Call<'_>, group: String, queue: String) -> Handled {
     let names = (Some(&*queue), Some(&*group));
     let scope = ScopeFields::of_query(call)?.resolve(call, names, Purpose::Watch)?;
     let selection = Selection::new(call.tenant, queue, scope);
@@ -127,7 +127,7 @@ pub(crate) struct ConsumedResponse {
         (status = 400, body = ErrorResponse, description = "Invalid field. With `where`: `bad_where`, `where_mismatch`, `queue_not_found` or `too_many_readers`"),
     ),
 )]
-async fn resubscribe<A: Api>(call: &Call<'_, A>, group: String, body: &[u8]) -> Handled {
+async fn resubscribe(call: &Call<'_>, group: String, body: &[u8]) -> Handled {
     let wanted = read::body::<Object<PositionRequest<'_>>>(body)?.0;
     for (name, field) in [("toEnd", wanted.to_end), ("timestamp", wanted.timestamp)] {
         refuse_field(name, field)?;
@@ -168,8 +168,8 @@ async fn resubscribe<A: Api>(call: &Call<'_, A>, group: String, body: &[u8]) -> 
     })
 }
 
-async fn set_filter<A: Api>(
-    call: &Call<'_, A>,
+async fn set_filter(
+    call: &Call<'_>,
     group: String,
     queue: Option<Raw<'_>>,
     filter: Raw<'_>,
@@ -233,8 +233,8 @@ pub(crate) struct SubscriptionResponse {
         (status = 404, body = ErrorResponse, description = "The queue or partition does not exist"),
     ),
 )]
-async fn seek<A: Api>(
-    call: &Call<'_, A>,
+async fn seek(
+    call: &Call<'_>,
     group: String,
     queue: String,
     partition: Option<String>,

@@ -4,7 +4,7 @@ mod document;
 
 use std::borrow::Cow;
 
-use queen_api::{Api, LimitScope, LimitsChanged, LimitsPatched};
+use queen_api::{LimitScope, LimitsChanged, LimitsPatched};
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::options::SubscribeDefault;
@@ -34,7 +34,7 @@ queen_http_core::parameters!(ScopeParameters {
 });
 
 /// An empty name is refused: a template that failed to fill it in must not widen the scope.
-fn scope<A>(call: &Call<'_, A>, queue: String) -> Result<LimitScope, ApiError> {
+fn scope(call: &Call<'_>, queue: String) -> Result<LimitScope, ApiError> {
     let group = call.query.text("consumerGroup")?.map(Cow::into_owned);
     if group.as_ref().is_some_and(String::is_empty) {
         return Err(ApiError::bad_request("consumerGroup is empty: give a name, or omit it"));
@@ -59,7 +59,7 @@ fn no_queue() -> ApiError {
         (status = 400, body = ErrorResponse, description = "A field is unknown or invalid. Nothing was changed"),
     ),
 )]
-async fn put<A: Api>(call: &Call<'_, A>, queue: String, body: &[u8]) -> Handled {
+async fn put(call: &Call<'_>, queue: String, body: &[u8]) -> Handled {
     let (scope, limits) = (scope(call, queue)?, document::read(body)?);
     warn_of_own_limits(call, &scope, |_| Some(limits.clone()))?;
     let found =
@@ -86,7 +86,7 @@ async fn put<A: Api>(call: &Call<'_, A>, queue: String, body: &[u8]) -> Handled 
         (status = 404, body = ErrorResponse, description = "The body only removes, and the queue does not exist"),
     ),
 )]
-async fn patch<A: Api>(call: &Call<'_, A>, queue: String, body: &[u8]) -> Handled {
+async fn patch(call: &Call<'_>, queue: String, body: &[u8]) -> Handled {
     let (scope, mut patch) = (scope(call, queue)?, document::read_patch(body)?);
     patch.inherits = match call.query.text("inherit")?.as_deref() {
         None | Some("true") => true,
@@ -105,8 +105,8 @@ async fn patch<A: Api>(call: &Call<'_, A>, queue: String, body: &[u8]) -> Handle
 }
 
 /// Warns where stored limits do less than they suggest. `key` is one that the request has changed.
-fn warn_of_missing_effect<A: Api>(
-    call: &Call<'_, A>,
+fn warn_of_missing_effect(
+    call: &Call<'_>,
     scope: &LimitScope,
     found: LimitsChanged,
     limits: &DeliveryLimits,
@@ -140,8 +140,8 @@ fn warn_of_missing_effect<A: Api>(
 }
 
 /// Names the groups that a change of the queue's limits does not reach. Caps apply to all groups.
-fn warn_of_own_limits<A: Api>(
-    call: &Call<'_, A>,
+fn warn_of_own_limits(
+    call: &Call<'_>,
     scope: &LimitScope,
     change: impl FnOnce(Option<&DeliveryLimits>) -> Option<DeliveryLimits>,
 ) -> Result<(), ApiError> {
@@ -175,7 +175,7 @@ fn warn_of_own_limits<A: Api>(
         (status = 404, body = ErrorResponse, description = "The queue does not exist"),
     ),
 )]
-fn get<A: Api>(call: &Call<'_, A>, queue: String) -> Handled {
+fn get(call: &Call<'_>, queue: String) -> Handled {
     wire::ok(&LimitsDocument::of(&call.api()?.limits(&scope(call, queue)?)?.ok_or_else(no_queue)?))
 }
 
@@ -190,7 +190,7 @@ fn get<A: Api>(call: &Call<'_, A>, queue: String) -> Handled {
         (status = 404, body = ErrorResponse, description = "The queue does not exist"),
     ),
 )]
-async fn delete<A: Api>(call: &Call<'_, A>, queue: String) -> Handled {
+async fn delete(call: &Call<'_>, queue: String) -> Handled {
     let scope = scope(call, queue)?;
     warn_of_own_limits(call, &scope, |_| None)?;
     let found = call.api()?.set_limits(scope, None, call.deadline()).await?;
@@ -213,7 +213,7 @@ pub(crate) struct LimitsDeleted {
     params(("queue" = Option<String>, Query, description = "Filter by queue")),
     responses((status = 200, body = LimitsResponse, description = "The list ends after 20,000 scopes and named keys")),
 )]
-async fn list<A: Api>(call: &Call<'_, A>) -> Handled {
+async fn list(call: &Call<'_>) -> Handled {
     let mut found = call.api()?.stored_limits(call.tenant, call.query.filled("queue")?.as_deref());
     found
         .value
@@ -260,7 +260,7 @@ pub(crate) struct LimitsRow {
         (status = 404, body = ErrorResponse, description = "The queue does not exist"),
     ),
 )]
-async fn demand<A: Api>(call: &Call<'_, A>, queue: String) -> Handled {
+async fn demand(call: &Call<'_>, queue: String) -> Handled {
     let LimitScope { queue, group, .. } = scope(call, queue)?;
     let group = shared::group(group.as_deref());
     let mode = call.query.filled("subscriptionMode")?.map(|mode| {

@@ -60,13 +60,16 @@ routes! {
         (status = 504, body = ErrorResponse, description = "`timeout`: the leader did not respond in time"),
     ),
 )]
-async fn status<A: Api>(call: &Call<'_, A>) -> Handled {
+async fn status(call: &Call<'_>) -> Handled {
     let groups = groups(call)?;
     let limit = limit(call, STATUS_TIMEOUT_MS)?;
     let of_leader = call.query.boolean("leader")?.unwrap_or(false);
     let outcomes = groups.iter().map(|api| async move {
-        let status =
-            if of_leader { api.leader_link_status(limit).await? } else { api.link_status() };
+        let status = if of_leader {
+            api.standby.leader_link_status(limit).await?
+        } else {
+            api.standby.link_status()
+        };
         Ok(LinkView::of(status))
     });
     respond(join_all(outcomes).await)
@@ -97,13 +100,13 @@ async fn status<A: Api>(call: &Call<'_, A>) -> Handled {
         (status = 504, body = ErrorResponse, description = "`timeout`: the promotion may still complete"),
     ),
 )]
-async fn promote<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
+async fn promote(call: &Call<'_>, body: &[u8]) -> Handled {
     let groups = groups(call)?;
     let limit = limit(call, CHANGE_TIMEOUT_MS)?;
     let tokens = token::read(body, groups.len())?;
     let outcomes = groups.iter().zip(tokens).map(|(api, token)| async move {
-        api.promote_cluster(token, limit).await?;
-        Ok(LinkView::of(api.link_status()))
+        api.standby.promote_cluster(token, limit).await?;
+        Ok(LinkView::of(api.standby.link_status()))
     });
     respond(join_all(outcomes).await)
 }
@@ -123,20 +126,20 @@ async fn promote<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
         (status = 504, body = ErrorResponse, description = "`timeout`: the demotion may still complete"),
     ),
 )]
-async fn demote<A: Api>(call: &Call<'_, A>) -> Handled {
+async fn demote(call: &Call<'_>) -> Handled {
     let groups = groups(call)?;
     let limit = limit(call, CHANGE_TIMEOUT_MS)?;
     if groups.len() > 1 {
         // A group that would refuse must not leave the others demoted.
-        let checks = join_all(groups.iter().map(|api| demotable(&**api, limit))).await;
+        let checks = join_all(groups.iter().map(|api| demotable(api, limit))).await;
         if checks.iter().any(Result::is_err) {
             return respond(checks);
         }
     }
     let outcomes = groups.iter().map(|api| async move {
-        let token = api.demote_cluster(limit).await?;
+        let token = api.standby.demote_cluster(limit).await?;
         // This node may not have applied the demotion yet.
-        let mut status = api.link_status();
+        let mut status = api.standby.link_status();
         status.role = ClusterRole::Demoted;
         Ok(LinkView::of(status).with_token(Some(token.to_string())))
     });
@@ -157,7 +160,7 @@ async fn demote<A: Api>(call: &Call<'_, A>) -> Handled {
         (status = 504, body = ErrorResponse, description = "`timeout`: the change may still complete"),
     ),
 )]
-async fn fence<A: Api>(call: &Call<'_, A>) -> Handled {
+async fn fence(call: &Call<'_>) -> Handled {
     respond(change(call, &LinkChange::Fence).await?)
 }
 
@@ -175,7 +178,7 @@ async fn fence<A: Api>(call: &Call<'_, A>) -> Handled {
         (status = 504, body = ErrorResponse, description = "`timeout`: the change may still complete"),
     ),
 )]
-async fn unfence<A: Api>(call: &Call<'_, A>) -> Handled {
+async fn unfence(call: &Call<'_>) -> Handled {
     respond(change(call, &LinkChange::Unfence).await?)
 }
 
@@ -194,7 +197,7 @@ async fn unfence<A: Api>(call: &Call<'_, A>) -> Handled {
         (status = 504, body = ErrorResponse, description = "`timeout`: the change may still complete"),
     ),
 )]
-async fn forget<A: Api>(call: &Call<'_, A>) -> Handled {
+async fn forget(call: &Call<'_>) -> Handled {
     let name = call.query.filled("name")?;
     let name = name.ok_or_else(|| {
         ApiError::bad_request("name is required: see `readers` in the link's status")
@@ -204,33 +207,34 @@ async fn forget<A: Api>(call: &Call<'_, A>) -> Handled {
     if outcomes.iter().any(Result::is_ok) {
         for (outcome, api) in outcomes.iter_mut().zip(groups(call)?) {
             if outcome.as_ref().is_err_and(|error| error.code == "unknown_standby") {
-                *outcome = Ok(LinkView::of(api.link_status()));
+                *outcome = Ok(LinkView::of(api.standby.link_status()));
             }
         }
     }
     respond(outcomes)
 }
 
-async fn change<A: Api>(call: &Call<'_, A>, change: &LinkChange) -> Result<Vec<Outcome>, ApiError> {
+async fn change(call: &Call<'_>, change: &LinkChange) -> Result<Vec<Outcome>, ApiError> {
     let (groups, limit) = (groups(call)?, limit(call, CHANGE_TIMEOUT_MS)?);
     let outcomes = groups.iter().map(|api| async move {
-        api.change_link(change.clone(), limit).await?;
-        Ok(LinkView::of(api.link_status()))
+        api.standby.change_link(change.clone(), limit).await?;
+        Ok(LinkView::of(api.standby.link_status()))
     });
     Ok(join_all(outcomes).await)
 }
 
 /// `raft.link` of `/health`. That route is public, so the demotion token is left out.
-pub fn health<A: Api>(call: &Call<'_, A>) -> Option<LinkResponse> {
-    let statuses: Vec<_> = call.gate.all().ok()?.iter().map(|api| api.link_status()).collect();
+pub fn health(call: &Call<'_>) -> Option<LinkResponse> {
+    let statuses: Vec<_> =
+        call.gate.all().ok()?.iter().map(|api| api.standby.link_status()).collect();
     statuses.iter().any(LinkStatus::is_linked).then(|| {
         let view = |status| Ok(LinkView::of(status).with_token(None));
         LinkResponse::of(statuses.into_iter().map(view).collect())
     })
 }
 
-async fn demotable(api: &impl Api, limit: Duration) -> Outcome {
-    let status = api.leader_link_status(limit).await?;
+async fn demotable(api: &Api, limit: Duration) -> Outcome {
+    let status = api.standby.leader_link_status(limit).await?;
     let is_read = status
         .readers
         .iter()
@@ -242,7 +246,7 @@ async fn demotable(api: &impl Api, limit: Duration) -> Outcome {
     Ok(LinkView::of(status))
 }
 
-fn groups<'a, A>(call: &'a Call<'_, A>) -> Result<&'a [Arc<A>], ApiError> {
+fn groups<'a>(call: &'a Call<'_>) -> Result<&'a [Arc<Api>], ApiError> {
     if call.tenant != Tenant::DEFAULT {
         let text = "this route is for operators: send the request without x-queen-tenant";
         return Err(ApiError::not_ok(StatusCode::FORBIDDEN, "forbidden", text));
@@ -250,7 +254,7 @@ fn groups<'a, A>(call: &'a Call<'_, A>) -> Result<&'a [Arc<A>], ApiError> {
     call.groups()
 }
 
-fn limit<A>(call: &Call<'_, A>, default_ms: i64) -> Result<Duration, ApiError> {
+fn limit(call: &Call<'_>, default_ms: i64) -> Result<Duration, ApiError> {
     let millis = call.query.integer("timeoutMs")?.unwrap_or(default_ms);
     Ok(Duration::from_millis(warning::clamp("timeoutMs", millis, 1, TIMEOUT_MS_MAX).unsigned_abs()))
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use hyper::StatusCode;
-use queen_api::{Api, Member, MemberReport, Members, MembersChange, MembersError};
+use queen_api::{Member, MemberReport, Members, MembersChange, MembersError};
 use queen_groups::raft_address;
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
@@ -101,11 +101,11 @@ routes! {
         (status = 501, body = ErrorResponse, description = "`unsupported`: the node is not part of a cluster"),
     ),
 )]
-async fn view<A: Api>(call: &Call<'_, A>) -> Handled {
+async fn view(call: &Call<'_>) -> Handled {
     let members = known(call)?;
     let response = MembershipResponse {
         engine: "raft",
-        membership: membership(&members, &call.node()?.member_reports()),
+        membership: membership(&members, &call.node()?.monitoring.member_reports()),
     };
     call.respond(&response).await
 }
@@ -120,8 +120,8 @@ pub(crate) struct MembershipResponse<'a> {
 ///
 /// # Errors
 /// 501 on a node alone, 503 while the node loads.
-pub(super) fn known<A: Api>(call: &Call<'_, A>) -> Result<Members, ApiError> {
-    call.node()?.members().ok_or_else(|| {
+pub(super) fn known(call: &Call<'_>) -> Result<Members, ApiError> {
+    call.node()?.cluster.members().ok_or_else(|| {
         let text = "this node is not part of a cluster: cluster mode requires QUEEN_RAFT_REPLICATOR=openraft";
         ApiError::not_ok(StatusCode::NOT_IMPLEMENTED, "unsupported", text)
     })
@@ -141,7 +141,7 @@ pub(super) fn known<A: Api>(call: &Call<'_, A>) -> Result<Members, ApiError> {
     request_body = MembershipRequest<'static>,
     responses((status = 200, body = MembershipChanged<'static>, description = "The change was applied, or was already in effect"), ChangeFailure),
 )]
-async fn add<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
+async fn add(call: &Call<'_>, body: &[u8]) -> Handled {
     let body: MembershipRequest<'_> = read(body)?;
     let node = body.id.ok_or_else(|| bad("\"id\" is required: the ID of the node to add"))?;
     let raft = address("raft", body.raft)?;
@@ -168,7 +168,7 @@ async fn add<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
     request_body = MembershipRequest<'static>,
     responses((status = 200, body = MembershipChanged<'static>, description = "The change was applied, or was already in effect"), ChangeFailure),
 )]
-async fn promote<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
+async fn promote(call: &Call<'_>, body: &[u8]) -> Handled {
     let body: MembershipRequest<'_> = read(body)?;
     let mut nodes = numbers("ids", body.ids)?;
     if let Some(id) = body.id {
@@ -190,7 +190,7 @@ async fn promote<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
     request_body = MembershipRequest<'static>,
     responses((status = 200, body = MembershipChanged<'static>, description = "The change was applied, or was already in effect"), ChangeFailure),
 )]
-async fn set<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
+async fn set(call: &Call<'_>, body: &[u8]) -> Handled {
     let body: MembershipRequest<'_> = read(body)?;
     if body.voters.is_none() {
         return Err(bad("\"voters\" is required: the IDs of all nodes that should vote"));
@@ -206,7 +206,7 @@ async fn set<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
     params(ChangeTimeout),
     responses((status = 200, body = MembershipChanged<'static>, description = "The change was applied, or was already in effect"), ChangeFailure),
 )]
-async fn remove<A: Api>(call: &Call<'_, A>, id: &str) -> Handled {
+async fn remove(call: &Call<'_>, id: &str) -> Handled {
     let node = id.parse().map_err(|_| {
         bad(format!(
             "invalid member ID {}: use a positive integer",
@@ -236,26 +236,30 @@ async fn remove<A: Api>(call: &Call<'_, A>, id: &str) -> Handled {
         (status = 504, body = ErrorResponse, description = "`timeout`: the transfer may still complete"),
     ),
 )]
-async fn transfer<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
+async fn transfer(call: &Call<'_>, body: &[u8]) -> Handled {
     let to = read(body)?.id.ok_or_else(|| bad("\"id\" is required: the ID of the next leader"))?;
-    call.node()?.transfer_leadership(number(to)?, limit(&call.query)?).await.map_err(refused)?;
+    call.node()?
+        .cluster
+        .transfer_leadership(number(to)?, limit(&call.query)?)
+        .await
+        .map_err(refused)?;
     let members = known(call)?;
     if let Some(state) = call.gate.state(call.group).filter(|_| members.node == to) {
         state.keep_leadership();
     }
     wire::ok(&MembershipChanged {
         ok: true,
-        membership: membership(&members, &call.node()?.member_reports()),
+        membership: membership(&members, &call.node()?.monitoring.member_reports()),
     })
 }
 
-async fn change<A: Api>(call: &Call<'_, A>, change: MembersChange) -> Handled {
+async fn change(call: &Call<'_>, change: MembersChange) -> Handled {
     let limit = limit(&call.query)?;
-    call.node()?.change_members(change, limit).await.map_err(refused)?;
+    call.node()?.cluster.change_members(change, limit).await.map_err(refused)?;
     let members = known(call)?;
     wire::ok(&MembershipChanged {
         ok: true,
-        membership: membership(&members, &call.node()?.member_reports()),
+        membership: membership(&members, &call.node()?.monitoring.member_reports()),
     })
 }
 
@@ -282,9 +286,9 @@ pub(crate) struct MembershipChanged<'a> {
         (status = 504, body = ErrorResponse, description = "`timeout`: the leader did not compute its digest in time"),
     ),
 )]
-async fn compare<A: Api>(call: &Call<'_, A>) -> Handled {
+async fn compare(call: &Call<'_>) -> Handled {
     let limit = limit(&call.query)?;
-    let compared = call.node()?.compare_members(limit).await.map_err(refused)?;
+    let compared = call.node()?.cluster.compare_members(limit).await.map_err(refused)?;
     wire::ok(&DigestResponse {
         ok: compared.is_complete() && compared.agree(),
         index: compared.index.0,
@@ -349,7 +353,7 @@ fn read(body: &[u8]) -> Result<MembershipRequest<'_>, ApiError> {
     Ok(read::body::<Object<_>>(body)?.0)
 }
 
-fn force<A>(call: &Call<'_, A>, given: Option<bool>) -> Result<bool, ApiError> {
+fn force(call: &Call<'_>, given: Option<bool>) -> Result<bool, ApiError> {
     Ok(call.query.boolean("force")?.or(given).unwrap_or(false))
 }
 

@@ -2,7 +2,7 @@
 
 use std::ops::Not;
 
-use queen_api::{Api, PartitionSummary, QueueSummary};
+use queen_api::{PartitionSummary, QueueSummary};
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::shared::{self, PartitionCounts, QueueCounts, counts_gross, counts_net};
@@ -36,7 +36,7 @@ routes! {
     params(("stats" = Option<String>, Query, description = "Set to `lanes` to return only names and sizes")),
     responses((status = 200, body = QueuesResponse<'static>, description = "All queues, newest first")),
 )]
-async fn list<A: Api>(call: &Call<'_, A>) -> Handled {
+async fn list(call: &Call<'_>) -> Handled {
     let is_lanes = call.query.text("stats")?.as_deref() == Some("lanes");
     let queues = call.api()?.queues(call.tenant, !is_lanes).await?;
     let bytes = 64 + queues.len() * if is_lanes { 160 } else { 1024 };
@@ -170,7 +170,7 @@ pub(crate) struct Segments {
         (status = 404, body = ErrorResponse, description = "The queue does not exist"),
     ),
 )]
-async fn detail<A: Api>(call: &Call<'_, A>, queue: String) -> Handled {
+async fn detail(call: &Call<'_>, queue: String) -> Handled {
     let limit = truncation::limit(call, call.options.partitions_max)?;
     let found = call.api()?.queue(call.tenant, queue, limit).await?;
     let Some((detail, _)) = found else { return Err(ApiError::not_found("Queue not found")) };
@@ -297,7 +297,7 @@ pub(crate) struct CursorTotals {
     params(("force" = Option<bool>, Query, description = "Accepted for Queen MQ's clients. It has no effect, because nothing prevents a deletion")),
     responses((status = 200, body = DeleteQueueResponse<'static>, description = "The queue was deleted, or did not exist")),
 )]
-async fn delete<A: Api>(call: &Call<'_, A>, queue: String) -> Handled {
+async fn delete(call: &Call<'_>, queue: String) -> Handled {
     call.query.boolean("force")?;
     let existed = call.api()?.delete_queue(call.tenant, queue.clone(), call.deadline()).await?;
     wire::ok(&DeleteQueueResponse {
@@ -319,7 +319,7 @@ async fn delete<A: Api>(call: &Call<'_, A>, queue: String) -> Handled {
         (status = 404, body = ErrorResponse, description = "The queue does not exist"),
     ),
 )]
-async fn end_encryption<A: Api>(call: &Call<'_, A>, queue: String) -> Handled {
+async fn end_encryption(call: &Call<'_>, queue: String) -> Handled {
     if !call.api()?.end_encryption(call.tenant, queue.clone(), call.deadline()).await? {
         return Err(ApiError::not_found("Queue not found"));
     }

@@ -1,6 +1,6 @@
 //! The routes that set and show the quota of a tenant.
 
-use queen_api::{Api, QuotaUse};
+use queen_api::QuotaUse;
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::read::{self, Object};
@@ -33,7 +33,7 @@ routes! {
         (status = 400, body = ErrorResponse, description = "A field is unknown or invalid"),
     ),
 )]
-async fn put<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
+async fn put(call: &Call<'_>, body: &[u8]) -> Handled {
     let QuotaRequest { max_bytes, max_partitions } = read::body::<Object<QuotaRequest>>(body)?.0;
     if max_bytes.or(max_partitions).is_none() {
         return Err(ApiError::bad_request(
@@ -49,12 +49,12 @@ async fn put<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
     params(("tenant" = Option<String>, Query, description = "The tenant's UUID, in a request without `x-queen-tenant`")),
     responses((status = 200, body = QuotaResponse, description = "The tenant has no quota")),
 )]
-async fn delete<A: Api>(call: &Call<'_, A>) -> Handled {
+async fn delete(call: &Call<'_>) -> Handled {
     set(call, Quota::default()).await
 }
 
-async fn set<A: Api>(call: &Call<'_, A>, quota: Quota) -> Handled {
-    call.node()?.set_quota(call.tenant, quota, call.deadline()).await?;
+async fn set(call: &Call<'_>, quota: Quota) -> Handled {
+    call.node()?.tenants.set_quota(call.tenant, quota, call.deadline()).await?;
     get(call)
 }
 
@@ -63,8 +63,8 @@ async fn set<A: Api>(call: &Call<'_, A>, quota: Quota) -> Handled {
     get, path = "/api/v1/quota", tag = "removal", operation_id = "GetQuota",
     responses((status = 200, body = QuotaResponse, description = "The quota, and what counts against it")),
 )]
-fn get<A: Api>(call: &Call<'_, A>) -> Handled {
-    let QuotaUse { quota, bytes, partitions, .. } = call.node()?.quota(call.tenant);
+fn get(call: &Call<'_>) -> Handled {
+    let QuotaUse { quota, bytes, partitions, .. } = call.node()?.tenants.quota(call.tenant);
     wire::ok(&QuotaResponse {
         max_bytes: quota.max_bytes,
         max_partitions: quota.max_partitions,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::thread::available_parallelism;
 
-use queen_api::{Api, Member, MemberReport, Members};
+use queen_api::{Member, MemberReport, Members};
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::routes;
@@ -40,7 +40,7 @@ routes! {
         (status = 501, body = ErrorResponse, description = "`unsupported`: the node is not part of a cluster"),
     ),
 )]
-fn status<A: Api>(call: &Call<'_, A>) -> Handled {
+fn status(call: &Call<'_>) -> Handled {
     let members = known(call)?;
     wire::ok(&RaftStatusResponse {
         member_status: block(call, &members),
@@ -71,7 +71,7 @@ pub(crate) struct RaftStatusResponse<'a> {
         (status = 501, body = ErrorResponse, description = "`unsupported`: the node is not part of a cluster"),
     ),
 )]
-async fn members<A: Api>(call: &Call<'_, A>) -> Handled {
+async fn members(call: &Call<'_>) -> Handled {
     let members = known(call)?;
     let own = serde_json::to_value(block(call, &members)).and_then(serde_json::from_value);
     let mut blocks = BTreeMap::from([(members.node, own?)]);
@@ -123,7 +123,7 @@ pub(crate) struct RaftMembersResponse<'a> {
         (status = 501, body = ErrorResponse, description = "`unsupported`: the node is not part of a cluster"),
     ),
 )]
-async fn liveness<A: Api>(call: &Call<'_, A>) -> Handled {
+async fn liveness(call: &Call<'_>) -> Handled {
     let members = known(call)?;
     if call.query.boolean("askLeader")? == Some(true)
         && let Some(view) = leader_liveness(call, &members).await
@@ -187,7 +187,7 @@ pub(crate) struct MemberLiveness<'a> {
 }
 
 /// The leader's liveness view, with this node marked as the local one. `None` if no other node responds as the leader.
-async fn leader_liveness<A: Api>(call: &Call<'_, A>, members: &Members) -> Option<Value> {
+async fn leader_liveness(call: &Call<'_>, members: &Members) -> Option<Value> {
     let leader = members.leader.filter(|leader| *leader != members.node)?;
     let address = &members.members.iter().find(|member| member.node == leader)?.http;
     let body = call.peers.ask(call.headers, address, LIVENESS, BLOCK_BYTES_MAX).await;
@@ -252,11 +252,11 @@ pub(crate) struct ClusterIdentity<'a> {
 }
 
 /// This node's own fields, without the braces; `null` is what this version does not measure.
-fn block<'a, A: Api>(call: &Call<'_, A>, members: &'a Members) -> MemberStatus<'a> {
+fn block<'a>(call: &Call<'_>, members: &'a Members) -> MemberStatus<'a> {
     let own = members.members.iter().find(|member| member.node == members.node);
     // Like the usage and the metrics, the reports are for operators.
     let node = call.node().ok().filter(|_| call.tenant == Tenant::DEFAULT);
-    let reports = node.map(Api::member_reports).unwrap_or_default();
+    let reports = node.map(|api| api.monitoring.member_reports()).unwrap_or_default();
     MemberStatus {
         node_id: members.node,
         hostname: Null,

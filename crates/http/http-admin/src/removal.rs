@@ -1,7 +1,7 @@
 //! The routes that cancel, purge and erase messages.
 
 use hyper::StatusCode;
-use queen_api::{Api, CancelRequest, Cancelled, ErasureStatus, PurgeRequest, Selection};
+use queen_api::{CancelRequest, Cancelled, ErasureStatus, PurgeRequest, Selection};
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::read::{self, Name};
@@ -43,7 +43,7 @@ routes! {
         (status = 404, body = ErrorResponse, description = "`message_not_found`: the partition retains no such message"),
     ),
 )]
-async fn cancel<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
+async fn cancel(call: &Call<'_>, body: &[u8]) -> Handled {
     let CancelBody { queue, partition, transaction_id } = object(body)?;
     let (queue, partition) =
         (required("queue", Some(queue))?, required("partition", Some(partition))?);
@@ -139,8 +139,8 @@ pub(crate) fn scope_fields(
 }
 
 /// Only `all: true` selects the whole queue, so that a template that failed cannot.
-pub(crate) fn selection<A: Api>(
-    call: &Call<'_, A>,
+pub(crate) fn selection(
+    call: &Call<'_>,
     queue: Name<'_>,
     (fields, all): (ScopeFields, Option<bool>),
     purpose: Purpose,
@@ -167,7 +167,7 @@ pub(crate) fn selection<A: Api>(
         (status = 404, body = ErrorResponse, description = "The queue does not exist"),
     ),
 )]
-async fn purge<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
+async fn purge(call: &Call<'_>, body: &[u8]) -> Handled {
     let request = removal(call, body, false)?;
     let dry_run = request.is_dry_run.then(|| request.selection.clone());
     let purged = call
@@ -187,11 +187,7 @@ async fn purge<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
 }
 
 /// `cancels_timers` is the default of `timers`.
-fn removal<A: Api>(
-    call: &Call<'_, A>,
-    body: &[u8],
-    cancels_timers: bool,
-) -> Result<PurgeRequest, ApiError> {
+fn removal(call: &Call<'_>, body: &[u8], cancels_timers: bool) -> Result<PurgeRequest, ApiError> {
     let body = object::<RemovalBody<'_>>(body)?;
     if body.idempotency_key.as_ref().is_some_and(|key| !(1..=KEY_BYTES_MAX).contains(&key.len())) {
         return Err(ApiError::bad_request(format!(
@@ -254,7 +250,7 @@ pub(crate) struct PurgedMessages {
         (status = 404, body = ErrorResponse, description = "`key` is given, and the queue does not exist"),
     ),
 )]
-async fn erase<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
+async fn erase(call: &Call<'_>, body: &[u8]) -> Handled {
     let request = removal(call, body, true)?;
     if !request.cancels_timers {
         return Err(ApiError::bad_request("an erasure always cancels timers: remove timers"));
@@ -282,7 +278,7 @@ async fn erase<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
         (status = 404, body = ErrorResponse, description = "There is no such erasure"),
     ),
 )]
-fn erasure<A: Api>(call: &Call<'_, A>, id: &str) -> Handled {
+fn erasure(call: &Call<'_>, id: &str) -> Handled {
     let api = call.api()?;
     let status = Uuid::parse(id).and_then(|id| api.erasure(call.tenant, id));
     wire::ok(&ErasureResponse::of(status.ok_or_else(|| ApiError::not_found("Erasure not found"))?))

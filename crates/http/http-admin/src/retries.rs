@@ -1,6 +1,5 @@
 //! A queue's options with its effective retry policy, and `GET /api/v1/resources/stuck-partitions`.
 
-use queen_api::Api;
 use queen_http_core::call::Call;
 use queen_http_core::error::Handled;
 use queen_http_core::queue_options::{Options, RetryOptions};
@@ -92,7 +91,7 @@ routes! {
     get, path = "/api/v1/resources/stuck-partitions", tag = "queues", operation_id = "StuckPartitions",
     responses((status = 200, body = StuckResponse<'static>, description = "Up to 1,000 partitions. Every affected queue and group gets one row before any gets a second")),
 )]
-fn stuck<A: Api>(call: &Call<'_, A>) -> Handled {
+fn stuck(call: &Call<'_>) -> Handled {
     let stuck = call.api()?.stuck_partitions(call.tenant, STUCK_MAX);
     wire::ok(&StuckResponse {
         partitions: stuck

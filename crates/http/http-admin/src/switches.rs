@@ -2,7 +2,6 @@
 
 use std::ops::Not;
 
-use queen_api::Api;
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::read::{self, Object};
@@ -36,7 +35,7 @@ routes! {
     get, path = "/api/v1/system/kv-timers", tag = "administration", operation_id = "Switches",
     responses((status = 200, body = SwitchesResponse, description = "The switches, including every change committed before the request")),
 )]
-fn kv_timers<A: Api>(call: &Call<'_, A>) -> Handled {
+fn kv_timers(call: &Call<'_>) -> Handled {
     shown(call.api()?.flags())
 }
 
@@ -57,7 +56,7 @@ fn kv_timers<A: Api>(call: &Call<'_, A>) -> Handled {
         (status = 400, body = ErrorResponse, description = "No switch is specified, or a value is not a boolean"),
     ),
 )]
-async fn set_kv_timers<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
+async fn set_kv_timers(call: &Call<'_>, body: &[u8]) -> Handled {
     let asked = read::body::<Object<SwitchesRequest>>(body)?.0;
     let given = [
         (Flag::Kv, asked.kv),
@@ -69,7 +68,7 @@ async fn set_kv_timers<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
         let text = "specify at least one switch: \"kv\", \"timersSchedule\" or \"timersFire\"";
         return Err(ApiError::bad_request(text));
     }
-    shown(call.node()?.set_flags(set, call.deadline()).await?)
+    shown(call.node()?.switches.set_flags(set, call.deadline()).await?)
 }
 
 /// Get the ephemeral queue switch.
@@ -77,7 +76,7 @@ async fn set_kv_timers<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
     get, path = "/api/v1/system/ephemeral", tag = "administration", operation_id = "EphemeralSwitch",
     responses((status = 200, body = EphemeralSwitch, description = "The switch, including every change committed before the request")),
 )]
-fn ephemeral<A: Api>(call: &Call<'_, A>) -> Handled {
+fn ephemeral(call: &Call<'_>) -> Handled {
     let is_on = call.api()?.flags().is_on(Flag::Ephemeral);
     wire::ok(&EphemeralSwitch { ephemeral_enabled: is_on, mirrored: false })
 }
@@ -102,11 +101,12 @@ pub(crate) struct EphemeralSwitch {
         (status = 400, body = ErrorResponse, description = "`enabled` is missing or is not a boolean"),
     ),
 )]
-async fn set_ephemeral<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
+async fn set_ephemeral(call: &Call<'_>, body: &[u8]) -> Handled {
     let Some(is_on) = read::body::<Object<SwitchesRequest>>(body)?.0.enabled else {
         return Err(ApiError::bad_request("\"enabled\" is required: set it to true or false"));
     };
-    let flags = call.node()?.set_flags(vec![(Flag::Ephemeral, is_on)], call.deadline()).await?;
+    let flags =
+        call.node()?.switches.set_flags(vec![(Flag::Ephemeral, is_on)], call.deadline()).await?;
     wire::ok(&EphemeralSwitch { ephemeral_enabled: flags.is_on(Flag::Ephemeral), mirrored: true })
 }
 

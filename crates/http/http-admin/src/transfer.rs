@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use hyper::StatusCode;
-use queen_api::{Api, ExportRequest, ImportBatch, ImportReport, ImportStart, Imported, Selection};
+use queen_api::{ExportRequest, ImportBatch, ImportReport, ImportStart, Imported, Selection};
 use queen_http_core::call::Call;
 use queen_http_core::error::{self, ApiError, Handled};
 use queen_http_core::kafka::HiddenPartition;
@@ -49,7 +49,7 @@ routes! {
         (status = 404, body = ErrorResponse, description = "The queue does not exist, or was deleted since the first page"),
     ),
 )]
-async fn export<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
+async fn export(call: &Call<'_>, body: &[u8]) -> Handled {
     let ExportBody { queue, key, partition, partition_prefix, all, cursor } = object(body)?;
     let fields = scope_fields(key, partition, partition_prefix);
     let selection = selection(call, queue, (fields, all), Purpose::Read)?;
@@ -104,7 +104,7 @@ pub(crate) struct ExportBody<'a> {
         (status = 400, body = ErrorResponse, description = "Invalid body"),
     ),
 )]
-async fn begin<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
+async fn begin(call: &Call<'_>, body: &[u8]) -> Handled {
     let header: Header = object(body)?;
     let (export, partitions) = header.scope().map_err(ApiError::bad_request)?;
     if header.groups.len() > GROUPS_MAX {
@@ -174,7 +174,7 @@ async fn begin<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
         (status = 409, body = ErrorResponse, description = "`position_mismatch`, or `partition_busy`: a group would skip messages that the partition already has"),
     ),
 )]
-async fn lines<A: Api>(call: &Call<'_, A>, id: &str, body: &[u8]) -> Handled {
+async fn lines(call: &Call<'_>, id: &str, body: &[u8]) -> Handled {
     let export = Uuid::parse(id)
         .ok_or_else(|| ApiError::bad_request("the id of the export is not a UUID"))?;
     let text = |name| Ok::<_, ApiError>(call.query.text(name)?.unwrap_or_default().into_owned());

@@ -4,7 +4,7 @@
 //! success, or nothing at all.
 
 use queen_access::Scoped;
-use queen_api::{Ack, AckStatus, Api, PartitionRef};
+use queen_api::{Ack, AckStatus, PartitionRef};
 use queen_record::ids::Tenant;
 use serde::de::{Error, MapAccess};
 
@@ -170,8 +170,8 @@ fn name(status: AckStatus) -> &'static str {
 ///
 /// # Errors
 /// The text that refuses the whole request, if one of them is for a queue that does not accept it.
-pub fn check<'a, A: Api>(
-    api: Scoped<'_, A>,
+pub fn check<'a>(
+    api: Scoped<'_>,
     tenant: Tenant,
     acks: impl Iterator<Item = &'a Ack>,
 ) -> Result<(), String> {
@@ -194,7 +194,7 @@ pub fn check<'a, A: Api>(
     Ok(())
 }
 
-fn warn_without_backoff<A: Api>(api: Scoped<'_, A>, tenant: Tenant, mut failed: Vec<PartitionRef>) {
+fn warn_without_backoff(api: Scoped<'_>, tenant: Tenant, mut failed: Vec<PartitionRef>) {
     failed.dedup();
     failed.truncate(BACKOFF_CHECKS_MAX);
     let partitions = api.partition_numbers(tenant, &failed).into_iter().flatten();
@@ -208,8 +208,8 @@ fn warn_without_backoff<A: Api>(api: Scoped<'_, A>, tenant: Tenant, mut failed: 
 }
 
 /// Like [`check`], for unknown words with their readings and partitions.
-pub fn check_words<A: Api>(
-    api: Scoped<'_, A>,
+pub fn check_words(
+    api: Scoped<'_>,
     tenant: Tenant,
     words: &[(&str, AckStatus, PartitionRef)],
 ) -> Result<(), String> {

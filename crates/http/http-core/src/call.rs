@@ -27,8 +27,8 @@ use crate::receipt::Receipt;
 const DEADLINE_MAX: Duration = Duration::from_mins(1);
 
 /// What every handler works with.
-pub struct Call<'a, A> {
-    pub gate: &'a Gate<A>,
+pub struct Call<'a> {
+    pub gate: &'a Gate,
     pub options: &'a AppOptions,
     pub managed_by: Option<&'a str>,
     pub has_kafka: bool,
@@ -56,7 +56,7 @@ pub struct Call<'a, A> {
     pub grants: Option<&'a Arc<Grants>>,
 }
 
-impl<A> Call<'_, A> {
+impl Call<'_> {
     /// The context of a part of this request that has an outcome of its own.
     #[must_use]
     pub fn with_request(&self, request: RequestId) -> Self {
@@ -64,7 +64,7 @@ impl<A> Call<'_, A> {
     }
 
     /// The broker, once it is open, limited to the caller's grants.
-    pub fn api(&self) -> Result<Scoped<'_, A>, ApiError> {
+    pub fn api(&self) -> Result<Scoped<'_>, ApiError> {
         Ok(Scoped::new(self.gate.group(self.group)?, self.grants))
     }
 
@@ -72,22 +72,19 @@ impl<A> Call<'_, A> {
     pub fn receipt(
         &self,
         weight: usize,
-        give_back: impl Fn(&A) + Send + Sync + 'static,
-    ) -> Option<Receipt>
-    where
-        A: Api,
-    {
+        give_back: impl Fn(&Api) + Send + Sync + 'static,
+    ) -> Option<Receipt> {
         let api = Arc::clone(self.gate.all().ok()?.get(self.group)?);
         Some(Receipt::new(weight, move || give_back(&api)))
     }
 
     /// The broker, for an operation on the whole node. A caller with grants is refused.
-    pub fn node(&self) -> Result<&A, ApiError> {
+    pub fn node(&self) -> Result<&Api, ApiError> {
         Ok(self.api()?.unlimited()?)
     }
 
     /// The broker of every Raft group, in order. A caller with grants is refused.
-    pub fn groups(&self) -> Result<&[Arc<A>], ApiError> {
+    pub fn groups(&self) -> Result<&[Arc<Api>], ApiError> {
         self.node()?;
         Ok(self.gate.all()?)
     }

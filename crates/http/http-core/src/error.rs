@@ -10,7 +10,7 @@ use hyper::header::{
 };
 use hyper::{Response, StatusCode};
 use queen_access::Error;
-use queen_api::{CallError, CallErrorKind};
+use queen_api::{CallError, Unserved};
 use queen_model::{Flag, Refusal};
 
 use crate::answer::AnswerBody;
@@ -331,7 +331,9 @@ impl ApiError {
     /// A refusal for a parameter, in the shape that a pop has for it; anything else as it is.
     pub fn of_pop(error: impl Into<Error>) -> Self {
         match error.into() {
-            Error::Broker(CallError::Refused(Refusal::BadRequest(text))) => Self::bad_pop(text),
+            Error::Broker(CallError::Refused(it)) if !it.is_about_size() => {
+                Self::bad_pop(it.to_string())
+            }
             error => Self::from(error),
         }
     }
@@ -529,7 +531,7 @@ impl From<Refusal> for ApiError {
         let status = match refusal {
             _ if refusal.kind().is_cap() => StatusCode::TOO_MANY_REQUESTS,
             Refusal::NameTooLong { .. } => StatusCode::PAYLOAD_TOO_LARGE,
-            Refusal::TooLarge { .. } | Refusal::BadRequest(_) => StatusCode::BAD_REQUEST,
+            _ => StatusCode::BAD_REQUEST,
         };
         Self::new(status, Shape::Coded(refusal.code()), refusal.to_string())
     }
@@ -547,17 +549,17 @@ impl From<CallError> for ApiError {
             CallError::Forgotten => Self::unavailable("outcome_unknown", text),
             // Of the same call, which has not ended yet.
             CallError::UnderWay => Self::unavailable("retry", text).unplaced(),
-            CallError::NotServing(ref reason) if error.kind() == CallErrorKind::Standby => {
-                Self::unavailable(STANDBY, reason.clone())
+            CallError::NotServing(reason @ Unserved::Standby) => {
+                Self::unavailable(STANDBY, reason.to_string())
             }
             // The code for "this node could not bring the call to a leader": ask another, or again.
-            CallError::NotServing(_) if error.kind() == CallErrorKind::MemoryPressure => {
+            CallError::NotServing(Unserved::MemoryPressure) => {
                 // Random, so that refused clients do not all return at once.
                 let seconds = 1 + u32::from(crate::attempt::new_id().0[15]) % 5;
                 Self::unavailable("memory_pressure", text).retry_after(seconds)
             }
-            CallError::NotServing(ref reason) if error.kind() == CallErrorKind::CannotEncrypt => {
-                Self::unavailable("retry", reason.clone())
+            CallError::NotServing(reason @ (Unserved::KeysDiffer | Unserved::NoKey)) => {
+                Self::unavailable("retry", reason.to_string())
             }
             // A client behind a load balancer reaches another node only on a new connection.
             CallError::NotServing(_) => Self::unavailable("retry", text).closing(),
@@ -661,8 +663,8 @@ mod tests {
         check(CallError::Overloaded { retry_after_s: 9 }, 429, "overloaded", Some("5"));
         check(CallError::StorageFull, 507, "storage_full", None);
         check(CallError::NoRoom(String::new()), 507, "storage_full", None);
-        check(CallError::NotServing("loading".into()), 503, "retry", Some("1"));
-        check(CallError::standby(), 503, "standby", Some("1"));
+        check(CallError::not_serving("loading"), 503, "retry", Some("1"));
+        check(CallError::from(Unserved::Standby), 503, "standby", Some("1"));
         check(CallError::Internal("x".into()), 500, "internal", None);
     }
 

@@ -2,8 +2,8 @@
 
 use hyper::StatusCode;
 use queen_access::Error;
-use queen_api::{CallError, Filter, FilterConflict, FilterLimits, QUEUE_MODE, WantedFilter};
-use queen_model::RefusalKind;
+use queen_api::{CallError, Filter, FilterLimits, QUEUE_MODE, WantedFilter};
+use queen_model::Refusal;
 use serde::Serialize;
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
@@ -60,18 +60,14 @@ pub fn invalid(reason: impl std::fmt::Display) -> ApiError {
 /// The response to a refusal of a filter, with its code. Any other error is left to `otherwise`.
 pub fn refused(error: Error, otherwise: impl FnOnce(Error) -> ApiError) -> ApiError {
     let Error::Broker(CallError::Refused(refusal)) = &error else { return otherwise(error) };
-    match FilterConflict::of(refusal) {
-        Some((conflict, text)) => ApiError::coded(StatusCode::BAD_REQUEST, conflict.code(), text),
-        None if matches!(
-            refusal.kind(),
-            RefusalKind::ClusterVersion
-                | RefusalKind::GroupNotDeclared
-                | RefusalKind::GroupMisspelt
-        ) =>
-        {
-            error.into()
+    match refusal {
+        Refusal::Filter { reason, .. } => {
+            ApiError::coded(StatusCode::BAD_REQUEST, refusal.kind().code(), &**reason)
         }
-        None => otherwise(error),
+        Refusal::ClusterVersion { .. }
+        | Refusal::GroupNotDeclared(_)
+        | Refusal::GroupMisspelt { .. } => error.into(),
+        _ => otherwise(error),
     }
 }
 

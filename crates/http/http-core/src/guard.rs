@@ -114,7 +114,11 @@ pub fn check_memory(load: Load, pressure: MemoryPressure) -> Result<(), ApiError
         MemoryPressure::Soft => is_heavy,
         MemoryPressure::Hard => adds_data || is_heavy,
     };
-    if is_refused { Err(CallError::memory_pressure().into()) } else { Ok(()) }
+    if is_refused {
+        Err(CallError::from(queen_api::Unserved::MemoryPressure).into())
+    } else {
+        Ok(())
+    }
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ pub const CLIENT: HeaderName = HeaderName::from_static("x-queen-client");
 const PART_BYTES_MAX: usize = 128;
 
 /// `NAME as SUBJECT at ADDRESS`, with the parts that are known.
-pub fn describe<A>(call: &Call<'_, A>) -> Option<Arc<str>> {
+pub fn describe(call: &Call<'_>) -> Option<Arc<str>> {
     let header = |name| std::str::from_utf8(call.headers.get(name)?.as_bytes()).ok();
     let mut text = String::new();
     for (joint, part) in [("", header(CONSUMER)), (" as ", call.sub), (" at ", header(CLIENT))] {
@@ -27,7 +27,7 @@ pub fn describe<A>(call: &Call<'_, A>) -> Option<Arc<str>> {
 }
 
 /// The length of the name at the start of that description; 0 without one.
-pub fn name_bytes<A>(call: &Call<'_, A>) -> usize {
+pub fn name_bytes(call: &Call<'_>) -> usize {
     let name = call.headers.get(CONSUMER).and_then(|it| std::str::from_utf8(it.as_bytes()).ok());
     name.map_or(0, |name| name.floor_char_boundary(PART_BYTES_MAX))
 }

@@ -1,6 +1,6 @@
 //! Warns a client whose message goes to a Kafka topic, but to no partition that Kafka clients read.
 
-use queen_api::{Api, Pushes, TimerAction, TimerChange};
+use queen_api::{Pushes, TimerAction, TimerChange};
 
 use crate::call::Call;
 use crate::warning::{quoted, warn};
@@ -12,8 +12,8 @@ pub struct HiddenPartition(Option<String>);
 
 impl HiddenPartition {
     /// Checks the queue and partition of each message.
-    pub fn among<'p, A: Api>(
-        call: &Call<'_, A>,
+    pub fn among<'p>(
+        call: &Call<'_>,
         places: impl IntoIterator<Item = (&'p str, &'p str)>,
     ) -> Self {
         let (true, Ok(api)) = (call.has_kafka, call.api()) else { return Self(None) };
@@ -30,7 +30,7 @@ impl HiddenPartition {
     }
 
     /// Checks the messages of a request, and those that its timers will push.
-    pub fn of<A: Api>(call: &Call<'_, A>, pushes: Pushes<'_>, timers: &[TimerChange]) -> Self {
+    pub fn of(call: &Call<'_>, pushes: Pushes<'_>, timers: &[TimerChange]) -> Self {
         let timers = timers.iter().filter_map(|TimerChange { op, .. }| match &op.action {
             TimerAction::Set { partition, .. } => Some((&*op.queue, &**partition)),
             TimerAction::Cancel => None,

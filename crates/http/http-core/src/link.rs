@@ -1,6 +1,6 @@
 //! The source of a link, as a transaction or a stream cycle gives it.
 
-use queen_api::{Api, Link, NewMessage, PartitionRef};
+use queen_api::{Link, NewMessage, PartitionRef};
 use queen_record::ids::Offset;
 use serde::de::{Error, MapAccess};
 use utoipa::ToSchema;
@@ -54,11 +54,7 @@ impl<'de> Fields<'de> for LinkSource<'de> {
 
 impl LinkSource<'_> {
     /// The link. `own` is the partition of a cycle, which is the default.
-    pub fn resolve<A: Api>(
-        &self,
-        call: &Call<'_, A>,
-        own: Option<PartitionRef>,
-    ) -> Result<Link, ApiError> {
+    pub fn resolve(&self, call: &Call<'_>, own: Option<PartitionRef>) -> Result<Link, ApiError> {
         let id = self.transaction_id.as_ref().map(|id| id.0.to_string()).unwrap_or_default();
         let (offset, api) = (Offset(self.offset.unwrap_or_default()), call.api()?);
         let mut link = match (self.partition_id, filled(self.queue.as_ref())) {

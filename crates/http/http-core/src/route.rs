@@ -43,7 +43,7 @@ pub struct Matched {
 }
 
 /// A route's handler.
-pub type Handler<A> = for<'a> fn(&'a Call<'a, A>, Arguments<'a>) -> BoxFuture<'a, Handled>;
+pub type Handler = for<'a> fn(&'a Call<'a>, Arguments<'a>) -> BoxFuture<'a, Handled>;
 
 /// The source of a handler's arguments.
 #[derive(Clone, Copy)]
@@ -132,18 +132,12 @@ macro_rules! routes {
             })+
         }
 
-        pub(crate) fn handlers<A: queen_api::Api>(list: &mut Vec<$crate::route::Handler<A>>) {
+        pub(crate) fn handlers(list: &mut Vec<$crate::route::Handler>) {
             $($(list.push(|call, _arguments| {
                 Box::pin(async move {
                     $name(call $(, $crate::route::Argument::extract(_arguments, stringify!($argument))?)*) $(.$wait)?
                 })
             });)+)+
-        }
-
-        /// Not generic, so the handlers are compiled in this crate, at its optimization level.
-        #[inline(never)]
-        pub(crate) fn dyn_handlers(list: &mut Vec<$crate::route::Handler<queen_api::DynApi>>) {
-            handlers(list);
         }
     };
 }
@@ -158,13 +152,7 @@ macro_rules! routes_of {
         }
 
         /// Adds their handlers to a list, in the same order.
-        $visibility fn dyn_handlers(list: &mut Vec<$crate::route::Handler<queen_api::DynApi>>) {
-            $($($module)::+::dyn_handlers(list);)+
-        }
-
-        /// The same handlers for one type of broker, compiled again in the calling crate.
-        #[allow(dead_code, reason = "released, and unused where it is not public")]
-        $visibility fn handlers<A: queen_api::Api>(list: &mut Vec<$crate::route::Handler<A>>) {
+        $visibility fn handlers(list: &mut Vec<$crate::route::Handler>) {
             $($($module)::+::handlers(list);)+
         }
     };

@@ -5,7 +5,7 @@
 use std::borrow::Cow;
 
 use queen_access::Action;
-use queen_api::{Api, CursorName, Limited, Selection};
+use queen_api::{CursorName, Limited, Selection};
 use queen_model::Partitions;
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -41,7 +41,7 @@ pub enum Purpose {
 
 impl ScopeFields {
     /// An empty `partition` counts as absent, as in every release.
-    pub fn of_query<A>(call: &Call<'_, A>) -> Result<Self, ApiError> {
+    pub fn of_query(call: &Call<'_>) -> Result<Self, ApiError> {
         Ok(Self {
             key: call.query.text("key")?.map(Cow::into_owned),
             partition: call.query.filled("partition")?.map(Cow::into_owned),
@@ -54,9 +54,9 @@ impl ScopeFields {
     }
 
     /// The selected partitions; all of them without a field.
-    pub fn resolve<A: Api>(
+    pub fn resolve(
         self,
-        call: &Call<'_, A>,
+        call: &Call<'_>,
         (queue, group): (Option<&str>, Option<&str>),
         purpose: Purpose,
     ) -> Result<Partitions, ApiError> {
@@ -79,12 +79,12 @@ impl ScopeFields {
 const ONLY_ONE: &str = "give only one of key, partition and partitionPrefix";
 
 /// The separator of a queue that must exist.
-pub fn separator<A: Api>(call: &Call<'_, A>, queue: &str) -> Result<Option<String>, ApiError> {
+pub fn separator(call: &Call<'_>, queue: &str) -> Result<Option<String>, ApiError> {
     call.api()?.separator(call.tenant, queue)?.ok_or_else(|| ApiError::not_found("Queue not found"))
 }
 
-fn of_key<A: Api>(
-    call: &Call<'_, A>,
+fn of_key(
+    call: &Call<'_>,
     (queue, group): (&str, Option<&str>),
     key: &str,
     purpose: Purpose,
@@ -108,8 +108,8 @@ fn of_key<A: Api>(
 }
 
 /// Warns about a name or a prefix that was probably meant as a key, or as a pattern.
-fn warn_of_mistakes<A: Api>(
-    call: &Call<'_, A>,
+fn warn_of_mistakes(
+    call: &Call<'_>,
     queue: Option<&str>,
     scope: &Partitions,
     purpose: Purpose,
@@ -156,10 +156,7 @@ pub struct CoveredKeys {
 
 impl CoveredKeys {
     /// `dry_run` is the selection of a request that is one.
-    pub async fn of<A: Api>(
-        call: &Call<'_, A>,
-        dry_run: Option<Selection>,
-    ) -> Result<Self, ApiError> {
+    pub async fn of(call: &Call<'_>, dry_run: Option<Selection>) -> Result<Self, ApiError> {
         let Some(selection) = dry_run else { return Ok(Self::default()) };
         let Limited { value, truncated } = call.api()?.keys_in(selection).await?;
         Ok(Self { keys: Some(value), keys_truncated: Some(truncated) })

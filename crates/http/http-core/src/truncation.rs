@@ -15,7 +15,7 @@ use crate::warning;
 const LIMIT_MAX: usize = 10_000;
 
 /// The `limit` parameter, or `default` without one.
-pub fn limit<A>(call: &Call<'_, A>, default: usize) -> Result<usize, ApiError> {
+pub fn limit(call: &Call<'_>, default: usize) -> Result<usize, ApiError> {
     if call.query.filled("limit")?.is_none() {
         return Ok(default);
     }

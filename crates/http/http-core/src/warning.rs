@@ -9,6 +9,8 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use hyper::header::{HeaderName, HeaderValue};
+use queen_shell::QUOTED_CHARS_MAX;
+pub use queen_shell::abridged as quoted;
 use tokio::time::Instant;
 
 use crate::near_miss::letters;
@@ -17,7 +19,6 @@ const HEADER: HeaderName = HeaderName::from_static("queen-warning");
 /// Warnings of one response, and bytes of each. Together they fit the 4 KiB header buffer of common proxies.
 const WARNINGS_MAX: usize = 12;
 const WARNING_BYTES_MAX: usize = 240;
-const QUOTED_CHARS_MAX: usize = 64;
 /// A text is logged once in this period, and so many texts at most.
 const LOG_PERIOD: Duration = Duration::from_mins(1);
 const LOGGED_MAX: usize = 30;
@@ -78,12 +79,6 @@ pub fn clamp<T: Ord + Copy + Display>(name: &str, value: T, min: T, max: T) -> T
         warn(format!("{name} is outside the range {min} to {max}: using {used}"));
     }
     used
-}
-
-/// The start of a user's text, in quotes.
-pub fn quoted(text: &str) -> String {
-    let shown: String = text.chars().take(QUOTED_CHARS_MAX).collect();
-    format!("{shown:?}{}", if shown.len() < text.len() { "..." } else { "" })
 }
 
 /// An unknown name in quotes, followed by the known name that it resembles, if any.

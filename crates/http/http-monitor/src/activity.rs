@@ -5,7 +5,7 @@ use std::ops::Not;
 
 use queen_access::Scoped;
 use queen_api::{
-    Api, CursorName, CursorStatus, LagReason, LagRequest, Limited, OpenJobs, PartitionLag,
+    CursorName, CursorStatus, LagReason, LagRequest, Limited, OpenJobs, PartitionLag,
     PartitionLagQuery, Stop, Throttle,
 };
 use queen_http_core::blocker::Blocker;
@@ -39,7 +39,7 @@ routes! {
     get, path = "/api/v1/resources/consumer-activity", tag = "consumer groups", operation_id = "ConsumerActivity",
     responses((status = 200, body = ActivityResponse<'static>, description = "One row for each group and queue")),
 )]
-async fn groups<A: Api>(call: &Call<'_, A>) -> Handled {
+async fn groups(call: &Call<'_>) -> Handled {
     let api = call.api()?;
     let activity = api.consumer_activity(call.tenant).await?;
     let has_members = |group: &str| {
@@ -115,7 +115,7 @@ pub(crate) struct ActivityRow<'a> {
         (status = 404, body = ErrorResponse, description = "`key` is given, and the queue does not exist"),
     ),
 )]
-async fn partition_lag<A: Api>(call: &Call<'_, A>) -> Handled {
+async fn partition_lag(call: &Call<'_>) -> Handled {
     let owned = |name| call.query.filled(name).map(|text| text.map(Cow::into_owned));
     let query = PartitionLagQuery {
         tenant: call.tenant,
@@ -151,8 +151,8 @@ pub(crate) fn unpolled(lag: &PartitionLag) -> Option<(&str, &str)> {
 }
 
 /// The row of one backlog, with what the cursor and Kafka's groups add to its reason.
-pub(crate) fn explained<'a, A: Api>(
-    api: Scoped<'_, A>,
+pub(crate) fn explained<'a>(
+    api: Scoped<'_>,
     tenant: Tenant,
     lag: &'a PartitionLag,
     busy: &Busy,
@@ -178,7 +178,7 @@ pub(crate) fn explained<'a, A: Api>(
 const NAMED_MAX: usize = 100;
 
 /// `None` if the caller may not read the message, or if it cannot be read. The explanation of the lag must not fail with it.
-async fn transaction_id<A: Api>(call: &Call<'_, A>, row: &PartitionLagRow<'_>) -> Option<String> {
+async fn transaction_id(call: &Call<'_>, row: &PartitionLagRow<'_>) -> Option<String> {
     let (queue, partition, offset) = (row.queue.to_owned(), row.partition.to_owned(), row.offset?);
     let entries = vec![queen_api::FetchEntry { queue, partition, offset, bytes_max: 1 }];
     let request = queen_api::FetchRequest {
@@ -203,8 +203,8 @@ pub(crate) struct Cause {
     has_kafka_members: bool,
 }
 
-pub(crate) fn cause<A: Api>(
-    api: Scoped<'_, A>,
+pub(crate) fn cause(
+    api: Scoped<'_>,
     name: &CursorName,
     status: &CursorStatus,
     (reason, last_poll): (LagReason, Option<Micros>),

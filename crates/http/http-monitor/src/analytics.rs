@@ -8,7 +8,6 @@ pub(crate) mod workload;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use queen_api::Api;
 use queen_history::queues::QueueRow;
 use queen_history::{Count, Gauge, Level, Row};
 use queen_http_core::call::Call;
@@ -24,7 +23,7 @@ use crate::history::{self, Period, Range, RangeParameters, Told};
 use crate::status::{LoopLag, Worker, loop_lag, merged, sum, workers};
 
 /// What rows of nodes are asked for.
-async fn told<A: Api>(call: &Call<'_, A>, range: Range) -> Result<(Vec<Told>, Gaps), ApiError> {
+async fn told(call: &Call<'_>, range: Range) -> Result<(Vec<Told>, Gaps), ApiError> {
     let server: Option<Cow<'_, str>> = call.query.filled("hostname")?;
     // A node has one worker, which is number 0.
     let has_worker = call.query.integer("workerId")?.is_none_or(|worker| worker == 0);
@@ -57,7 +56,7 @@ routes! {
         (status = 403, body = ErrorResponse, description = "`forbidden`: the request specifies a tenant, or the token lacks the required role"),
     ),
 )]
-async fn system<A: Api>(call: &Call<'_, A>) -> Handled {
+async fn system(call: &Call<'_>) -> Handled {
     let range = Range::of(call)?;
     let (told, gaps) = told(call, range).await?;
     let points = told.iter().map(|told| told.rows.len()).sum();
@@ -217,7 +216,7 @@ pub(crate) struct LevelSummary {
         (status = 403, body = ErrorResponse, description = "`forbidden`: the request specifies a tenant, or the token lacks the required role"),
     ),
 )]
-async fn worker<A: Api>(call: &Call<'_, A>) -> Handled {
+async fn worker(call: &Call<'_>) -> Handled {
     let range = Range::of(call)?;
     // Both ask the other nodes.
     let (told, steps) = tokio::join!(told(call, range), queues::steps(call, range));

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::ops::Not;
 
-use queen_api::{Api, Backlog};
+use queen_api::Backlog;
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::group_filter::ShownFilter;
@@ -38,7 +38,7 @@ routes! {
         (status = 404, body = ErrorResponse, description = "The queue does not exist"),
     ),
 )]
-async fn depth<A: Api>(call: &Call<'_, A>, queue: String) -> Handled {
+async fn depth(call: &Call<'_>, queue: String) -> Handled {
     let group = call.query.filled("group")?.map(Cow::into_owned);
     let most = truncation::limit(call, call.options.partitions_max)?;
     let found = call.api()?.depth(call.tenant, queue.clone(), group.clone(), most).await?;
@@ -128,7 +128,7 @@ pub(crate) struct BacklogCounts {
     ),
     responses((status = 200, body = BusyResponse<'static>, description = "Partitions, ordered by pending messages, highest first")),
 )]
-async fn busy<A: Api>(call: &Call<'_, A>) -> Handled {
+async fn busy(call: &Call<'_>) -> Handled {
     let queue = call.query.filled("queue")?.map(Cow::into_owned);
     let limit = call.query.integer("limit")?.map_or(BUSY_DEFAULT, count);
     let limit = queen_http_core::warning::clamp("limit", limit, 1, BUSY_MAX);

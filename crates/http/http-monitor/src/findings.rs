@@ -3,10 +3,7 @@
 //! The leader judges the work, and asks each member about itself. Without a leader, the node that
 //! was asked reports what it knows.
 
-mod finding;
 mod node;
-mod queues;
-mod words;
 mod work;
 
 use std::borrow::Cow;
@@ -15,7 +12,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::StatusCode;
-use queen_api::{Api, CallError, ClusterRole, Place, WorkQuery, WorkReport};
+use queen_api::{CallError, ClusterRole, Place, WorkQuery, WorkReport};
+use queen_findings::Finding;
+use queen_findings::queues::{self, QueueState};
 use queen_http_core::call::Call;
 use queen_http_core::error::{self, ApiError, Handled};
 use queen_http_core::guard::check_memory;
@@ -25,9 +24,7 @@ use queen_http_core::{attempt, routes};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use finding::Finding;
 use node::NodeFindings;
-use queues::QueueState;
 
 const LISTED_MAX: usize = 100;
 /// A leader change that ends within this time is no finding. `QueenNoQuorum` has the same limit.
@@ -62,13 +59,13 @@ routes! {
         (status = 400, body = ErrorResponse, description = "Invalid parameter"),
     ),
 )]
-async fn findings<A: Api>(call: &Call<'_, A>) -> Handled {
+async fn findings(call: &Call<'_>) -> Handled {
     let queue = call.query.filled("queue")?.map(Cow::into_owned);
     let lists_queues = call.query.boolean("queues")?.unwrap_or(false);
     let has_led = leads(call);
     let (nodes, report) = tokio::join!(node::of_all(call), report(call, queue));
     let mut nodes = nodes?;
-    if has_led && nodes.findings.iter().any(node::may_be_election) {
+    if has_led && nodes.findings.iter().any(Finding::may_be_election) {
         tokio::time::sleep(SECOND_LOOK).await;
         nodes = node::of_all(call).await?;
     }
@@ -85,7 +82,7 @@ async fn findings<A: Api>(call: &Call<'_, A>) -> Handled {
     if let Ok(report) = &report {
         // The members are still learning of their new leader.
         if report.observed_seconds < ELECTION_S {
-            findings.retain(|finding| !node::may_be_election(finding));
+            findings.retain(|finding| !finding.may_be_election());
         }
         findings.extend(work::judge(call, report, &fetched_queues).await?);
     }
@@ -111,8 +108,9 @@ async fn findings<A: Api>(call: &Call<'_, A>) -> Handled {
 }
 
 /// For a node that has stopped leading during the request.
-async fn ask_next_leader<A: Api>(call: &Call<'_, A>) -> Option<Bytes> {
-    let place = call.gate.group(call.group).ok()?.place(Duration::from_secs(ELECTION_S)).await;
+async fn ask_next_leader(call: &Call<'_>) -> Option<Bytes> {
+    let place =
+        call.gate.group(call.group).ok()?.cluster.place(Duration::from_secs(ELECTION_S)).await;
     let Place::At(leader) = place else { return None };
     let known = call.query.pairs().filter(|(name, _)| ["queue", "queues"].contains(name));
     let query: Vec<_> = known.map(|(name, value)| format!("{name}={value}")).collect();
@@ -121,22 +119,22 @@ async fn ask_next_leader<A: Api>(call: &Call<'_, A>) -> Option<Bytes> {
     body.inspect_err(|error| tracing::debug!("cannot get the leader's findings: {error}")).ok()
 }
 
-fn leads<A: Api>(call: &Call<'_, A>) -> bool {
-    call.gate.group(call.group).is_ok_and(|node| node.health().role == "leader")
+fn leads(call: &Call<'_>) -> bool {
+    call.gate.group(call.group).is_ok_and(|node| node.cluster.health().role == "leader")
 }
 
 /// The error says why the queues were not checked.
-async fn report<A: Api>(call: &Call<'_, A>, queue: Option<String>) -> Result<WorkReport, String> {
+async fn report(call: &Call<'_>, queue: Option<String>) -> Result<WorkReport, String> {
     let unchecked = |why: &str| format!("The queues were not checked, because {why}.");
     let node = call.gate.group(call.group).map_err(|_| unchecked("the node is starting"))?;
     if !leads(call) {
         return Err(unchecked("no leader has answered"));
     }
     // No worker is expected on a cluster that refuses writes.
-    if matches!(node.link_status().role, ClusterRole::Standby | ClusterRole::Demoted) {
+    if matches!(node.standby.link_status().role, ClusterRole::Standby | ClusterRole::Demoted) {
         return Ok(WorkReport { observed_seconds: u64::MAX, ..WorkReport::default() });
     }
-    check_memory(Load::HeavyRead, node.memory_pressure())
+    check_memory(Load::HeavyRead, node.cluster.memory_pressure())
         .map_err(|_| unchecked("the leader is short of memory"))?;
     let _slot = call.guard.heavy_read().await.map_err(|_| unchecked("the leader is too busy"))?;
     let api = call.api().map_err(|_| unchecked("the node is starting"))?;
@@ -179,6 +177,6 @@ pub(crate) struct FindingsResponse {
     get, path = "/api/v1/resources/findings/node", tag = "monitoring", operation_id = "NodeFindings",
     responses((status = 200, body = NodeFindings, description = "The findings, and the queues that this node has served fetches of")),
 )]
-fn of_node<A: Api>(call: &Call<'_, A>) -> Handled {
+fn of_node(call: &Call<'_>) -> Handled {
     queen_http_core::wire::ok(&node::own(call))
 }

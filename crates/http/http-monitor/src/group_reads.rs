@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Not;
 
 use queen_access::KafkaGroup;
-use queen_api::{Api, GroupSummary, LAGGING_DEFAULT, Limited};
+use queen_api::{GroupSummary, LAGGING_DEFAULT, Limited};
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::group_filter::ShownFilter;
@@ -40,7 +40,7 @@ routes! {
     get, path = "/api/v1/consumer-groups", tag = "consumer groups", operation_id = "Groups",
     responses((status = 200, body = Vec<GroupRow<'static>>, description = "One row per group and queue")),
 )]
-async fn list<A: Api>(call: &Call<'_, A>) -> Handled {
+async fn list(call: &Call<'_>) -> Handled {
     let groups = call.api()?.groups(call.tenant).await?;
     let api = call.api()?;
     let filter_of =
@@ -147,7 +147,7 @@ pub(crate) enum GroupState {
         (status = 404, body = ErrorResponse, description = "The group does not exist"),
     ),
 )]
-async fn detail<A: Api>(call: &Call<'_, A>, group: String) -> Handled {
+async fn detail(call: &Call<'_>, group: String) -> Handled {
     let kind = kind(call.api()?.kafka_group(call.tenant, &group).as_ref());
     let api = call.api()?;
     let queues = api.group(call.tenant, group.clone(), call.options.partitions_max).await?;
@@ -216,7 +216,7 @@ pub(crate) struct GroupCursor<'a> {
     ),
     responses((status = 200, body = Vec<LaggingRow<'static>>, description = "The cursors, oldest backlog first. A truncated list starts with one row for each lagging group and queue, and has the header `Queen-Truncated: true`")),
 )]
-async fn lagging<A: Api>(call: &Call<'_, A>) -> Handled {
+async fn lagging(call: &Call<'_>) -> Handled {
     let seconds = call.query.integer("minLagSeconds")?.unwrap_or(LAG_SECONDS_DEFAULT).max(0);
     let limit = truncation::limit(call, LAGGING_DEFAULT)?;
     let Limited { value: rows, truncated } =

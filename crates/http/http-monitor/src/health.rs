@@ -1,7 +1,7 @@
 //! `GET /health`: from memory only; the body is there whatever the status.
 
 use hyper::StatusCode;
-use queen_api::{Api, Health};
+use queen_api::Health;
 use queen_groups::Placement;
 use queen_http_admin::link::{self, LinkResponse};
 use queen_http_admin::members::millis;
@@ -38,13 +38,18 @@ routes! {
         (status = 503, body = HealthResponse<'static>, description = "The node is not ready. `reason` gives the cause"),
     ),
 )]
-fn health<A: Api>(call: &Call<'_, A>) -> Handled {
+fn health(call: &Call<'_>) -> Handled {
     let health = call.gate.health();
     let placement = call.gate.placement();
     let apis = call.gate.all().ok().filter(|_| placement.is_some()).unwrap_or_default();
-    let each: Vec<Health> = apis.iter().map(|api| api.health()).collect();
-    let suspended =
-        call.gate.all().unwrap_or_default().iter().map(|api| api.suspended_expiry().len()).sum();
+    let each: Vec<Health> = apis.iter().map(|api| api.cluster.health()).collect();
+    let suspended = call
+        .gate
+        .all()
+        .unwrap_or_default()
+        .iter()
+        .map(|api| api.tenants.suspended_expiry().len())
+        .sum();
     let status = if health.serving { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     let response = HealthResponse {
         status: if health.serving { HealthStatus::Healthy } else { HealthStatus::Settling },
@@ -141,17 +146,13 @@ pub(crate) struct GroupHealth<'a> {
     placed: bool,
 }
 
-fn groups<'a, A: Api>(
-    call: &Call<'_, A>,
-    placement: &Placement,
-    each: &'a [Health],
-) -> Vec<GroupHealth<'a>> {
+fn groups<'a>(call: &Call<'_>, placement: &Placement, each: &'a [Health]) -> Vec<GroupHealth<'a>> {
     let row = |(group, health): (usize, &'a Health)| GroupHealth {
         group,
         ready: health.serving,
         reason: health.reason.as_deref(),
         node_state: node(health),
-        leader_id: call.gate.group(group).ok().and_then(|api| api.members()?.leader),
+        leader_id: call.gate.group(group).ok().and_then(|api| api.cluster.members()?.leader),
         placed: call.gate.state(group).is_some_and(|state| state.is_settled(placement)),
     };
     each.iter().enumerate().map(row).collect()

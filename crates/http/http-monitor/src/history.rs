@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::ops::Not;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use queen_api::{Api, Member};
+use queen_api::Member;
 use queen_history::queues::QueueRow;
 use queen_history::{Count, DiskUsage, Row};
 use queen_http_core::call::Call;
@@ -41,7 +41,7 @@ pub(super) struct Range {
 
 impl Range {
     /// The last hour, unless the request says more.
-    pub(super) fn of<A>(call: &Call<'_, A>) -> Result<Self, ApiError> {
+    pub(super) fn of(call: &Call<'_>) -> Result<Self, ApiError> {
         let to = call.query.time("to")?.unwrap_or_else(now);
         let from = call.query.time("from")?.unwrap_or(Micros(to.0.saturating_sub(HOUR_US)));
         if from > to {
@@ -165,7 +165,7 @@ struct QueuesWritten {
     truncated: bool,
 }
 
-async fn own<A>(call: &Call<'_, A>, range: Range) -> Result<Told, ApiError> {
+async fn own(call: &Call<'_>, range: Range) -> Result<Told, ApiError> {
     let Some(NodeHistory { rows, server, port, .. }) = call.options.history.get().cloned() else {
         return Ok(Told { server: String::new(), port: 0, rows: Vec::new() });
     };
@@ -201,7 +201,7 @@ routes! {
         (status = 403, body = ErrorResponse, description = "`forbidden`: the request specifies a tenant, or the token lacks the required role"),
     ),
 )]
-async fn rows<A: Api>(call: &Call<'_, A>) -> Handled {
+async fn rows(call: &Call<'_>) -> Handled {
     let range = Range::of(call)?;
     let Told { server, port, rows } = own(call, range).await?;
     let response = NodeHistoryResponse {
@@ -228,7 +228,7 @@ pub(crate) struct NodeHistoryResponse {
     rows: Vec<(u32, Vec<u64>)>,
 }
 
-async fn own_queues<A>(call: &Call<'_, A>, range: Range) -> Result<QueuesTold, ApiError> {
+async fn own_queues(call: &Call<'_>, range: Range) -> Result<QueuesTold, ApiError> {
     let Some(NodeHistory { queues, server, .. }) = call.options.history.get().cloned() else {
         return Ok(QueuesTold {
             server: String::new(),
@@ -263,7 +263,7 @@ async fn own_queues<A>(call: &Call<'_, A>, range: Range) -> Result<QueuesTold, A
     params(RangeParameters),
     responses((status = 200, body = QueueHistoryResponse, description = "The first minute and the per-queue counters of each interval. The format differs between versions")),
 )]
-async fn queue_rows<A: Api>(call: &Call<'_, A>) -> Handled {
+async fn queue_rows(call: &Call<'_>) -> Handled {
     let range = Range::of(call)?;
     let QueuesTold { server, steps, sampled_ms, truncated } = own_queues(call, range).await?;
     let values = |(queue, row): (String, QueueRow)| (queue, row.values());
@@ -295,10 +295,7 @@ pub(crate) struct QueueHistoryResponse {
 }
 
 /// The rows of all members that answer soon, this one first.
-pub(super) async fn gather<A: Api>(
-    call: &Call<'_, A>,
-    range: Range,
-) -> Result<(Vec<Told>, Gaps), ApiError> {
+pub(super) async fn gather(call: &Call<'_>, range: Range) -> Result<(Vec<Told>, Gaps), ApiError> {
     let mut told = vec![own(call, range).await?];
     let (others, gaps) =
         ask_others(call, range, ("/api/v1/raft/history", ROWS_BYTES_MAX), read).await?;
@@ -307,8 +304,8 @@ pub(super) async fn gather<A: Api>(
 }
 
 /// The same of the rows of queues.
-pub(super) async fn gather_queues<A: Api>(
-    call: &Call<'_, A>,
+pub(super) async fn gather_queues(
+    call: &Call<'_>,
     range: Range,
 ) -> Result<(Vec<QueuesTold>, Gaps), ApiError> {
     let mut told = vec![own_queues(call, range).await?];
@@ -320,14 +317,14 @@ pub(super) async fn gather_queues<A: Api>(
 }
 
 /// What the other members say about a time, in the order of their numbers; those that do not say it soon are left out.
-async fn ask_others<A: Api, T: Send + 'static>(
-    call: &Call<'_, A>,
+async fn ask_others<T: Send + 'static>(
+    call: &Call<'_>,
     range: Range,
     (path, bytes_max): (&str, usize),
     read: fn(&[u8]) -> Result<T, String>,
 ) -> Result<(Vec<T>, Gaps), ApiError> {
     let mut gaps = Gaps::default();
-    let Some(members) = call.node()?.members() else { return Ok((Vec::new(), gaps)) };
+    let Some(members) = call.node()?.cluster.members() else { return Ok((Vec::new(), gaps)) };
     let mut path = format!("{path}?from=").into_bytes();
     time::iso6(&mut path, range.from);
     path.extend_from_slice(b"&to=");

@@ -6,7 +6,7 @@ mod timeline;
 use std::borrow::Cow;
 
 use queen_access::Scoped;
-use queen_api::{Api, DuplicateOf, JobCursor, JobMatch, JobQuery, QUEUE_MODE};
+use queen_api::{DuplicateOf, JobCursor, JobMatch, JobQuery, QUEUE_MODE};
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::scope::{Purpose, ScopeFields, ScopeParameters};
@@ -52,7 +52,7 @@ routes! {
         (status = 404, body = ErrorResponse, description = "`key` is given, and the queue does not exist"),
     ),
 )]
-async fn find<A: Api>(call: &Call<'_, A>) -> Handled {
+async fn find(call: &Call<'_>) -> Handled {
     let owned = |name| call.query.filled(name).map(|text| text.map(Cow::into_owned));
     let mut query = JobQuery {
         tenant: call.tenant,
@@ -116,8 +116,8 @@ fn parse_cursor(text: &str) -> Result<JobCursor, ApiError> {
     })
 }
 
-fn row<'a, A: Api>(
-    api: Scoped<'_, A>,
+fn row<'a>(
+    api: Scoped<'_>,
     query: &'a JobQuery,
     job: &'a JobMatch,
     busy: &Busy,

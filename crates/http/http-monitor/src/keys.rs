@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::ops::Not;
 
 use queen_access::Scoped;
-use queen_api::{Api, KeyOrder, KeyQuery, KeyRow};
+use queen_api::{KeyOrder, KeyQuery, KeyRow};
 use queen_http_core::blocker::LastError;
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
@@ -52,7 +52,7 @@ routes! {
         (status = 404, body = ErrorResponse, description = "The queue does not exist"),
     ),
 )]
-async fn keys<A: Api>(call: &Call<'_, A>) -> Handled {
+async fn keys(call: &Call<'_>) -> Handled {
     let owned = |name| call.query.filled(name).map(|text| text.map(Cow::into_owned));
     let (queue, group) = (owned("queue")?, owned("consumerGroup")?);
     let has_partitions = call.query.boolean("partitions")?.unwrap_or(false);
@@ -191,7 +191,7 @@ pub(crate) struct QueueKey<'a> {
 }
 
 impl<'a> QueueKey<'a> {
-    fn of<A: Api>(api: Scoped<'_, A>, tenant: Tenant, row: &'a KeyRow, busy: &Busy) -> Self {
+    fn of(api: Scoped<'_>, tenant: Tenant, row: &'a KeyRow, busy: &Busy) -> Self {
         let mut workers_busy = false;
         let (reason, until, explanation) = match &row.lag {
             Some(lag) => {

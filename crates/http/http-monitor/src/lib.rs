@@ -17,7 +17,6 @@ mod keys;
 mod metrics;
 mod overview;
 mod settings;
-mod shell;
 mod status;
 mod usage;
 mod workers;

@@ -40,7 +40,7 @@ routes! {
     get, path = "/metrics", tag = "monitoring", operation_id = "Metrics",
     responses((status = 200, body = MetricsResponse, description = "The counters")),
 )]
-fn json<A: Api>(call: &Call<'_, A>) -> Handled {
+fn json(call: &Call<'_>) -> Handled {
     let stats = &call.options.stats;
     wire::ok(&MetricsResponse {
         uptime: stats.uptime().as_secs(),
@@ -99,7 +99,7 @@ pub(crate) struct ProcessCpu {
     get, path = "/metrics/prometheus", tag = "monitoring", operation_id = "Prometheus",
     responses((status = 200, content_type = "text/plain", description = "Metrics in the Prometheus text format")),
 )]
-async fn prometheus<A: Api>(call: &Call<'_, A>) -> Handled {
+async fn prometheus(call: &Call<'_>) -> Handled {
     let mut text = (call.options.prometheus)();
     let mut series = Series::default();
     let served = call.options.stats.queues.last();
@@ -158,10 +158,10 @@ async fn prometheus<A: Api>(call: &Call<'_, A>) -> Handled {
                 u8::from(!call.gate.state(group).is_some_and(|state| state.is_settled(placement))),
             );
         }
-        add_group(&mut series, &**api, uptime, !is_public).await;
+        add_group(&mut series, api, uptime, !is_public).await;
     }
     series.set_group(None);
-    if let Some(last) = groups.iter().map(|api| api.last_backup()).max() {
+    if let Some(last) = groups.iter().map(|api| api.backups.last_backup()).max() {
         series.single(
             "queen_backup_last_success_timestamp_seconds",
             "When a backup was last recorded as verified, or 0",
@@ -170,7 +170,7 @@ async fn prometheus<A: Api>(call: &Call<'_, A>) -> Handled {
         series.single(
             "queen_backup_foreign",
             "Backups of another history that `queen backup --keep` found and did not delete",
-            groups.iter().map(|api| api.foreign_backups()).sum::<u64>(),
+            groups.iter().map(|api| api.backups.foreign_backups()).sum::<u64>(),
         );
     }
     text.push_str(&series.into_text());
@@ -178,8 +178,8 @@ async fn prometheus<A: Api>(call: &Call<'_, A>) -> Handled {
 }
 
 /// Adds the series of one Raft group.
-async fn add_group(series: &mut Series, api: &impl Api, uptime: Duration, names_partitions: bool) {
-    let health = api.health();
+async fn add_group(series: &mut Series, api: &Api, uptime: Duration, names_partitions: bool) {
+    let health = api.cluster.health();
     cluster::add_health(series, &health, uptime);
     cluster::add_peers(series, api);
     link::add(series, api);
@@ -188,7 +188,7 @@ async fn add_group(series: &mut Series, api: &impl Api, uptime: Duration, names_
     // The leader speaks for all: else everything would be counted once for each node.
     if health.role == "leader" {
         stuck::add(series, api, names_partitions);
-        let letters = api.dead_letter_counts().into_iter();
+        let letters = api.dead_letters.dead_letter_counts().into_iter();
         series.gauge(
             "queen_dlq_depth_by_queue",
             "Dead letters in the queue",
@@ -204,7 +204,7 @@ async fn add_group(series: &mut Series, api: &impl Api, uptime: Duration, names_
     get, path = "/status", tag = "monitoring", operation_id = "Status",
     responses((status = 200, body = ProcessStatus, description = "The process is running")),
 )]
-fn status<A>(_: &Call<'_, A>) -> Handled {
+fn status(_: &Call<'_>) -> Handled {
     wire::ok(&ProcessStatus { status: "ok", engine: "raft" })
 }
 
@@ -222,7 +222,7 @@ pub(crate) struct ProcessStatus {
     request_body = Option<serde_json::Value>,
     responses((status = 200, body = RefreshResponse, description = "Success")),
 )]
-fn refresh<A>(_: &Call<'_, A>) -> Handled {
+fn refresh(_: &Call<'_>) -> Handled {
     wire::ok(&RefreshResponse { success: true, refreshed: false, engine: "raft" })
 }
 

@@ -1,6 +1,6 @@
 //! `GET /api/v1/resources/namespaces`, `/tasks` and `/overview`.
 
-use queen_api::{Api, Label, Spread};
+use queen_api::{Label, Spread};
 use queen_http_core::call::Call;
 use queen_http_core::error::Handled;
 use queen_http_core::routes;
@@ -20,7 +20,7 @@ routes! {
     get, path = "/api/v1/resources/overview", tag = "monitoring", operation_id = "Overview",
     responses((status = 200, body = OverviewResponse, description = "The totals")),
 )]
-async fn overview<A: Api>(call: &Call<'_, A>) -> Handled {
+async fn overview(call: &Call<'_>) -> Handled {
     let view = call.api()?.overview(call.tenant).await?;
     let counts = &view.counts;
     let unread = call.api()?.unread_by_queue(call.tenant).await?.values().sum();
@@ -81,7 +81,7 @@ pub(crate) struct LagSpread {
     get, path = "/api/v1/resources/namespaces", tag = "queues", operation_id = "Namespaces",
     responses((status = 200, body = NamespacesResponse<'static>, description = "The totals")),
 )]
-async fn namespaces<A: Api>(call: &Call<'_, A>) -> Handled {
+async fn namespaces(call: &Call<'_>) -> Handled {
     let rows = call.api()?.labels(call.tenant, Label::Namespace).await?;
     let room = call.room(shared::wide(64 + rows.len() * 128)).await?;
     let response = NamespacesResponse {
@@ -110,7 +110,7 @@ pub(crate) struct NamespaceRow<'a> {
     get, path = "/api/v1/resources/tasks", tag = "queues", operation_id = "Tasks",
     responses((status = 200, body = TasksResponse<'static>, description = "The totals")),
 )]
-async fn tasks<A: Api>(call: &Call<'_, A>) -> Handled {
+async fn tasks(call: &Call<'_>) -> Handled {
     let rows = call.api()?.labels(call.tenant, Label::Task).await?;
     let room = call.room(shared::wide(64 + rows.len() * 128)).await?;
     let response = TasksResponse {

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::time::SystemTime;
 
-use queen_api::Api;
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::{attempt, routes};
@@ -39,10 +38,10 @@ routes! {
     get, path = "/api/v1/system/settings", tag = "administration", operation_id = "MemberSettings",
     responses((status = 200, body = SettingsResponse, description = "The members, ordered by ID")),
 )]
-async fn settings<A: Api>(call: &Call<'_, A>) -> Handled {
+async fn settings(call: &Call<'_>) -> Handled {
     let mut own = own(call)?;
     let mut asked = JoinSet::new();
-    if let Some(cluster) = call.node()?.members() {
+    if let Some(cluster) = call.node()?.cluster.members() {
         own.node_id = cluster.node;
         for member in cluster.members {
             if member.node == cluster.node {
@@ -75,15 +74,15 @@ async fn settings<A: Api>(call: &Call<'_, A>) -> Handled {
     call.respond(&SettingsResponse { members }).await
 }
 
-fn own<A: Api>(call: &Call<'_, A>) -> Result<SettingsRow, ApiError> {
+fn own(call: &Call<'_>) -> Result<SettingsRow, ApiError> {
     let page = (call.options.prometheus)();
     let metrics = page.lines().filter_map(|line| {
         let (series, value) = line.rsplit_once(' ')?;
         let value = value.parse().ok().filter(|value: &f64| value.is_finite())?;
         METRICS.contains(&series.split('{').next()?).then(|| (series.to_owned(), value))
     });
-    let foreign = call.groups()?.iter().map(|api| api.foreign_backups()).sum();
-    let last_backup = call.groups()?.iter().filter_map(|api| api.last_backup()).max();
+    let foreign = call.groups()?.iter().map(|api| api.backups.foreign_backups()).sum();
+    let last_backup = call.groups()?.iter().filter_map(|api| api.backups.last_backup()).max();
     let auth = call.options.auth.as_deref();
     Ok(SettingsRow {
         node_id: 1,

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Not;
 
-use queen_api::{Api, Counts, DeadLetterQuery, QueueSummary};
+use queen_api::{Counts, DeadLetterQuery, QueueSummary};
 use queen_history::{Count, Gauge, Row};
 use queen_http_admin::queues::{self, PartitionRow};
 use queen_http_core::call::Call;
@@ -72,7 +72,7 @@ routes! {
         (status = 403, body = ErrorResponse, description = "`forbidden`: the request specifies a tenant, or the token lacks the required role"),
     ),
 )]
-async fn status<A: Api>(call: &Call<'_, A>) -> Handled {
+async fn status(call: &Call<'_>) -> Handled {
     let range = Range::of(call)?;
     let filters = ["queue", "namespace", "task"].map(|name| call.query.filled(name));
     let [queue, namespace, task] = filters;
@@ -216,8 +216,8 @@ pub(crate) struct LoopLag {
 }
 
 /// Queues that hold messages, with what their groups have consumed.
-async fn consumed<'a, A: Api>(
-    call: &Call<'_, A>,
+async fn consumed<'a>(
+    call: &Call<'_>,
     queues: &'a [QueueSummary],
 ) -> Result<Vec<QueueConsumption<'a>>, ApiError> {
     let mut consumed: BTreeMap<String, u64> = BTreeMap::new();
@@ -294,7 +294,7 @@ pub(crate) struct BatchSizes {
     ack: Decimal,
 }
 
-async fn leases<A: Api>(call: &Call<'_, A>) -> Result<(LeaseTotals, bool), ApiError> {
+async fn leases(call: &Call<'_>) -> Result<(LeaseTotals, bool), ApiError> {
     let busy = call.api()?.busy_partitions(call.tenant, None, LEASED_MAX).await?;
     let leased = busy.rows.iter().map(|row| row.backlog.processing).filter(|count| *count > 0);
     let (partitions, messages) = leased.fold((0, 0), |(n, sum), count| (n + 1, sum + count));
@@ -317,8 +317,8 @@ pub(crate) struct LeaseTotals {
 }
 
 /// Dead letters, and what most of the newest died of.
-async fn letters<A: Api>(
-    call: &Call<'_, A>,
+async fn letters(
+    call: &Call<'_>,
     queue: Option<&str>,
     queues: &[QueueSummary],
 ) -> Result<DeadLetterTotals, ApiError> {
@@ -414,7 +414,7 @@ pub(crate) struct Worker<'a> {
         (status = 404, body = ErrorResponse, description = "The queue does not exist"),
     ),
 )]
-async fn queue<A: Api>(call: &Call<'_, A>, queue: String) -> Handled {
+async fn queue(call: &Call<'_>, queue: String) -> Handled {
     let is_listed = call.query.boolean("includePartitions")?.unwrap_or(true);
     let limit = if is_listed { truncation::limit(call, call.options.partitions_max)? } else { 0 };
     let found = call.api()?.queue(call.tenant, queue, limit).await?;
@@ -480,7 +480,7 @@ pub(crate) struct QueueStatusTotals {
     params(RangeParameters),
     responses((status = 200, body = StatusAnalyticsResponse, description = "A series with one point, the current counts")),
 )]
-async fn analytics<A: Api>(call: &Call<'_, A>) -> Handled {
+async fn analytics(call: &Call<'_>) -> Handled {
     let range = Range::of(call)?;
     let view = call.api()?.overview(call.tenant).await?;
     wire::ok(&StatusAnalyticsResponse {

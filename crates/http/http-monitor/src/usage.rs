@@ -5,7 +5,6 @@ mod advice;
 use std::cmp::Reverse;
 use std::ops::Not;
 
-use queen_api::Api;
 use queen_api::usage::{HeldBy, QueueUsage, UsagePart, Volume};
 use queen_http_core::call::Call;
 use queen_http_core::error::Handled;
@@ -37,17 +36,17 @@ routes! {
     params(("limit" = Option<i64>, Query, description = "Maximum number of queues, 1 to 10,000. Default: 100")),
     responses((status = 200, body = UsageResponse, description = "The queues of all tenants, largest first")),
 )]
-async fn usage<A: Api>(call: &Call<'_, A>) -> Handled {
+async fn usage(call: &Call<'_>) -> Handled {
     let limit = truncation::limit(call, QUEUES_DEFAULT)?;
     let mut response = UsageResponse {
         resident_bytes: (call.options.resident_bytes)(),
         ..UsageResponse::default()
     };
     for api in call.groups()? {
-        let mut usage = api.usage().await?;
+        let mut usage = api.monitoring.usage().await?;
         for QueueUsage { tenant, abandoned_groups, .. } in &mut usage.queues {
             // Kafka consumers never pop.
-            let scoped = queen_access::Scoped::new(&**api, None);
+            let scoped = queen_access::Scoped::new(api, None);
             abandoned_groups.retain(|group| scoped.kafka_group(*tenant, group).is_none());
         }
         response.volume = usage.volume.map(VolumeUsage::of);

@@ -3,10 +3,10 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use queen_api::{Api, GroupWorkers, RunningJob, WorkQuery, Worker};
+use queen_api::{GroupWorkers, RunningJob, WorkQuery, Worker};
+use queen_findings::words::busy_keys;
 use queen_http_core::call::Call;
 use queen_http_core::error::Handled;
-use queen_http_core::warning::quoted;
 use queen_http_core::wire::{ErrorResponse, TimeMicros};
 use queen_http_core::{routes, truncation};
 use serde::Serialize;
@@ -15,8 +15,6 @@ use utoipa::ToSchema;
 use crate::activity::time;
 
 const LIMIT_DEFAULT: usize = 100;
-/// The keys that a sentence names.
-const NAMED_MAX: usize = 3;
 
 routes! {
     workers().await {
@@ -41,7 +39,7 @@ routes! {
         (status = 400, body = ErrorResponse, description = "Invalid parameter"),
     ),
 )]
-async fn workers<A: Api>(call: &Call<'_, A>) -> Handled {
+async fn workers(call: &Call<'_>) -> Handled {
     let owned = |name| call.query.filled(name).map(|text| text.map(Cow::into_owned));
     let limit = truncation::limit(call, LIMIT_DEFAULT)?;
     let query = WorkQuery {
@@ -147,23 +145,6 @@ impl<'a> WorkerRow<'a> {
     }
 }
 
-/// The keys with the most running jobs, such as `keys "acme", "globex" and 2 more`.
-pub(crate) fn busy_keys(group: &GroupWorkers) -> Option<String> {
-    let (_, first) = group.jobs().next()?;
-    let mut counts = BTreeMap::<&str, usize>::new();
-    for (_, job) in group.jobs() {
-        *counts.entry(job.key.as_deref().unwrap_or(&job.partition)).or_default() += 1;
-    }
-    let mut keys: Vec<_> = counts.into_iter().collect();
-    keys.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
-    let named: Vec<_> = keys.iter().take(NAMED_MAX).map(|(key, _)| quoted(key)).collect();
-    let noun = if first.key.is_some() { "key" } else { "partition" };
-    let plural = if keys.len() > 1 { "s" } else { "" };
-    let more = keys.len().checked_sub(NAMED_MAX).filter(|more| *more > 0);
-    let more = more.map(|more| format!(" and {more} more")).unwrap_or_default();
-    Some(format!("{noun}{plural} {}{more}", named.join(", ")))
-}
-
 /// A sentence for each queue and group whose workers hold leases and do not poll.
 #[derive(Default)]
 pub(crate) struct Busy(BTreeMap<(String, String), String>);
@@ -171,7 +152,7 @@ pub(crate) struct Busy(BTreeMap<(String, String), String>);
 impl Busy {
     /// `groups` are the queues and groups of the jobs that no pop waits for. An explanation must
     /// not fail with this read, so an error leaves the sentences out.
-    pub(crate) async fn read<A: Api>(call: &Call<'_, A>, mut groups: Vec<(&str, &str)>) -> Self {
+    pub(crate) async fn read(call: &Call<'_>, mut groups: Vec<(&str, &str)>) -> Self {
         groups.sort_unstable();
         groups.dedup();
         let (Some(first), Ok(api)) = (groups.first(), call.api()) else { return Self::default() };

@@ -12,7 +12,7 @@ use queen_api::ephemeral::{
     Delivered, Depth, EphemeralPop, EphemeralPush, Outcome, Pop, QueueFigures, Settle,
 };
 use queen_api::offload::offload;
-use queen_api::{Api, QUEUE_MODE, escaped_len};
+use queen_api::{QUEUE_MODE, escaped_len};
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::headers::ShownHeaders;
@@ -108,7 +108,7 @@ routes! {
         QueueFailure,
     ),
 )]
-fn push<A: Api>(call: &Call<'_, A>, body: &Bytes) -> Handled {
+fn push(call: &Call<'_>, body: &Bytes) -> Handled {
     let read = offload(body.len(), || EphemeralPushRequest::read(body))?;
     let queue = queue(read.queue.as_ref())?;
     let partition = read.partition.as_ref().map_or(PARTITION_DEFAULT, |name| &*name.0);
@@ -148,7 +148,7 @@ pub(crate) struct EphemeralPushed {
     ),
     responses((status = 200, body = EphemeralPopped<'static>, description = "The messages. The list can be empty"), QueueFailure),
 )]
-async fn pop<A: Api>(call: &Call<'_, A>) -> Handled {
+async fn pop(call: &Call<'_>) -> Handled {
     let query = &call.query;
     let name = |name| Ok::<_, ApiError>(query.text(name)?.map(Cow::into_owned));
     let queue = name("queue")?.unwrap_or_default();
@@ -196,8 +196,8 @@ async fn pop<A: Api>(call: &Call<'_, A>) -> Handled {
 }
 
 /// A pop has one lease for each partition, which the partition's last message identifies.
-fn receipt<A: Api>(
-    call: &Call<'_, A>,
+fn receipt(
+    call: &Call<'_>,
     pop: Pop,
     messages: &[Delivered],
 ) -> Option<queen_http_core::receipt::Receipt> {
@@ -207,7 +207,7 @@ fn receipt<A: Api>(
     let last = messages.chunk_by(|a, b| a.partition == b.partition).filter_map(<[_]>::last);
     let leases: Vec<Delivered> =
         last.map(|last| Delivered { payload: Bytes::new(), ..last.clone() }).collect();
-    call.receipt(leases.len(), move |api| api.ephemeral_give_back(&pop, &leases))
+    call.receipt(leases.len(), move |api| api.ephemeral.ephemeral_give_back(&pop, &leases))
 }
 
 /// The answer that there is nothing.
@@ -260,7 +260,7 @@ pub(crate) struct EphemeralMessage<'a> {
     request_body = EphemeralAckRequest<'static>,
     responses((status = 200, body = EphemeralAcked<'static>, description = "The outcome of each ack, in request order"), QueueFailure),
 )]
-async fn ack<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
+async fn ack(call: &Call<'_>, body: &[u8]) -> Handled {
     let read = offload(body.len(), || EphemeralAckRequest::read(body))?;
     let queue = queue(read.queue.as_ref())?;
     let group = group(read.group.as_ref().map(|name| &*name.0))?;
@@ -326,7 +326,7 @@ pub(crate) enum AckOutcome {
     request_body = EphemeralQueueRequest<'static>,
     responses((status = 201, body = EphemeralConfigured<'static>, description = "The queue with all of its options"), QueueFailure),
 )]
-async fn configure<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
+async fn configure(call: &Call<'_>, body: &[u8]) -> Handled {
     let named = read_body::<Object<EphemeralQueueRequest<'_>>>(body)?.0;
     let queue = queue(named.queue.as_ref())?;
     let (tenant, name, given) = (call.tenant, queue.to_owned(), named.given());
@@ -396,7 +396,7 @@ pub(crate) struct WindowBuffer {
     request_body = EphemeralQueueRequest<'static>,
     responses((status = 200, body = EphemeralReset<'static>, description = "The number of dropped messages"), QueueFailure),
 )]
-fn reset<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
+fn reset(call: &Call<'_>, body: &[u8]) -> Handled {
     let named = read_body::<Object<EphemeralQueueRequest<'_>>>(body)?.0;
     let queue = queue(named.queue.as_ref())?;
     let dropped = call.api()?.ephemeral_reset(call.tenant, queue)?;
@@ -416,7 +416,7 @@ pub(crate) struct EphemeralReset<'a> {
     delete, path = "/api/v1/ephemeral/queue/{queue}", tag = "ephemeral queues", operation_id = "EphemeralDelete",
     responses((status = 200, body = EphemeralDeleted, description = "Whether the queue existed, and whether it was declared with `configure`"), QueueFailure),
 )]
-async fn delete<A: Api>(call: &Call<'_, A>, queue: String) -> Handled {
+async fn delete(call: &Call<'_>, queue: String) -> Handled {
     check_name("queue", &queue)?;
     let (tenant, name) = (call.tenant, queue.clone());
     let removed = call.api()?.ephemeral_delete(tenant, name, call.deadline()).await?;
@@ -438,7 +438,7 @@ pub(crate) struct EphemeralDeleted {
         (status = 503, body = ErrorResponse, description = "`ephemeral_unavailable`: the memory limit for ephemeral queues is reached. `owner_moved`: the leader changed and the messages were lost. `ephemeral_forward_failed`: the leader did not respond. `ephemeral_disabled`: the feature is disabled. The common 503 errors also apply"),
     ),
 )]
-async fn queues<A: Api>(call: &Call<'_, A>) -> Handled {
+async fn queues(call: &Call<'_>) -> Handled {
     let list = call.api()?.ephemeral_queues(call.tenant).await?;
     let row_len = |row: &QueueFigures| 2 * ROW_JSON_MAX + escaped_len(&*row.queue);
     let bytes = ROW_JSON_MAX + list.queues.iter().map(row_len).sum::<u64>();
@@ -511,7 +511,7 @@ fn tier(is_declared: bool) -> Tier {
         QueueFailure,
     ),
 )]
-async fn depth<A: Api>(call: &Call<'_, A>, queue: String) -> Handled {
+async fn depth(call: &Call<'_>, queue: String) -> Handled {
     check_name("queue", &queue)?;
     let group = call.query.filled("group")?.map(Cow::into_owned);
     let found = call.api()?.ephemeral_depth(call.tenant, queue.clone(), group.clone()).await?;

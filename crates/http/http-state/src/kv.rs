@@ -9,7 +9,7 @@ pub mod show;
 use std::time::Instant;
 
 use hyper::header::{ETAG, HeaderValue};
-use queen_api::{Api, KvAction, KvOp, KvOutcome, KvResult};
+use queen_api::{KvAction, KvOp, KvOutcome, KvResult};
 use queen_http_core::call::Call;
 use queen_http_core::error::{self, Answer, ApiError, Handled};
 use queen_http_core::json::Json;
@@ -61,7 +61,7 @@ routes! {
         (status = 400, body = ErrorResponse, description = "Invalid operation. `reason` identifies the problem"),
     ),
 )]
-async fn call<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
+async fn call(call: &Call<'_>, body: &[u8]) -> Handled {
     let KvOps { ops, names } = read::call(body, call.options.kv)?;
     if ops.is_empty() {
         return wire::ok(&KvResults { results: Vec::new() });
@@ -118,7 +118,7 @@ pub(crate) struct KvResults<'a> {
         (status = 400, body = ErrorResponse, description = "The request is invalid or has a query string. `reason` identifies the problem"),
     ),
 )]
-async fn get<A: Api>(call: &Call<'_, A>, namespace: String, key: String) -> Handled {
+async fn get(call: &Call<'_>, namespace: String, key: String) -> Handled {
     check_path(call, &namespace, &key)?;
     let op = KvOp { namespace, action: KvAction::Get { key }, is_required: false };
     let (result, mut answer) = one(call, op, "get").await?;
@@ -141,7 +141,7 @@ async fn get<A: Api>(call: &Call<'_, A>, namespace: String, key: String) -> Hand
         (status = 400, body = ErrorResponse, description = "The request is invalid or has a query string. `reason` identifies the problem"),
     ),
 )]
-async fn put<A: Api>(call: &Call<'_, A>, namespace: String, key: String, body: &[u8]) -> Handled {
+async fn put(call: &Call<'_>, namespace: String, key: String, body: &[u8]) -> Handled {
     check_path(call, &namespace, &key)?;
     let op = read::put_of_path(namespace, key, body, call.options.kv)?;
     Ok(one(call, op, "put").await?.1)
@@ -156,19 +156,14 @@ async fn put<A: Api>(call: &Call<'_, A>, namespace: String, key: String, body: &
         (status = 400, body = ErrorResponse, description = "The request is invalid or has a query string. `reason` identifies the problem"),
     ),
 )]
-async fn delete<A: Api>(
-    call: &Call<'_, A>,
-    namespace: String,
-    key: String,
-    body: &[u8],
-) -> Handled {
+async fn delete(call: &Call<'_>, namespace: String, key: String, body: &[u8]) -> Handled {
     check_path(call, &namespace, &key)?;
     let op = read::delete_of_path(namespace, key, body)?;
     Ok(one(call, op, "delete").await?.1)
 }
 
 /// A condition in a query string would be a fence that nobody sees fall.
-fn check_path<A: Api>(call: &Call<'_, A>, namespace: &str, key: &str) -> Result<(), ApiError> {
+fn check_path(call: &Call<'_>, namespace: &str, key: &str) -> Result<(), ApiError> {
     if !call.query.is_empty() {
         let text = "this route does not accept a query string: put conditions in the request body";
         return Err(ApiError::bad_kv("kv_no_query_string", text));
@@ -177,11 +172,7 @@ fn check_path<A: Api>(call: &Call<'_, A>, namespace: &str, key: &str) -> Result<
 }
 
 /// Carries out one operation, which is answered as its own element.
-async fn one<A: Api>(
-    call: &Call<'_, A>,
-    op: KvOp,
-    name: &str,
-) -> Result<(KvResult, Answer), ApiError> {
+async fn one(call: &Call<'_>, op: KvOp, name: &str) -> Result<(KvResult, Answer), ApiError> {
     call.count_keys(op.is_write())?;
     call.some_room().await?;
     let (namespace, key) = (op.namespace.clone(), op.key().to_owned());

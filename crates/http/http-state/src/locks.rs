@@ -10,7 +10,7 @@ use std::ops::Not;
 use std::time::Instant;
 
 use bytes::Bytes;
-use queen_api::{Api, Expiry, KvAction, KvLost, KvOp, KvOutcome, KvRead, KvResult, RequestId};
+use queen_api::{Expiry, KvAction, KvLost, KvOp, KvOutcome, KvRead, KvResult, RequestId};
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::json::Json;
@@ -54,7 +54,7 @@ routes! {
         (status = 400, body = ErrorResponse, description = "Invalid operation. `reason` identifies the problem"),
     ),
 )]
-async fn call<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
+async fn call(call: &Call<'_>, body: &[u8]) -> Handled {
     let ops = read::call(body)?;
     if !ops.is_empty() {
         call.count_keys(ops.iter().any(|op| !matches!(op.action, LockAction::Get)))?;
@@ -116,12 +116,12 @@ enum Done {
 }
 
 /// The keys of one lock.
-struct Keeper<'a, 'c, A> {
-    call: &'a Call<'c, A>,
+struct Keeper<'a, 'c> {
+    call: &'a Call<'c>,
     name: &'a str,
 }
 
-impl<A: Api> Keeper<'_, '_, A> {
+impl Keeper<'_, '_> {
     async fn carry_out(&self, action: &LockAction) -> Result<Done, ApiError> {
         match action {
             LockAction::Acquire { ttl, owner, limit } => {

@@ -10,8 +10,8 @@ use bytes::Bytes;
 use hyper::StatusCode;
 use queen_api::offload::offload;
 use queen_api::{
-    AckStatus, Api, CycleAnswer, CycleCommit, NewMessage, PartitionRef, PushAnswer, PushStatus,
-    Pushes, QueryStateQuery, QueryStateRow, Registered, RollbackReason, escaped_len,
+    AckStatus, CycleAnswer, CycleCommit, NewMessage, PartitionRef, PushAnswer, PushStatus, Pushes,
+    QueryStateQuery, QueryStateRow, RefusalKind, Registered, escaped_len,
 };
 use queen_http_core::ack_status;
 use queen_http_core::call::Call;
@@ -56,7 +56,7 @@ routes! {
         (status = 409, body = QueryConflict, description = "The query is already registered with a different `config_hash`"),
     ),
 )]
-async fn register<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
+async fn register(call: &Call<'_>, body: &[u8]) -> Handled {
     let query = read::registration(body)?;
     let (name, hash) = (query.name.clone(), query.config_hash.clone());
     let done = call.api()?.register(call.tenant, query, call.deadline()).await?;
@@ -115,7 +115,7 @@ pub(crate) struct RegisterResponse {
         (status = 404, body = ErrorResponse, description = "The query or partition does not exist"),
     ),
 )]
-async fn state<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
+async fn state(call: &Call<'_>, body: &[u8]) -> Handled {
     let Asked { of, keys, prefix, ripe_until } = read::question(body)?;
     let missing = || ApiError::not_found("not found");
     let (query, partition) = of.ok_or_else(missing)?;
@@ -185,7 +185,7 @@ pub(crate) struct StateRow<'a> {
         (status = 404, body = ErrorResponse, description = "The query or partition does not exist"),
     ),
 )]
-async fn cycle<A: Api>(call: &Call<'_, A>, body: &Bytes) -> Handled {
+async fn cycle(call: &Call<'_>, body: &Bytes) -> Handled {
     let given = offload(body.len(), || CycleRequest::read(body))?;
     let mut items = given.outputs()?;
     queen_http_core::headers::check_items(call.header_limits, &items)?;
@@ -224,7 +224,7 @@ async fn cycle<A: Api>(call: &Call<'_, A>, body: &Bytes) -> Handled {
         CycleAnswer::NoQuery => return Err(ApiError::unsuccessful_missing(NO_QUERY)),
         CycleAnswer::NoPartition => return Err(ApiError::unsuccessful_missing(NO_PARTITION)),
         CycleAnswer::RolledBack(rollback) => {
-            let lost_claim = rollback.reason == RollbackReason::RejectedAck && given.ends_claim();
+            let lost_claim = rollback.reason == RefusalKind::RejectedAck && given.ends_claim();
             CycleResponse::RolledBack(CycleRolledBack {
                 success: false,
                 error: rollback.prefixed(),

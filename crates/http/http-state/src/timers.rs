@@ -8,9 +8,7 @@ use std::borrow::Cow;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use queen_access::Error;
-use queen_api::{
-    Api, CallError, TimerAction, TimerChange, TimerOp, TimerQuery, TimerResult, TimerRow,
-};
+use queen_api::{CallError, TimerAction, TimerChange, TimerOp, TimerQuery, TimerResult, TimerRow};
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::headers::ShownHeaders;
@@ -68,7 +66,7 @@ routes! {
         (status = 413, body = ErrorResponse, description = "A payload or name is too long"),
     ),
 )]
-async fn call<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
+async fn call(call: &Call<'_>, body: &[u8]) -> Handled {
     let ops = read::call(body, call.options.timers);
     // What is wrong with one that is set refuses the cancels beside it as well.
     let has_cancels = || String::from_utf8_lossy(body).contains("\"cancel\"");
@@ -120,7 +118,7 @@ fn refused(error: Error, cancels: bool) -> ApiError {
     params(("txn" = Option<String>, Query, description = "A value that is echoed in the response if the timer does not exist")),
     responses((status = 200, body = TimerOperationResult<'static>, description = "Whether the timer was pending")),
 )]
-async fn cancel<A: Api>(call: &Call<'_, A>, queue: String, key: String) -> Handled {
+async fn cancel(call: &Call<'_>, queue: String, key: String) -> Handled {
     let sent = call.query.text("txn")?.map(Cow::into_owned);
     let name = Name { queue: queue.clone(), key: key.clone(), txn: sent, is_recurring: false };
     let ops = vec![TimerOp { queue, key, action: TimerAction::Cancel }.into()];
@@ -135,7 +133,7 @@ async fn cancel<A: Api>(call: &Call<'_, A>, queue: String, key: String) -> Handl
     get, path = "/api/v1/timers/{queue}/{*key}", tag = "timers", operation_id = "Timer",
     responses((status = 200, body = TimerResponse<'static>, description = "The timer with its `payload` in base64, if it exists")),
 )]
-async fn peek<A: Api>(call: &Call<'_, A>, queue: String, key: String) -> Handled {
+async fn peek(call: &Call<'_>, queue: String, key: String) -> Handled {
     let found = call.api()?.timer(call.tenant, queue.clone(), key.clone()).await?;
     let response = match &found {
         None => TimerResponse::Absent(TimerAbsent { found: false, queue: &queue, timer_key: &key }),
@@ -188,7 +186,7 @@ fn raw_of<'a>(row: &TimerRow, payload: &'a [u8]) -> Option<&'a str> {
         (status = 400, body = ErrorResponse, description = "Invalid parameter"),
     ),
 )]
-async fn page<A: Api>(call: &Call<'_, A>, queue: String) -> Handled {
+async fn page(call: &Call<'_>, queue: String) -> Handled {
     match call.query.text("mode")?.as_deref() {
         None => {}
         Some("count") => return count(call, queue).await,
@@ -224,7 +222,7 @@ pub(crate) struct TimerList<'a> {
     next_after: Option<&'a str>,
 }
 
-async fn count<A: Api>(call: &Call<'_, A>, queue: String) -> Handled {
+async fn count(call: &Call<'_>, queue: String) -> Handled {
     let refuse = |reason, text: &str| Err(ApiError::bad_timers(reason, text));
     if call.query.text("after")?.is_some() || call.query.text("limit")?.is_some() {
         let text = "mode=count does not support paging: remove after and limit";

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use hyper::StatusCode;
-use queen_api::{Api, PartitionRef, Trace, TracePage, TraceQuery, TracesOf};
+use queen_api::{PartitionRef, Trace, TracePage, TraceQuery, TracesOf};
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::item::filled;
@@ -54,7 +54,7 @@ routes! {
         (status = 404, body = ErrorResponse, description = "The partition does not exist"),
     ),
 )]
-async fn post<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
+async fn post(call: &Call<'_>, body: &[u8]) -> Handled {
     if body.len() > TRACE_BYTES_MAX {
         let text =
             format!("the trace is {} bytes long: the limit is {TRACE_BYTES_MAX}", body.len());
@@ -97,11 +97,7 @@ pub(crate) struct TraceCreated {
     params(PageParameters),
     responses((status = 200, body = TracesResponse<'static>, description = "The traces, newest first")),
 )]
-async fn of_message<A: Api>(
-    call: &Call<'_, A>,
-    partition: &str,
-    transaction_id: String,
-) -> Handled {
+async fn of_message(call: &Call<'_>, partition: &str, transaction_id: String) -> Handled {
     let of = match partition_ref(partition) {
         Some(PartitionRef::Number(partition)) => Some(partition),
         Some(uuid) => call.api()?.traced(call.tenant, uuid).await?.map(|(partition, ..)| partition),
@@ -116,19 +112,19 @@ async fn of_message<A: Api>(
     params(PageParameters),
     responses((status = 200, body = TracesResponse<'static>, description = "The traces, newest first")),
 )]
-async fn of_name<A: Api>(call: &Call<'_, A>, name: String) -> Handled {
+async fn of_name(call: &Call<'_>, name: String) -> Handled {
     page(call, Some(TracesOf::Name(name))).await
 }
 
 /// How many rows are wanted, and how many are passed over.
-fn window<A>(call: &Call<'_, A>, default: i64) -> Result<(usize, usize), ApiError> {
+fn window(call: &Call<'_>, default: i64) -> Result<(usize, usize), ApiError> {
     let limit = call.query.integer("limit")?.unwrap_or(default);
     let limit = queen_http_core::warning::clamp("limit", limit, 1, PAGE_MAX);
     let offset = call.query.integer("offset")?.unwrap_or(0).max(0);
     Ok((usize::try_from(limit).unwrap_or(1), usize::try_from(offset).unwrap_or(usize::MAX)))
 }
 
-async fn page<A: Api>(call: &Call<'_, A>, of: Option<TracesOf>) -> Handled {
+async fn page(call: &Call<'_>, of: Option<TracesOf>) -> Handled {
     let (limit, offset) = window(call, PAGE_TRACES)?;
     let page = match of {
         Some(of) => {
@@ -176,7 +172,7 @@ pub(crate) struct TracesResponse<'a> {
     ),
     responses((status = 200, body = TraceNamesResponse<'static>, description = "The names, in byte order")),
 )]
-async fn names<A: Api>(call: &Call<'_, A>) -> Handled {
+async fn names(call: &Call<'_>) -> Handled {
     let (limit, offset) = window(call, PAGE_NAMES)?;
     let names = call.api()?.trace_names(call.tenant, offset, limit).await?;
     let response = TraceNamesResponse {

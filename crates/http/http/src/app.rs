@@ -13,7 +13,7 @@ use bytes::Bytes;
 use hyper::body::Body;
 use hyper::http::request::Parts;
 use hyper::{StatusCode, Version};
-use queen_api::{Admission, Api, CallError, DynApi, Health, Place};
+use queen_api::{Admission, CallError, Health, Place};
 use queen_groups::Gate;
 use queen_http_core::attempt::{self, Attempt};
 use queen_http_core::body::{self, BodyBudget, BodyLimit, gzip};
@@ -73,10 +73,8 @@ const HELD: Duration = Duration::from_millis(250);
 
 /// The routes over the brokers of one node.
 #[derive(Debug)]
-pub struct App<A> {
-    pub(crate) gate: Arc<Gate<A>>,
-    /// The same brokers for the handlers, which are compiled without knowing their type.
-    dyn_gate: Gate<DynApi>,
+pub struct App {
+    pub(crate) gate: Arc<Gate>,
     pub(crate) access: AccessOptions,
     pub(crate) audience: Audience,
     managed_by: Option<String>,
@@ -114,15 +112,14 @@ pub(crate) struct Admitted {
     room: Option<Admission>,
 }
 
-impl<A: Api> App<A> {
+impl App {
     /// The routes over the broker behind `gate`.
     #[must_use]
-    pub fn new(gate: Arc<Gate<A>>, options: AppOptions) -> Self {
+    pub fn new(gate: Arc<Gate>, options: AppOptions) -> Self {
         let bodies = BodyBudget::new(options.body_bytes_max);
         let (answers, peers) = (AnswerBudget::default(), Peers::default());
         Self {
             gate,
-            dyn_gate: Gate::new(),
             access: AccessOptions::default(),
             audience: Audience::default(),
             managed_by: None,
@@ -230,7 +227,7 @@ impl<A: Api> App<A> {
             return Err(ApiError::cross_site());
         }
         authorize::check_tenant(route, caller.tenant)?;
-        let pressure = self.gate.api().map(A::memory_pressure).unwrap_or_default();
+        let pressure = self.gate.api().map(|api| api.cluster.memory_pressure()).unwrap_or_default();
         if let Err(refused) = guard::check_memory(rules.load, pressure) {
             let bytes = self.expected(&body)?;
             return Err(Box::pin(Self::refuse(refused, body, bytes)).await);
@@ -391,11 +388,10 @@ impl<A: Api> App<A> {
             let is_heavy = rules.load == Load::HeavyRead;
             let _slot = if is_heavy { Box::pin(self.guard.heavy_read()).await? } else { None };
             self.guard.turns.wait(body.len()).await;
-            self.gate.share_with(&self.dyn_gate);
             let call = Call {
                 guard: &self.guard,
                 may_wait: parts.extensions.get::<Overflowed>().is_none(),
-                gate: &self.dyn_gate,
+                gate: &self.gate,
                 options: &self.options,
                 managed_by: self.managed_by.as_deref(),
                 has_kafka: self.has_kafka,
@@ -416,7 +412,10 @@ impl<A: Api> App<A> {
             };
             // The broker itself relays such a write to the leader.
             let is_relayed = rules.locality == Locality::Prepared
-                && matches!(self.gate.group(group)?.place(Duration::ZERO).await, Place::At(_));
+                && matches!(
+                    self.gate.group(group)?.cluster.place(Duration::ZERO).await,
+                    Place::At(_)
+                );
             match dispatch::run(&call, matched, body.clone()).await {
                 Ok(answer) if is_relayed => return Ok(mark_forwarded(answer)),
                 // This node lost the lead with the call under way: the next leader knows what came of it.
@@ -475,15 +474,15 @@ impl<A: Api> App<A> {
         };
         let api = self.gate.group(group).map_err(unplaced)?;
         let is_read = locality == Locality::AnyNode;
-        if is_read && api.may_read(READ_WAIT).await {
+        if is_read && api.cluster.may_read(READ_WAIT).await {
             return Ok(None);
         }
-        let mut place = api.place(limit).await;
+        let mut place = api.cluster.place(limit).await;
         if is_read {
             let until = tokio::time::Instant::now() + limit;
             // Whoever leads now may have come meanwhile.
             while place != Place::Nowhere {
-                if api.may_read(READ_WAIT).await {
+                if api.cluster.may_read(READ_WAIT).await {
                     return Ok(None);
                 }
                 if place != Place::Here {
@@ -492,7 +491,7 @@ impl<A: Api> App<A> {
                 // A leader that no majority confirms may have been replaced, so its state may be stale.
                 tokio::time::sleep(LEADER_LOOK).await;
                 let left = until - tokio::time::Instant::now();
-                place = if left.is_zero() { Place::Nowhere } else { api.place(left).await };
+                place = if left.is_zero() { Place::Nowhere } else { api.cluster.place(left).await };
             }
         }
         match place {
@@ -500,10 +499,10 @@ impl<A: Api> App<A> {
             Place::At(_) if locality == Locality::Prepared && !is_forwarded => Ok(None),
             Place::At(address) if !is_forwarded => Ok(Some(address)),
             Place::At(_) => Err(unplaced(CallError::NoLeader)),
-            Place::Nowhere => Err(match (api.health(), api.cut_off()) {
+            Place::Nowhere => Err(match (api.cluster.health(), api.cluster.cut_off()) {
                 // Not a member, or not any more: no election helps it.
                 (Health { role: "learner", reason: Some(reason), .. }, _) => {
-                    unplaced(CallError::NotServing(reason))
+                    unplaced(CallError::not_serving(reason))
                 }
                 // A client behind a load balancer reaches another node only on a new connection.
                 (_, Some(cause)) if !is_forwarded => {
@@ -577,10 +576,10 @@ impl<A: Api> App<A> {
         loop {
             tokio::time::sleep(DEPOSED_LOOK).await;
             let Ok(api) = self.gate.group(group) else { continue };
-            let is_deposed = match api.place(Duration::ZERO).await {
+            let is_deposed = match api.cluster.place(Duration::ZERO).await {
                 Place::Here => true,
                 Place::At(now) => now != leader,
-                Place::Nowhere => api.cut_off().is_some(),
+                Place::Nowhere => api.cluster.cut_off().is_some(),
             };
             if is_deposed {
                 return tokio::time::sleep(DEPOSED_GRACE).await;
@@ -624,7 +623,7 @@ impl<A: Api> App<A> {
         let api = self.gate.group(group)?;
         tokio::select! {
             biased;
-            admission = api.admit(tenant, bytes) => Ok(admission?),
+            admission = api.messages.admit(tenant, bytes) => Ok(admission?),
             () = stopping => Err(ApiError::stopping()),
         }
     }

@@ -14,7 +14,7 @@ pub struct Audience {
     pub browser_hosts: Option<Vec<String>>,
 }
 
-impl<A> App<A> {
+impl App {
     /// Limits whom the port serves.
     #[must_use]
     pub fn with_audience(mut self, audience: Audience) -> Self {

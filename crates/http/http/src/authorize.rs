@@ -6,7 +6,6 @@ use std::time::SystemTime;
 use axum::http::request::Parts;
 use axum::http::{HeaderName, StatusCode};
 use queen_access::{Forbidden, Grants};
-use queen_api::Api;
 use queen_auth::{Level, Principal};
 use queen_http_core::error::ApiError;
 use queen_http_core::query::Query;
@@ -22,7 +21,7 @@ pub use queen_access::AccessOptions;
 
 static TENANT_HEADER: HeaderName = HeaderName::from_static(tenancy::HEADER);
 
-impl<A> App<A> {
+impl App {
     /// Sets how tokens map to grants and tenants.
     #[must_use]
     pub fn with_access(mut self, access: AccessOptions) -> Self {
@@ -43,8 +42,8 @@ pub(crate) struct Caller {
 }
 
 /// Checks the host, the token and the tenant. It does not read the body (H5).
-pub(crate) async fn authorize<A: Api>(
-    app: &App<A>,
+pub(crate) async fn authorize(
+    app: &App,
     parts: &Parts,
     route: Option<&Route>,
 ) -> Result<Caller, ApiError> {
@@ -90,8 +89,8 @@ pub(crate) async fn authorize<A: Api>(
 }
 
 /// The tenant that a request names, if any. It then acts on that tenant, or is refused.
-fn named_tenant<A: Api>(
-    app: &App<A>,
+fn named_tenant(
+    app: &App,
     parts: &Parts,
     route: Option<&Route>,
 ) -> Result<Option<Tenant>, ApiError> {
@@ -138,8 +137,8 @@ fn quota_tenant(parts: &Parts, route: Option<&Route>) -> Result<Option<Tenant>, 
     Ok(Some(Tenant(id)))
 }
 
-fn decide<A: Api>(
-    app: &App<A>,
+fn decide(
+    app: &App,
     principal: &Principal,
     (route, level): (Option<&Route>, Level),
     header: Result<Option<Tenant>, ApiError>,

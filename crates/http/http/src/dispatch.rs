@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use bytes::Bytes;
-use queen_api::{Api, CallError, DynApi, WriteHold};
+use queen_api::{CallError, WriteHold};
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::read::without_bom;
@@ -17,14 +17,14 @@ use crate::{parameters, routes};
 const HOLD_POLL: Duration = Duration::from_millis(20);
 
 /// The handlers of all routes.
-static HANDLERS: LazyLock<Vec<Handler<DynApi>>> = LazyLock::new(|| {
+static HANDLERS: LazyLock<Vec<Handler>> = LazyLock::new(|| {
     let mut list = Vec::new();
-    routes::dyn_handlers(&mut list);
+    routes::handlers(&mut list);
     list
 });
 
 /// Runs a request, and holds it while the cluster refuses writes only for a moment.
-pub(crate) async fn run(call: &Call<'_, DynApi>, matched: &Matched, body: Bytes) -> Handled {
+pub(crate) async fn run(call: &Call<'_>, matched: &Matched, body: Bytes) -> Handled {
     let (body, route) = (without_bom(body)?, matched.route);
     parameters::check(route, &call.query, &body)?;
     let handler = HANDLERS.get(route.handler).ok_or_else(ApiError::panicked)?;
@@ -39,20 +39,20 @@ pub(crate) async fn run(call: &Call<'_, DynApi>, matched: &Matched, body: Bytes)
 
 /// Continues a request that got `refusal`, with the code `standby`: during a switchover, or while a restarted source asks its standby.
 async fn hold(
-    call: &Call<'_, DynApi>,
-    (handler, arguments): (Handler<DynApi>, Arguments<'_>),
+    call: &Call<'_>,
+    (handler, arguments): (Handler, Arguments<'_>),
     began: Instant,
     mut refusal: ApiError,
 ) -> Handled {
     let (api, refused) = (call.gate.group(call.group)?, Instant::now());
     // The client may have tried the standby before this long poll, and would not try it again within the same call.
     if let Some(poll) = arguments.matched.route.rules.long_poll
-        && api.was_demoted_within(refused - began)
+        && api.standby.was_demoted_within(refused - began)
     {
         return (poll.empty)(&call.query);
     }
     loop {
-        match api.write_hold(refused.elapsed()) {
+        match api.standby.write_hold(refused.elapsed()) {
             WriteHold::Wait => sleep(HOLD_POLL).await,
             WriteHold::Retry => {
                 sleep(HOLD_POLL).await;
@@ -67,7 +67,7 @@ async fn hold(
 }
 
 /// Replaces a client error with "disabled" if the route's feature is switched off.
-pub(crate) fn disabled_first(call: &Call<'_, DynApi>, rules: &Rules, error: ApiError) -> ApiError {
+pub(crate) fn disabled_first(call: &Call<'_>, rules: &Rules, error: ApiError) -> ApiError {
     match (rules.switch, call.api()) {
         (Some(flag), Ok(api)) if error.is_callers() && !api.flags().is_on(flag) => {
             CallError::Disabled(flag).into()

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use futures_util::future::{join, join_all};
 use hyper::HeaderMap;
-use queen_api::{Api, CallError, ClusterRole};
+use queen_api::{CallError, ClusterRole};
 use queen_groups::{Placement, RECORD_TENANT};
 use queen_http_core::error::ApiError;
 use queen_http_core::route::Rules;
@@ -37,7 +37,7 @@ fn named_group(headers: &HeaderMap, count: usize) -> Result<Option<usize>, ApiEr
     })
 }
 
-impl<A: Api> App<A> {
+impl App {
     /// The group that serves a request, or `None` if it runs in every group.
     pub(crate) async fn group_for(
         &self,
@@ -73,7 +73,7 @@ impl<A: Api> App<A> {
         let until = Instant::now() + RECORD_WAIT;
         // A standby gets its record from its source, so it never gets one that matches if their pins differ.
         if rules.is_change() && Box::pin(self.refuses_writes(group)).await {
-            return Err(CallError::standby().into());
+            return Err(CallError::from(queen_api::Unserved::Standby).into());
         }
         if record.borrow().is_none() {
             let mut record = record.subscribe();
@@ -93,16 +93,20 @@ impl<A: Api> App<A> {
     async fn refuses_writes(&self, group: usize) -> bool {
         let Ok(api) = self.gate.group(group) else { return false };
         let refuses = |role| matches!(role, ClusterRole::Standby | ClusterRole::Demoted);
-        refuses(api.link_status().role)
-            && api.leader_link_status(RECORD_WAIT).await.is_ok_and(|status| refuses(status.role))
+        refuses(api.standby.link_status().role)
+            && api
+                .standby
+                .leader_link_status(RECORD_WAIT)
+                .await
+                .is_ok_and(|status| refuses(status.role))
     }
 
     /// Keeps the placement in each group's log and spreads the leaders. Call it once the gate is open.
     ///
-    /// `tenants` lists the tenants that have data in a broker. The future completes at once if there is one group.
-    pub async fn maintain_groups(&self, tenants: fn(&A) -> Vec<Tenant>) {
+    /// The future completes at once if there is one group.
+    pub async fn maintain_groups(&self) {
         let Some(placement) = self.gate.placement() else { return };
-        let maintain = |group| join(self.settle(placement, group, tenants), self.balance(group));
+        let maintain = |group| join(self.settle(placement, group), self.balance(group));
         join_all((0..placement.count()).map(maintain)).await;
     }
 

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!   server (accept, limits, stop) -> conn (head and idle deadlines) -> TLS, if any -> hyper
-//!        -> service -> router (axum) -> authorize -> app (admit, forward) -> dispatch -> handler -> DynApi -> Api
+//!        -> service -> router (axum) -> authorize -> app (admit, forward) -> dispatch -> handler -> Scoped -> Api
 //! ```
 //!
 //! Nothing here reads the environment, the disk or the log: the broker is

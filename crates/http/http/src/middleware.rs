@@ -23,8 +23,8 @@ use crate::app::App;
 const DISCARDED_BYTES_MAX: usize = 256 << 10;
 
 /// Adds the request's warnings and `Cache-Control` to its response, and turns a panic into a 500.
-pub(crate) async fn report<A>(
-    app: &App<A>,
+pub(crate) async fn report(
+    app: &App,
     route: Option<&Route>,
     mut response: Pin<&mut impl Future<Output = Response>>,
 ) -> Response {
@@ -49,8 +49,8 @@ pub(crate) async fn report<A>(
 }
 
 /// Counts an error, and renders it in the form that the route's clients expect.
-pub(crate) fn refusal<A>(
-    app: &App<A>,
+pub(crate) fn refusal(
+    app: &App,
     (parts, body): (&Parts, Body),
     route: Option<&Route>,
     error: ApiError,

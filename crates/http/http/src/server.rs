@@ -29,7 +29,6 @@ use hyper::service::service_fn;
 use hyper::{Request, StatusCode, Version};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
-use queen_api::Api;
 use queen_http_core::attempt;
 use queen_http_core::body::STREAM_WINDOW_BYTES;
 use queen_http_core::options::ServeOptions;
@@ -62,7 +61,7 @@ const ACCEPT_BACK_OFF: Duration = Duration::from_millis(100);
 /// Paths of the requests that wait for messages.
 const POPS: &str = "/api/v1/pop/";
 
-impl<A> App<A> {
+impl App {
     /// Sets how long idle keep-alive connections stay open at a stop. The default is zero.
     #[must_use]
     pub fn with_drain(mut self, drain: Duration) -> Self {
@@ -72,9 +71,9 @@ impl<A> App<A> {
 }
 
 /// Serves until `shutdown` completes and the connections are finished or dropped.
-pub async fn serve<A: Api>(
+pub async fn serve(
     listener: TcpListener,
-    app: Arc<App<A>>,
+    app: Arc<App>,
     options: ServeOptions,
     shutdown: impl Future<Output = ()>,
 ) {
@@ -200,8 +199,8 @@ async fn handshake(
     opened.inspect_err(|error| debug!(%error, "connection closed before its first request")).ok()
 }
 
-struct Connection<A> {
-    service: Arc<Service<A>>,
+struct Connection {
+    service: Arc<Service>,
     builder: Arc<auto::Builder<TokioExecutor>>,
     phase: watch::Receiver<Phase>,
     options: ServeOptions,
@@ -209,7 +208,7 @@ struct Connection<A> {
     slot: Slot,
 }
 
-impl<A: Api> Connection<A> {
+impl Connection {
     async fn run(self, stream: TcpStream) {
         let Self { service, builder, mut phase, options, permit, slot } = self;
         let app = &service.app;

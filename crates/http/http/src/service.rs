@@ -11,7 +11,6 @@ use axum::extract::Request;
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use futures_util::future::BoxFuture;
-use queen_api::Api;
 use queen_http_core::error::ApiError;
 use queen_http_core::route::{Endpoint, Matched, Serve};
 use tower::ServiceExt;
@@ -23,14 +22,14 @@ use crate::link::Link;
 use crate::middleware::{refusal, report};
 use crate::router;
 
-pub(crate) struct Service<A> {
-    pub(crate) app: Arc<App<A>>,
+pub(crate) struct Service {
+    pub(crate) app: Arc<App>,
     router: Router,
 }
 
-impl<A: Api> Service<A> {
-    pub(crate) fn new(app: Arc<App<A>>) -> Self {
-        Self { router: router::build(Arc::<App<A>>::clone(&app)), app }
+impl Service {
+    pub(crate) fn new(app: Arc<App>) -> Self {
+        Self { router: router::build(Arc::<App>::clone(&app)), app }
     }
 
     pub(crate) async fn call(&self, mut request: Request, link: Link) -> Response {
@@ -53,7 +52,7 @@ impl<A: Api> Service<A> {
     }
 }
 
-impl<A: Api> Serve for App<A> {
+impl Serve for App {
     fn serve(
         self: Arc<Self>,
         endpoint: Endpoint,
@@ -69,8 +68,8 @@ impl<A: Api> Serve for App<A> {
     }
 }
 
-async fn respond<A: Api>(
-    app: &App<A>,
+async fn respond(
+    app: &App,
     parts: &mut Parts,
     mut body: Body,
     routed: Result<(Matched, Link), ApiError>,

@@ -7,7 +7,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use queen_access::Need;
 use queen_api::kafka::topic_key;
-use queen_api::{Api, DynApi, Place, QUEUE_MODE, Reads};
+use queen_api::{Api, Place, QUEUE_MODE};
 use queen_record::ids::Tenant;
 
 use crate::error::{Closed, Code, Failure};
@@ -29,7 +29,7 @@ pub(crate) struct Call<'a> {
     pub(crate) caller: &'a Caller,
     pub(crate) tenant: Tenant,
     pub(crate) peer: SocketAddr,
-    pub(crate) api: Arc<DynApi>,
+    pub(crate) api: Arc<Api>,
     raft_group: usize,
 }
 
@@ -76,10 +76,10 @@ impl<'a> Call<'a> {
 
     /// A restored leader serves nothing until it has recorded the truncation (K8).
     pub(crate) async fn is_leader(&self) -> bool {
-        if self.api.place(Duration::ZERO).await != Place::Here {
+        if self.api.cluster.place(Duration::ZERO).await != Place::Here {
             return false;
         }
-        if self.api.history().is_truncating {
+        if self.api.topics.history().is_truncating {
             // A single node plans that entry only before a write. This one changes nothing, because no topic has an empty name.
             let nothing = vec![rows::delete(topic_key(""))];
             return Box::pin(self.rows().write(nothing)).await.is_ok();
@@ -89,7 +89,7 @@ impl<'a> Call<'a> {
 
     /// Whether this node has applied everything that was committed before now.
     pub(crate) async fn is_current(&self) -> bool {
-        self.api.may_read(CURRENT_WAIT).await
+        self.api.cluster.may_read(CURRENT_WAIT).await
     }
 
     /// The leader's memory for this term.

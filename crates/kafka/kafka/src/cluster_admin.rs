@@ -11,7 +11,6 @@ use kafka_protocol::messages::{
     ListPartitionReassignmentsResponse,
 };
 use queen_access::Need;
-use queen_api::Reads;
 use queen_kafka_wire::request::Topic;
 
 use crate::Address;
@@ -77,7 +76,7 @@ async fn sizes(
             wanted.entry(name).or_default().get_or_insert_default().extend(partitions);
         }
     } else {
-        let queues = call.api.queues(call.tenant, false).await?;
+        let queues = call.api.queues.queues(call.tenant, false).await?;
         wanted.extend(queues.into_iter().map(|queue| (queue.name, None)));
     }
     let (limit, mut count, mut all) = (call.server.options.metadata_partitions_max, 0, Vec::new());
@@ -93,7 +92,7 @@ async fn sizes(
         } else if count + topic.partitions.unsigned_abs() as usize <= limit / 2 {
             sizes.extend((0..topic.partitions).map(|index| (index, 0)));
         }
-        let queue = call.api.queue(call.tenant, name.clone(), SIZES_MAX).await?;
+        let queue = call.api.queues.queue(call.tenant, name.clone(), SIZES_MAX).await?;
         sizes.extend(queue.into_iter().flat_map(|(queue, _)| queue.partitions).filter_map(|it| {
             let index = it.name.parse().ok().filter(|index: &i32| index.to_string() == it.name)?;
             Some((index, it.retained_bytes))

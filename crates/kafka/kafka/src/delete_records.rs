@@ -8,7 +8,6 @@ use kafka_protocol::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
 };
 use queen_access::Need;
-use queen_api::Api;
 use queen_kafka_wire::request::Topic;
 
 use crate::call::Call;
@@ -59,7 +58,7 @@ async fn delete(
     let check = |&(index, offset): &(i32, i64)| {
         topic.check_partition(index)?;
         let partition = index.to_string();
-        let is_consumed = |end| end <= call.api.consumed_end(call.tenant, name, &partition);
+        let is_consumed = |end| end <= call.api.topics.consumed_end(call.tenant, name, &partition);
         match u64::try_from(offset) {
             _ if is_compacted_only => Err(Code::PolicyViolation),
             Err(_) if offset != HIGH_WATERMARK => Err(Code::OffsetOutOfRange),
@@ -73,7 +72,8 @@ async fn delete(
     let checked: Vec<_> = partitions.iter().map(check).collect();
     let (ends, timeout) =
         (checked.iter().flatten().cloned().collect(), call.server.options.write_timeout);
-    let starts = call.api.delete_records(call.tenant, name.to_owned(), ends, timeout).await?;
+    let starts =
+        call.api.topics.delete_records(call.tenant, name.to_owned(), ends, timeout).await?;
     let mut starts = starts.into_iter();
     let start = |checked: Result<_, Code>| {
         checked.and_then(|_| starts.next().flatten().ok_or(Code::OffsetOutOfRange))

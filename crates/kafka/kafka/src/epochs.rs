@@ -4,7 +4,7 @@
 //! created again: consumers keep their position when only the topic ID changes. Both kinds of epoch are derived from the time, so a
 //! restored history does not repeat one that was lost.
 
-use queen_api::{OffsetQuery, Reads};
+use queen_api::OffsetQuery;
 use queen_kafka_wire::request::Commit;
 use queen_record::ids::Micros;
 
@@ -62,6 +62,7 @@ pub(crate) async fn end_of(
     // It is read first, so that it includes no record that the lookup has missed.
     let stable = call
         .api
+        .topics
         .numbered_readable(call.tenant, topic, &[(index, 0)])
         .pop()
         .unwrap_or_default()
@@ -69,6 +70,7 @@ pub(crate) async fn end_of(
     let query = OffsetQuery { queue: topic.to_owned(), partition: index.to_string(), at };
     let found = call
         .api
+        .browse
         .offsets(call.tenant, vec![query])
         .await
         .map_err(|error| Failure::from(error).code)?;
@@ -82,7 +84,7 @@ pub(crate) async fn truncate_commit(
     commit: &mut Commit,
     epochs: &[i32],
 ) -> Result<(), Code> {
-    if epochs.is_empty() || call.api.history().truncations.is_empty() {
+    if epochs.is_empty() || call.api.topics.history().truncations.is_empty() {
         return Ok(());
     }
     let mut epochs = epochs.iter();

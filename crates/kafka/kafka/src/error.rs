@@ -1,7 +1,7 @@
 //! Kafka's error codes for the broker's errors, and the reasons to close a connection.
 
 pub(crate) use kafka_protocol::ResponseError as Code;
-use queen_api::{CallError, CallErrorKind};
+use queen_api::CallError;
 use queen_model::Refusal;
 
 /// Why a connection ends.
@@ -72,9 +72,9 @@ impl From<Code> for Failure {
 impl From<CallError> for Failure {
     fn from(error: CallError) -> Self {
         let code = match &error {
-            _ if error.kind() == CallErrorKind::MemoryPressure => Code::RequestTimedOut,
+            _ if error.is_memory_pressure() => Code::RequestTimedOut,
             // Like a cap, it concerns only some topics of a request.
-            CallError::NotServing(reason) if error.kind() == CallErrorKind::CannotEncrypt => {
+            CallError::NotServing(reason) if error.cannot_encrypt() => {
                 return Self::of_cap(reason);
             }
             CallError::NoLeader | CallError::LeadLost | CallError::NotServing(_) => {

@@ -9,7 +9,7 @@ use queen_access::Need;
 use queen_api::offload::offload;
 use queen_api::{
     FETCH_ENTRIES_MAX, FETCH_ENTRY_BYTES_MAX, FETCH_WAIT_MAX, FetchEntry, FetchError, FetchRequest,
-    FetchedMessages, Readable, Reads,
+    FetchedMessages, Readable,
 };
 use queen_kafka_wire::batch::{HEADER_BYTES, Writer};
 use queen_kafka_wire::envelope::Record;
@@ -131,7 +131,7 @@ pub(crate) async fn handle(
         let records: u64 = parts.iter().map(|part| part.records).sum();
         if let Some(part) = parts.first().filter(|_| records > 0) {
             call.server.metrics.fetched.increment(records);
-            call.api.count_fetched(call.tenant, part.topic, records);
+            call.api.topics.count_fetched(call.tenant, part.topic, records);
         }
     }
     (response(&topics, parts), share.unwrap_or_default())
@@ -160,7 +160,7 @@ async fn locate<'a>(call: &Call<'_>, request: &'a FetchTopics) -> Vec<Part<'a>> 
             topic.as_ref().map_or((-1, false), |it| (it.leader_epoch, it.has_append_time()));
         let readers: Vec<_> =
             asked.partitions.iter().map(|it| (it.index, it.offset.unsigned_abs())).collect();
-        let readable = call.api.numbered_readable(call.tenant, &asked.name, &readers);
+        let readable = call.api.topics.numbered_readable(call.tenant, &asked.name, &readers);
         parts.extend(asked.partitions.iter().zip(readable).map(|(partition, readable)| {
             let (index, offset, bounds) = (partition.index, partition.offset, readable.bounds);
             // An unknown ID has no name that a grant could cover.
@@ -178,7 +178,8 @@ async fn locate<'a>(call: &Call<'_>, request: &'a FetchTopics) -> Vec<Part<'a>> 
             let lowest = if readable.is_start_purged { 0 } else { bounds.log_start };
             let is_within = (signed(lowest)..=signed(bounds.high_watermark)).contains(&offset);
             // A standby may still get those records. If it does not, its promotion changes the epoch.
-            let is_ahead = offset > signed(bounds.high_watermark) && call.api.is_standby_cluster();
+            let is_ahead =
+                offset > signed(bounds.high_watermark) && call.api.standby.is_standby_cluster();
             let outside = if is_ahead { Code::OffsetNotAvailable } else { Code::OffsetOutOfRange };
             let status = known.and(is_within.then_some(()).ok_or(outside));
             let bytes_max = size(partition.max_bytes);
@@ -229,7 +230,7 @@ async fn wait(
     let bytes = if share.is_some() { as_payloads(min_bytes) } else { 1 };
     let waits = chunks.map(|chunk| {
         let entries = chunk.iter().map(|part| part.entry()).collect();
-        Box::pin(call.api.fetch(FetchRequest {
+        Box::pin(call.api.browse.fetch(FetchRequest {
             tenant: call.tenant,
             entries,
             bytes_max: bytes,
@@ -272,6 +273,7 @@ async fn read(
     let (tenant, wait) = (call.tenant, Duration::ZERO);
     let results = call
         .api
+        .browse
         .fetch(FetchRequest {
             tenant,
             entries,

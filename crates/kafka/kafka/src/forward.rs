@@ -7,7 +7,6 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use queen_api::Api;
 use queen_record::ids::{Tenant, Uuid};
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
@@ -57,7 +56,7 @@ pub(crate) async fn send_visit(call: &Call<'_>, visit: Visit) -> Result<(), Fail
 async fn ask(call: &Call<'_>, task: Task, limit: Duration) -> Result<(), Failure> {
     let request = TenantTask { tenant: call.tenant.0.0, task };
     let request = serde_json::to_vec(&request).map_err(unreadable)?;
-    let response = call.api.forward_kafka(request, limit).await?;
+    let response = call.api.topics.forward_kafka(request, limit).await?;
     let Response { code, message } = serde_json::from_slice(&response).map_err(unreadable)?;
     Code::try_from_code(code).map_or(Ok(()), |code| Err(Failure { message, ..code.into() }))
 }

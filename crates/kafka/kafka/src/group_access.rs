@@ -5,7 +5,6 @@
 
 use bytes::Bytes;
 use queen_access::Need;
-use queen_api::Reads;
 use queen_api::kafka::topic_key;
 use queen_kafka_coordinator::Group;
 use queen_kafka_wire::request::{Join, subscribed_topics};
@@ -101,17 +100,19 @@ impl Call<'_> {
         if self.may(Need::ConsumeAll(None, name))
             || self.may(Need::OwnGroup(name))
             || has_members()
-            || topics.iter().any(|it| is_own(it) && self.api.is_consumer(self.tenant, it, name))
+            || topics
+                .iter()
+                .any(|it| is_own(it) && self.api.groups.is_consumer(self.tenant, it, name))
         {
             return Ok(());
         }
-        let rows = self.api.groups(self.tenant).await;
+        let rows = self.api.groups.groups(self.tenant).await;
         let mut rows = rows.map_err(|error| Failure::from(error).of_coordinator())?;
         rows.retain(|row| &*row.group == name);
         // Neither a cursor in a single partition nor a group of HTTP consumers claims the name.
         let is_claimed = rows.iter().any(|row| {
             row.subscription.is_some()
-                && self.api.kafka_row(self.tenant, &topic_key(&row.queue)).is_some()
+                && self.api.topics.kafka_row(self.tenant, &topic_key(&row.queue)).is_some()
         });
         if is_claimed && !rows.iter().any(|row| is_own(&row.queue)) {
             return Err(self.deny_group(name));

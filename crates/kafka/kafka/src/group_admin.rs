@@ -12,7 +12,6 @@ use kafka_protocol::messages::{
 };
 use queen_access::{KafkaGroup, Need};
 use queen_api::kafka::group_key;
-use queen_api::{Api, Reads};
 use queen_kafka_coordinator::Group;
 
 use crate::call::{Call, is_group_name};
@@ -27,13 +26,13 @@ const CLASSIC: &str = "classic";
 
 /// Empty for a group that has never had Kafka members.
 fn stored_type(call: &Call<'_>, group: &str) -> String {
-    let row = call.api.kafka_row(call.tenant, &group_key(group));
+    let row = call.api.topics.kafka_row(call.tenant, &group_key(group));
     row.and_then(|row| KafkaGroup::read(&row, SystemTime::now())).unwrap_or_default().protocol_type
 }
 
 /// The queues on which a group has a cursor or a subscription.
 pub(crate) async fn stored_queues(call: &Call<'_>, group: &str) -> Result<Vec<Arc<str>>, Code> {
-    let queues = call.api.group(call.tenant, group.to_owned(), 1).await;
+    let queues = call.api.groups.group(call.tenant, group.to_owned(), 1).await;
     let queues = queues.map_err(|error| Failure::from(error).of_coordinator())?;
     Ok(queues.into_iter().map(|found| found.value.queue).collect())
 }
@@ -49,7 +48,7 @@ pub(crate) async fn list(
         return ListGroupsResponse::default().with_error_code(failure.of_coordinator().code());
     }
     lead.follow_deletions().await;
-    let stored = match call.api.groups(call.tenant).await {
+    let stored = match call.api.groups.groups(call.tenant).await {
         Ok(mut rows) => {
             rows.retain(|row| call.may(Need::SeeGroupOn(Some(&row.queue), &row.group)));
             rows.into_iter().map(|row| row.group).collect::<BTreeSet<_>>()
@@ -174,6 +173,7 @@ async fn delete_one(call: &Call<'_>, name: &str) -> Result<(), Failure> {
     let was_known = lead.delete_group(&key).await?;
     lead.forget_commits(&key);
     let timeout = call.server.options.write_timeout;
-    let deleted = call.api.delete_group(call.tenant, name.to_owned(), None, true, timeout).await?;
+    let deleted =
+        call.api.groups.delete_group(call.tenant, name.to_owned(), None, true, timeout).await?;
     if was_known || !deleted.queues.is_empty() { Ok(()) } else { Err(Code::GroupIdNotFound.into()) }
 }

@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use parking_lot::Mutex;
+use queen_api::Expiry;
 use queen_api::kafka::{HOLD_PREFIX, hold_key, is_topic_name};
-use queen_api::{Expiry, Reads};
 use queen_kafka_coordinator::Group;
 use queen_record::ids::Tenant;
 
@@ -63,9 +63,13 @@ impl Lead {
             self.check_term()?;
             self.rows(*tenant).write_members(batch.to_vec()).await?;
         }
-        let renew_before = self.api.applied_time().map(|now| now.plus_seconds(-RENEWAL_SECONDS));
+        let renew_before =
+            self.api.state.applied_time().map(|now| now.plus_seconds(-RENEWAL_SECONDS));
         let is_due = |row_key: &String| {
-            self.api.kafka_row(*tenant, row_key).is_none_or(|row| Some(row.updated) < renew_before)
+            self.api
+                .topics
+                .kafka_row(*tenant, row_key)
+                .is_none_or(|row| Some(row.updated) < renew_before)
         };
         let mut puts = Vec::new();
         for row_key in wanted.iter().map(|topic| hold_key(topic, group)).filter(is_due) {
@@ -84,7 +88,7 @@ impl Lead {
             self.groups.lock().get(key).and_then(Group::subscriptions).unwrap_or_default();
         topics.retain(|topic| {
             let can_commit = is_topic_name(topic) && topic.len() + group.len() <= NAMES_BYTES_MAX;
-            let queue = self.api.queue_definition(*tenant, topic);
+            let queue = self.api.topics.queue_definition(*tenant, topic);
             can_commit && queue.is_some_and(|it| it.options.cleanup.consumed_retention_seconds > 0)
         });
         topics

@@ -5,7 +5,7 @@
 //! group began answers its start. A group that has never committed in the topic gets no such offsets: it may want only new records.
 
 use queen_api::kafka::start_key;
-use queen_api::{Expiry, KvOp, Reads};
+use queen_api::{Expiry, KvOp};
 use queen_record::ids::Micros;
 
 use crate::call::{Call, NAMES_BYTES_MAX};
@@ -47,13 +47,13 @@ pub(crate) async fn assigning(call: &Call<'_>, lead: &Lead, group: &str) {
         .get(&call.key(group))
         .and_then(queen_kafka_coordinator::Group::subscriptions);
     let mut topics = Vec::from_iter(topics.unwrap_or_default());
-    topics.retain(|topic| call.api.subscribed_at(call.tenant, topic, group).is_none());
+    topics.retain(|topic| call.api.topics.subscribed_at(call.tenant, topic, group).is_none());
     begin(call, group, topics, Expiry::After(JOINED_SECONDS)).await;
 }
 
 /// Call it when offsets in these topics are deleted, so that their partitions do not answer their start instead.
 pub(crate) async fn restart(call: &Call<'_>, group: &str, mut topics: Vec<String>) {
-    topics.retain(|topic| call.api.subscribed_at(call.tenant, topic, group).is_some());
+    topics.retain(|topic| call.api.topics.subscribed_at(call.tenant, topic, group).is_some());
     begin(call, group, topics, Expiry::Never).await;
 }
 
@@ -65,16 +65,17 @@ pub(crate) fn offsets(
     mut indexes: Vec<i32>,
 ) -> Vec<(i32, u64)> {
     let (Some(first_commit), Ok(found)) =
-        (call.api.subscribed_at(call.tenant, topic, group), call.topic(topic))
+        (call.api.topics.subscribed_at(call.tenant, topic, group), call.topic(topic))
     else {
         return Vec::new();
     };
     let began: Micros = call
         .api
+        .topics
         .kafka_row(call.tenant, &start_key(group, topic))
         .map_or(first_commit, |row| row.updated);
     indexes.retain(|index| found.check_partition(*index).is_ok());
-    let bounds = call.api.numbered_bounds_since(call.tenant, topic, &indexes, began);
+    let bounds = call.api.topics.numbered_bounds_since(call.tenant, topic, &indexes, began);
     let start = |(index, bounds): (i32, Option<queen_api::Bounds>)| {
         // A member needs the offset of an empty partition too: a record may arrive before it asks for the end.
         let bounds = bounds.filter(|it| has_members || it.log_start < it.high_watermark)?;

@@ -10,9 +10,7 @@ use std::time::{Duration, Instant};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use queen_api::kafka::{MEMBERS_PREFIX, NAMESPACE, chunk_key, members_key};
-use queen_api::{
-    Api, CallError, CallErrorKind, Expiry, KvAction, KvOp, KvOutcome, KvResult, Reads,
-};
+use queen_api::{CallError, Expiry, KvAction, KvOp, KvOutcome, KvResult};
 use queen_kafka_coordinator::Snapshot;
 use queen_record::ids::Tenant;
 use serde::{Deserialize, Serialize};
@@ -109,7 +107,8 @@ impl Rows<'_> {
             let (prefix, after) = (prefix.to_owned(), keys.last().cloned());
             let action = KvAction::GetPrefix { prefix, after, limit: PAGE_ROWS, keys_only: true };
             let read = vec![KvOp { namespace: NAMESPACE.to_owned(), action, is_required: false }];
-            let outcome = self.api.kv(self.tenant, read, rows::request_id(), self.timeout).await?;
+            let outcome =
+                self.api.state.kv(self.tenant, read, rows::request_id(), self.timeout).await?;
             let KvOutcome::Done(mut results) = outcome else {
                 return Err(Code::UnknownServerError.into());
             };
@@ -141,17 +140,17 @@ impl Rows<'_> {
     /// Deletions of a set's chunks from `first` on. Chunks are written in order, so they have no holes.
     fn chunk_deletions(&self, group: &str, set: u8, first: usize) -> Vec<KvOp> {
         let keys = (first..usize::MAX).map(|number| chunk_key(group, set, number));
-        keys.take_while(|key| self.api.kafka_row(self.tenant, key).is_some())
+        keys.take_while(|key| self.api.topics.kafka_row(self.tenant, key).is_some())
             .map(rows::delete)
             .collect()
     }
 
     pub(crate) async fn write_members(&self, operations: Vec<KvOp>) -> Result<(), Unwritten> {
-        match self.api.kv(self.tenant, operations, rows::request_id(), self.timeout).await {
+        match self.api.state.kv(self.tenant, operations, rows::request_id(), self.timeout).await {
             Ok(KvOutcome::Done(_)) => Ok(()),
             Ok(KvOutcome::Refused(_)) => Err(Failure::from(Code::RequestTimedOut).into()),
             Err(CallError::StorageFull | CallError::NoRoom(_)) => Err(Unwritten::NoRoom),
-            Err(error) if error.kind() == CallErrorKind::MemoryPressure => Err(Unwritten::NoRoom),
+            Err(error) if error.is_memory_pressure() => Err(Unwritten::NoRoom),
             Err(error) => Err(Failure::from(error).into()),
         }
     }
@@ -207,7 +206,7 @@ impl Rows<'_> {
 impl Lead {
     /// Whether groups are stored. A standby has only the rows of its source.
     pub(crate) fn stores_groups(&self) -> bool {
-        !self.api.is_standby_cluster()
+        !self.api.standby.is_standby_cluster()
     }
 
     pub(crate) fn check_term(&self) -> Result<(), Failure> {
@@ -216,7 +215,8 @@ impl Lead {
 
     /// The version of a group's header. It was written in this term or before, so a later leader's write changes it.
     fn header_version(&self, (tenant, group): &Key) -> Result<u64, Failure> {
-        let version = self.api.kafka_row(*tenant, &members_key(group)).map_or(0, |row| row.version);
+        let version =
+            self.api.topics.kafka_row(*tenant, &members_key(group)).map_or(0, |row| row.version);
         self.check_term().map(|()| version)
     }
 
@@ -272,7 +272,7 @@ impl Lead {
 
     /// A group can be deleted over HTTP, which removes its rows. It is then forgotten, or stored again if it has members.
     pub(crate) async fn follow_deletion(&self, key: &Key) {
-        let has_no_rows = || self.api.kafka_row(key.0, &members_key(&key.1)).is_none();
+        let has_no_rows = || self.api.topics.kafka_row(key.0, &members_key(&key.1)).is_none();
         let is_known = self.groups.lock().get(key).is_some();
         if !(is_known && self.stores_groups() && has_no_rows()) {
             return;

@@ -3,7 +3,6 @@
 //! A record's envelope keeps all of its headers, so Kafka consumers receive exactly what was produced. The message's own headers are a
 //! copy for HTTP consumers and filters.
 
-use queen_api::Reads;
 use queen_kafka_wire::batch::Envelopes;
 use queen_kafka_wire::envelope::{Record, headers_of};
 use queen_record::headers::{HeaderBlock, Headers, HeadersBuilder};
@@ -33,7 +32,7 @@ pub(crate) fn copies(call: &Call<'_>, topic: &str, envelopes: &Envelopes) -> Vec
 
 /// Message headers are never encrypted, so a copy would expose a part of an encrypted record.
 fn may_copy(call: &Call<'_>, topic: &str) -> bool {
-    call.api.queue_options(call.tenant, topic).is_some_and(|it| !it.encryption_enabled)
+    call.api.queues.queue_options(call.tenant, topic).is_some_and(|it| !it.encryption_enabled)
 }
 
 /// Appends the message's headers to a record, except those whose names the record has in any case.

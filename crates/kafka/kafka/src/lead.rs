@@ -8,7 +8,7 @@ use std::time::{Duration, Instant, SystemTime};
 use parking_lot::Mutex;
 use queen_access::KafkaGroup;
 use queen_api::kafka::{GROUP_REFRESH, group_key};
-use queen_api::{Api, DynApi, Expiry, Reads};
+use queen_api::{Api, Expiry};
 use queen_kafka_coordinator::{GroupLimits, Groups, Sequences};
 use queen_record::ids::{Micros, QueueId, Tenant};
 use tokio::time::sleep;
@@ -32,7 +32,7 @@ pub(crate) type Key = (Tenant, String);
 pub(crate) type StreamKey = (QueueId, i32, i64);
 
 pub(crate) struct Lead {
-    pub(crate) api: Arc<DynApi>,
+    pub(crate) api: Arc<Api>,
     term: u64,
     role_since: Option<Micros>,
     /// The time of the term's first request.
@@ -60,10 +60,10 @@ impl Leads {
     pub(crate) fn current(
         &self,
         raft_group: usize,
-        api: &Arc<DynApi>,
+        api: &Arc<Api>,
         options: &Options,
     ) -> Arc<Lead> {
-        let (term, role_since) = (api.health().term, api.history().role_since);
+        let (term, role_since) = (api.cluster.health().term, api.topics.history().role_since);
         let mut leads = self.0.lock();
         let known = leads.get(&raft_group).and_then(std::sync::Weak::upgrade);
         if let Some(lead) = known
@@ -129,10 +129,10 @@ impl Lead {
     }
 
     pub(crate) fn is_current(&self) -> bool {
-        let health = self.api.health();
+        let health = self.api.cluster.health();
         health.term == self.term
             && health.role != "stopped"
-            && self.api.history().role_since == self.role_since
+            && self.api.topics.history().role_since == self.role_since
     }
 
     pub(crate) fn rows(&self, tenant: Tenant) -> Rows<'_> {
@@ -163,12 +163,13 @@ impl Lead {
             let (tenant, row_key) = (key.0, group_key(&key.1));
             let stored = self
                 .api
+                .topics
                 .kafka_row(tenant, &row_key)
                 .and_then(|row| KafkaGroup::read(&row, SystemTime::now()));
             let is_active = group.live_members > 0 || committers.contains(&key);
             if is_active && stored.is_none() && group.live_members == 0 {
                 // The group may have been deleted since its commit.
-                let queues = self.api.group(tenant, key.1.clone(), 1).await;
+                let queues = self.api.groups.group(tenant, key.1.clone(), 1).await;
                 if queues.is_ok_and(|queues| queues.is_empty()) {
                     continue;
                 }

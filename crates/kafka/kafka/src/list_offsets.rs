@@ -10,7 +10,7 @@ use kafka_protocol::messages::offset_for_leader_epoch_response::{
 };
 use kafka_protocol::messages::{ListOffsetsResponse, OffsetForLeaderEpochResponse};
 use queen_access::Need;
-use queen_api::{Readable, Reads};
+use queen_api::Readable;
 use queen_kafka_wire::request::{EpochQuery, ListOffsets, Topic};
 use tokio::time::Instant;
 
@@ -56,7 +56,7 @@ fn locate<'a>(
     call.require(Need::Fetch(name, index), Code::TopicAuthorizationFailed)?;
     let topic = topic.as_ref().map_err(|code| *code)?;
     topic.check_partition(index)?;
-    let readable = call.api.numbered_readable(call.tenant, name, &[(index, 0)]).pop();
+    let readable = call.api.topics.numbered_readable(call.tenant, name, &[(index, 0)]).pop();
     Ok((topic, readable.unwrap_or_default()))
 }
 

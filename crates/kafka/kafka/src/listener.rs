@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use queen_api::DynApi;
 use queen_tls::Handshake;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -38,7 +37,7 @@ pub(crate) type Forwarded = (Vec<u8>, oneshot::Sender<Vec<u8>>);
 pub(crate) struct Listener {
     pub(crate) options: Options,
     pub(crate) security: Security,
-    pub(crate) brokers: Brokers<DynApi>,
+    pub(crate) brokers: Brokers,
     pub(crate) leads: Leads,
     pub(crate) budgets: Budgets,
     pub(crate) metrics: Metrics,
@@ -66,7 +65,7 @@ impl Listener {
     pub(crate) fn new(
         options: Options,
         security: Security,
-        brokers: Brokers<DynApi>,
+        brokers: Brokers,
         metrics: Metrics,
     ) -> Self {
         let bytes = options.inflight_bytes;

@@ -9,7 +9,6 @@ use kafka_protocol::messages::metadata_response::{
 use kafka_protocol::messages::{BrokerId, MetadataResponse};
 use queen_access::Need;
 use queen_api::offload::offload;
-use queen_api::{Api, Reads};
 use queen_kafka_wire::request::{Metadata, TopicId};
 use uuid::Uuid;
 
@@ -56,7 +55,7 @@ pub(crate) struct Cluster {
 impl Cluster {
     pub(crate) fn of(call: &Call<'_>) -> Self {
         let options = &call.server.options;
-        let Some(view) = call.api.members() else {
+        let Some(view) = call.api.cluster.members() else {
             return Self {
                 brokers: vec![(BrokerId(1), options.advertised.clone())],
                 replicas: vec![BrokerId(1)],
@@ -104,7 +103,7 @@ pub(crate) async fn handle(
     let mut names: BTreeSet<String> = if let Some(names) = request.topics {
         names.into_iter().collect()
     } else {
-        let queues = call.api.queues(call.tenant, false).await.map_err(Closed::because)?;
+        let queues = call.api.queues.queues(call.tenant, false).await.map_err(Closed::because)?;
         let names = queues.into_iter().map(|queue| queue.name);
         names.filter(|name| topics::is_name(name) && call.may(Need::SeeQueue(name))).collect()
     };
@@ -211,7 +210,7 @@ fn narrow(call: &Call<'_>, shapes: &mut [(String, Result<Shape, Code>)]) {
     });
     offload(total, || {
         for (name, shape) in unused.take(LOOKUPS_MAX / numbers.len().max(1)) {
-            let bounds = call.api.numbered_bounds(call.tenant, name, &numbers);
+            let bounds = call.api.topics.numbered_bounds(call.tenant, name, &numbers);
             let last = numbers.iter().zip(bounds).rfind(|(_, bounds)| bounds.high_watermark > 0);
             shape.partitions = last.map_or(1, |(number, _)| number + 1);
         }

@@ -18,9 +18,7 @@ use kafka_protocol::messages::{
     GroupId, OffsetCommitResponse, OffsetDeleteResponse, OffsetFetchResponse,
 };
 use queen_access::Need;
-use queen_api::{
-    Api, Bounds, PositionSet, Pushes, Reads, Subscribe, Transaction, TransactionAnswer,
-};
+use queen_api::{Bounds, PositionSet, Pushes, Subscribe, Transaction, TransactionAnswer};
 use queen_kafka_wire::request::{Commit, CommittedOffset, Member, OffsetFetch, Topic};
 use queen_record::ids::Offset;
 
@@ -93,8 +91,11 @@ pub(crate) async fn check(
                 subscribe: offset.filter(|_| subscribes).map(|_| Subscribe::All),
             })
         };
-        let partitions =
-            partitions.into_iter().zip(call.api.numbered_bounds(call.tenant, &name, &indexes));
+        let partitions = partitions.into_iter().zip(call.api.topics.numbered_bounds(
+            call.tenant,
+            &name,
+            &indexes,
+        ));
         let partitions =
             partitions.map(|(offset, bounds)| (offset.index, position(offset, bounds))).collect();
         checked.push(Topic { name, partitions });
@@ -133,7 +134,7 @@ async fn write(call: &Call<'_>, positions: Vec<PositionSet>) -> Result<(), Code>
     let (tenant, pushes, request) = (call.tenant, Pushes::Items(&[]), rows::request_id());
     let mut transaction = Transaction::new(tenant, pushes, request);
     (transaction.positions, transaction.positions_may_pass_end) = (positions, true);
-    match call.api.transaction(transaction, call.server.options.write_timeout).await {
+    match call.api.messages.transaction(transaction, call.server.options.write_timeout).await {
         Ok(TransactionAnswer::Committed { .. }) => Ok(()),
         // A topic was deleted after the check. The retry names the partitions.
         Ok(_) => Err(Code::CoordinatorLoadInProgress),
@@ -340,7 +341,7 @@ async fn read(
         partitions.keys().map(|index| (name.clone(), index.to_string()))
     });
     let named = request.topics.is_some().then(|| named.collect());
-    let positions = call.api.positions(call.tenant, group.to_owned(), named).await;
+    let positions = call.api.groups.positions(call.tenant, group.to_owned(), named).await;
     for position in positions.map_err(|error| Failure::from(error).of_coordinator())? {
         // Only partitions with the canonical name of a number belong to a topic.
         let index = position

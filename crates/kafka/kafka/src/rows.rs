@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use queen_api::kafka::NAMESPACE;
 use queen_api::{
-    Api, DynApi, Expiry, KvAction, KvOp, KvOutcome, KvResult, PositionSet, PushAnswer, Pushes,
-    Reads, RequestId, RollbackReason, Transaction, TransactionAnswer, TransactionStep,
+    Api, Expiry, KvAction, KvOp, KvOutcome, KvResult, PositionSet, PushAnswer, Pushes, RefusalKind,
+    RequestId, Transaction, TransactionAnswer, TransactionStep,
 };
 use queen_model::OpenTransactionId;
 use queen_record::ids::{Tenant, Uuid};
@@ -17,7 +17,7 @@ use crate::error::{Code, Failure};
 const CONFLICT: &str = "a concurrent change came first: retry";
 
 pub(crate) struct Rows<'a> {
-    pub(crate) api: &'a DynApi,
+    pub(crate) api: &'a Api,
     pub(crate) tenant: Tenant,
     pub(crate) timeout: Duration,
 }
@@ -49,7 +49,7 @@ pub(crate) fn delete(key: String) -> KvOp {
 impl Rows<'_> {
     /// A row and its version. One that cannot be read is a retriable error, never a default.
     pub(crate) fn get<T: DeserializeOwned>(&self, key: &str) -> Result<Option<(T, u64)>, Failure> {
-        let Some(row) = self.api.kafka_row(self.tenant, key) else { return Ok(None) };
+        let Some(row) = self.api.topics.kafka_row(self.tenant, key) else { return Ok(None) };
         match serde_json::from_slice(&row.value.unwrap_or_default()) {
             Ok(value) => Ok(Some((value, row.version))),
             Err(error) => {
@@ -79,19 +79,19 @@ impl Rows<'_> {
         (request.step, request.positions, request.kv) =
             (Some(step), positions, Vec::from_iter(row));
         request.positions_may_pass_end = true;
-        match self.api.transaction(request, self.timeout).await? {
+        match self.api.messages.transaction(request, self.timeout).await? {
             TransactionAnswer::Committed { pushes, .. } => Ok(pushes),
             TransactionAnswer::KeyRefused(_) => Err(Failure::new(Code::RequestTimedOut, CONFLICT)),
-            TransactionAnswer::RolledBack(it) if it.kind().is_cap() => {
+            TransactionAnswer::RolledBack(it) if it.reason.is_cap() => {
                 Err(Failure::of_cap(it.error))
             }
             // It timed out, or a newer producer has aborted it.
             TransactionAnswer::RolledBack(it)
-                if adds && !self.api.is_transaction_open(self.tenant, id) =>
+                if adds && !self.api.topics.is_transaction_open(self.tenant, id) =>
             {
                 Err(Failure::new(Code::InvalidProducerEpoch, it.error))
             }
-            TransactionAnswer::RolledBack(it) if it.reason == RollbackReason::TooLarge => {
+            TransactionAnswer::RolledBack(it) if it.reason == RefusalKind::TooLarge => {
                 Err(Failure::new(Code::MessageTooLarge, it.error))
             }
             TransactionAnswer::RolledBack(it) => Err(Failure::new(Code::RequestTimedOut, it.error)),
@@ -100,7 +100,7 @@ impl Rows<'_> {
 
     /// Returns the version that the first operation wrote. A lost condition is retriable.
     pub(crate) async fn write(&self, operations: Vec<KvOp>) -> Result<u64, Failure> {
-        match self.api.kv(self.tenant, operations, request_id(), self.timeout).await? {
+        match self.api.state.kv(self.tenant, operations, request_id(), self.timeout).await? {
             KvOutcome::Done(results) => match results.first() {
                 Some(KvResult::Judged { version, .. }) => Ok(*version),
                 _ => Ok(0),

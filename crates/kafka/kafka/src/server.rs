@@ -1,10 +1,10 @@
-//! The public server, and the only code that is generic over the broker. Handlers use [`DynApi`].
+//! The public server.
 
 use std::sync::Arc;
 
 use futures_util::future::join;
 use metrics::Recorder;
-use queen_api::{Api, CallError, DynApi};
+use queen_api::{Api, CallError};
 use queen_record::ids::Tenant;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot};
@@ -14,29 +14,29 @@ use crate::metrics::Metrics;
 use crate::{Options, Security};
 
 /// Finds the Raft group that serves a tenant, and its broker.
-pub type Brokers<A> = Box<dyn Fn(Tenant) -> Result<(usize, Arc<A>), CallError> + Send + Sync>;
+pub type Brokers = Box<dyn Fn(Tenant) -> Result<(usize, Arc<Api>), CallError> + Send + Sync>;
 
 /// The Kafka listener of a node.
-pub struct Server<A> {
+pub struct Server {
     options: Options,
     security: Security,
-    brokers: Brokers<A>,
+    brokers: Brokers,
     metrics: Metrics,
     forwarded: Option<mpsc::Receiver<Forwarded>>,
 }
 
-impl<A: Api> Server<A> {
+impl Server {
     /// A listener that is not serving yet.
     pub fn new(
         options: Options,
         security: Security,
-        brokers: Brokers<A>,
+        brokers: Brokers,
         recorder: &dyn Recorder,
     ) -> Self {
         Self { options, security, brokers, metrics: Metrics::new(recorder), forwarded: None }
     }
 
-    /// Where this node's brokers put the requests that other nodes send with [`Api::forward_kafka`].
+    /// Where this node's brokers put the requests that other nodes send for the leader.
     pub fn accept_forwarded(&mut self) -> mpsc::Sender<Forwarded> {
         let (sender, receiver) = mpsc::channel(FORWARDED_MAX);
         self.forwarded = Some(receiver);
@@ -46,10 +46,6 @@ impl<A: Api> Server<A> {
     /// Serves until `shutdown` completes, and then finishes the requests in progress.
     pub async fn serve(self, listener: TcpListener, shutdown: impl Future<Output = ()>) {
         let Self { options, security, brokers, metrics, forwarded } = self;
-        // In `new`, this would compile the broker's futures again, in the crate of that caller.
-        let brokers = Box::new(move |tenant| {
-            brokers(tenant).map(|(group, api)| (group, Arc::new(DynApi::new(api))))
-        });
         let forwarded = forwarded.unwrap_or_else(|| mpsc::channel(1).1);
         let (stop, stopped) = oneshot::channel();
         let stopping = async {

@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 
 use kafka_protocol::messages::MetadataResponse;
 use parking_lot::Mutex;
-use queen_api::Reads;
 use queen_kafka_wire::request::{Header, InitProducerId, Metadata, Request};
 use queen_record::hash::tx_hash;
 use serde::{Deserialize, Serialize};
@@ -93,7 +92,7 @@ pub(crate) async fn redirect(
         }
         _ => return Ok(None),
     };
-    if !call.api.history().is_standby {
+    if !call.api.topics.history().is_standby {
         return Ok(None);
     }
     let visit =

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use queen_api::offload::offload;
-use queen_api::{FetchEntry, FetchError, FetchRequest, Reads};
+use queen_api::{FetchEntry, FetchError, FetchRequest};
 use queen_kafka_wire::envelope::Record;
 use queen_kafka_wire::request::TopicId;
 use queen_record::ids::Tenant;
@@ -178,7 +178,8 @@ impl Lookup<'_> {
             wait: Duration::ZERO,
             bytes_min: 0,
         };
-        let fetched = call.api.fetch(request).await.map_err(|error| Failure::from(error).code)?;
+        let fetched =
+            call.api.browse.fetch(request).await.map_err(|error| Failure::from(error).code)?;
         let fetched = fetched.first().ok_or(RETRY)?;
         let next = match (fetched.error, fetched.messages.last()) {
             (Some(FetchError::Damaged), _) => return Err(Code::KafkaStorageError),

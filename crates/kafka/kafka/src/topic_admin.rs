@@ -13,7 +13,6 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 use queen_access::Need;
 use queen_api::kafka::{segments_key, topic_key};
-use queen_api::{Api, Reads};
 use queen_kafka_wire::request::{CreatePartitions, CreateTopics, NewTopic, TopicId};
 use uuid::Uuid;
 
@@ -119,7 +118,7 @@ async fn create_one(
     let changes = topic_configs::check(&new.configs, voters)?;
     let lead = call.lead().await?;
     let _changing = lead.topics.lock().await;
-    if call.api.queue_options(call.tenant, &new.name).is_some() {
+    if call.api.queues.queue_options(call.tenant, &new.name).is_some() {
         return Err(Failure::new(
             Code::TopicAlreadyExists,
             format_args!("Topic '{}' already exists.", new.name),
@@ -169,7 +168,7 @@ async fn delete_one(call: &Call<'_>, name: &str, id: Option<TopicId>) -> Result<
     }
     let timeout = call.server.options.write_timeout;
     if !topics::is_name(name)
-        || !call.api.delete_queue(call.tenant, name.to_owned(), timeout).await?
+        || !call.api.queues.delete_queue(call.tenant, name.to_owned(), timeout).await?
     {
         return Err(Code::UnknownTopicOrPartition.into());
     }

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use queen_access::Need;
 pub(crate) use queen_api::kafka::is_topic_name as is_name;
 use queen_api::kafka::{DECLARED_PARTITIONS_MAX, check_new_topic_name, segments_key, topic_key};
-use queen_api::{Api, Expiry, QueueChange, Reads};
+use queen_api::{Expiry, QueueChange};
 use queen_kafka_wire::request::TopicId;
 use queen_model::{OptionChanges, QueueOptions};
 use queen_record::ids::{Tenant, Uuid};
@@ -105,7 +105,8 @@ pub(crate) fn check_partitions(count: i32) -> Result<i32, Failure> {
 impl Call<'_> {
     /// A topic in this node's state.
     pub(crate) fn topic(&self, name: &str) -> Result<Topic, Failure> {
-        let queue = is_name(name).then(|| self.api.queue_definition(self.tenant, name)).flatten();
+        let queue =
+            is_name(name).then(|| self.api.topics.queue_definition(self.tenant, name)).flatten();
         let queue = queue.ok_or(Code::UnknownTopicOrPartition)?;
         let (row, version) = self.rows().get::<Row>(&topic_key(name))?.unzip();
         let (has_row, has_segments) =
@@ -116,7 +117,7 @@ impl Call<'_> {
             }
             None => (self.server.options.default_partitions, None, BTreeMap::new()),
         };
-        let epochs = Epochs::new(queue.created, &self.api.history().truncations);
+        let epochs = Epochs::new(queue.created, &self.api.topics.history().truncations);
         Ok(Topic {
             partitions,
             cleanup_policy: policy.unwrap_or_else(|| DEFAULT_POLICY.to_owned()),
@@ -144,7 +145,7 @@ impl Call<'_> {
         let missing = ids.iter().zip(&names).filter(|(_, name)| name.is_none());
         let missing: BTreeSet<_> = missing.map(|(id, _)| Uuid(*id)).collect();
         if !missing.is_empty() {
-            let mut found = self.api.queue_names(self.tenant, &missing);
+            let mut found = self.api.topics.queue_names(self.tenant, &missing);
             found.retain(|_, name| is_name(name));
             for (id, name) in ids.iter().zip(&mut names).filter(|(_, name)| name.is_none()) {
                 *name = found.get(&Uuid(*id)).cloned();
@@ -160,7 +161,7 @@ impl Call<'_> {
 
     /// Whether the topic of this name has this ID.
     pub(crate) fn has_id(&self, name: &str, id: TopicId) -> bool {
-        self.api.queue_definition(self.tenant, name).is_some_and(|queue| queue.id.0 == id)
+        self.api.topics.queue_definition(self.tenant, name).is_some_and(|queue| queue.id.0 == id)
     }
 
     /// Writes a topic's row and then changes or creates its queue, so that a queue never appears with the wrong width. The
@@ -196,6 +197,7 @@ impl Call<'_> {
         if !topic.has_row && topic.options.cleanup.consumed_retention_seconds > 0 {
             let keep = OptionChanges::default().consumed_retention_seconds(0);
             self.api
+                .queues
                 .configure_queue(QueueChange::new(self.tenant, name.to_owned(), keep), timeout)
                 .await?;
         }
@@ -207,6 +209,7 @@ impl Call<'_> {
             .await?;
         if let Some(patch) = patch {
             self.api
+                .queues
                 .configure_queue(QueueChange::new(self.tenant, name.to_owned(), patch), timeout)
                 .await?;
         }
@@ -229,7 +232,7 @@ impl Call<'_> {
     /// Creates a topic with the defaults, unless it exists by now.
     pub(crate) async fn auto_create(&self, lead: &Lead, name: &str) -> Result<Topic, Failure> {
         let _changing = lead.topics.lock().await;
-        if self.api.queue_options(self.tenant, name).is_none() {
+        if self.api.queues.queue_options(self.tenant, name).is_none() {
             let topic = Topic::new(self.server.options.default_partitions);
             let created = self.save_topic(name, &topic, Some(self.dedup_patch())).await;
             self.audit("auto-create", name, &created);
@@ -247,7 +250,7 @@ impl Call<'_> {
     ) -> Result<Topic, Failure> {
         match self.adopt_topic(lead, name, is_idempotent).await {
             Err(Failure { code: Code::UnknownTopicOrPartition, .. })
-                if self.may_auto_create(name) && self.api.health().is_clustered =>
+                if self.may_auto_create(name) && self.api.cluster.health().is_clustered =>
             {
                 self.auto_create(lead, name).await
             }

@@ -12,7 +12,7 @@ use kafka_protocol::messages::{
 };
 use queen_access::Need;
 use queen_api::kafka::{NAMESPACE, transaction_key};
-use queen_api::{KvQuery, OpenTransactionQuery, OpenTransactionView, Reads};
+use queen_api::{KvQuery, OpenTransactionQuery, OpenTransactionView};
 use queen_kafka_wire::request::{ListTransactions, Topic};
 use queen_record::hash::queue_id;
 
@@ -48,7 +48,7 @@ fn state(call: &Call<'_>, row: &Row) -> &'static str {
 }
 
 fn open(call: &Call<'_>, row: &Row) -> Option<OpenTransactionView> {
-    call.api.open_transactions(call.tenant, OpenTransactionQuery::Id(row.open_id()?)).pop()
+    call.api.topics.open_transactions(call.tenant, OpenTransactionQuery::Id(row.open_id()?)).pop()
 }
 
 /// Takes `count` items from what a response may still hold.
@@ -94,7 +94,7 @@ async fn select(
         include_expired: false,
     };
     loop {
-        let mut page = call.api.kv_page(query.clone()).await?;
+        let mut page = call.api.state.kv_page(query.clone()).await?;
         for key in
             page.rows.iter().map(|row| &row.key).filter(|key| call.may(Need::WriteKafkaRow(key)))
         {
@@ -215,8 +215,10 @@ fn partition_producers(
         .map(|(key, epoch, sequence)| (key.2, producer(key.2, epoch, sequence)))
         .collect();
     let partition = index.to_string();
-    for open in
-        call.api.open_transactions(call.tenant, OpenTransactionQuery::Partition(topic, &partition))
+    for open in call
+        .api
+        .topics
+        .open_transactions(call.tenant, OpenTransactionQuery::Partition(topic, &partition))
     {
         let Some((row, _)) = call.rows().get::<Row>(&transaction_key(&open.owner))? else {
             continue;

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use queen_api::kafka::transaction_key;
-use queen_api::{Expiry, KvOp, PositionSet, Pushes, Reads, TransactionStep};
+use queen_api::{Expiry, KvOp, PositionSet, Pushes, TransactionStep};
 use queen_kafka_wire::record_id;
 use queen_kafka_wire::request::Member;
 use queen_model::OpenTransactionId;
@@ -77,7 +77,7 @@ impl Row {
 
     /// Whether the leader has aborted the transaction at its deadline. The row learns of that with the next request.
     pub(crate) fn has_timed_out(&self, rows: &Rows<'_>) -> bool {
-        self.open_id().is_some_and(|id| !rows.api.is_transaction_open(rows.tenant, id))
+        self.open_id().is_some_and(|id| !rows.api.topics.is_transaction_open(rows.tenant, id))
     }
 
     /// Replaces the row at `version`.

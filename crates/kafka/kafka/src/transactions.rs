@@ -14,7 +14,7 @@ use kafka_protocol::messages::{
 };
 use queen_access::Need;
 use queen_api::kafka::transaction_key;
-use queen_api::{OpenTransactionQuery, Pushes, Reads, TransactionStep};
+use queen_api::{OpenTransactionQuery, Pushes, TransactionStep};
 use queen_kafka_wire::batch::Sequence;
 use queen_kafka_wire::request::{Commit, InitProducerId, Producer, Topic};
 use queen_model::OpenTransactionId;
@@ -55,14 +55,14 @@ async fn lock(call: &Call<'_>, lead: &Lead, id: &str) -> Result<OwnedMutexGuard<
         ));
     }
     // The rows of a standby lag, so it could confirm a commit that did not happen, or fence a sound producer.
-    if call.api.is_standby_cluster() || call.api.history().is_standby {
+    if call.api.standby.is_standby_cluster() || call.api.topics.history().is_standby {
         return Err(Code::NotLeaderOrFollower.into());
     }
     lead.transactions.lock(call.key(id)).await
 }
 
 fn last_truncation(call: &Call<'_>) -> Option<i64> {
-    call.api.history().truncations.last().map(|time| time.0)
+    call.api.topics.history().truncations.last().map(|time| time.0)
 }
 
 /// Fails on a leader that was deposed. From its old rows it could confirm a commit that did not happen, or fence a sound producer.
@@ -214,7 +214,7 @@ pub(crate) async fn unstable_offsets(
     // An offset leaves the memory only after it has reached the state.
     let mut unstable = lead.transactions.staged_offsets(&call.key(group));
     check_current(call).await.map_err(|failure| failure.of_coordinator())?;
-    let open = call.api.open_transactions(call.tenant, OpenTransactionQuery::Group(group));
+    let open = call.api.topics.open_transactions(call.tenant, OpenTransactionQuery::Group(group));
     let places = open.into_iter().flat_map(|transaction| transaction.places);
     unstable
         .extend(places.filter_map(|(topic, partition, _)| Some((topic, partition.parse().ok()?))));

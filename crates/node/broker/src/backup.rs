@@ -345,7 +345,7 @@ async fn take_with_term(
     let (reply, answer) = oneshot::channel();
     let stopping = || {
         let reason = backups.lifecycle.failed.lock().clone();
-        CallError::NotServing(reason.unwrap_or_else(|| "the node is stopping".to_owned()))
+        CallError::not_serving(reason.unwrap_or_else(|| "the node is stopping".to_owned()))
     };
     backups.requests.send(Request { reply, turn, purpose }).map_err(|_| stopping())?;
     let staged = answer.await.map_err(|_| stopping())?;

@@ -265,7 +265,7 @@ impl Job for Checkpoints {
             && self.begun.is_none()
             && let Err(fault) = self.handles.qlog.seal_damaged()
         {
-            self.handles.lifecycle.fail_of_storage(&fault.to_string());
+            self.handles.lifecycle.fail_of_storage(&queen_raft::Fatal::of(&fault));
             return None;
         }
         self.work(backup).map_err(|error| fail(&self.handles, &error)).ok()?;
@@ -275,18 +275,19 @@ impl Job for Checkpoints {
 }
 
 fn fail(handles: &Handles, error: &StoreError) {
-    tracing::error!("the checkpoint failed: {error}");
-    let mut reason = format!("the checkpoint failed: {error}");
+    let mut fatal = queen_raft::Fatal::of(error).during("the checkpoint failed");
+    tracing::error!("{fatal}");
     // LMDB calls a write that came too short an I/O error.
     if handles.account.check(Purpose::Checkpoint, point_bytes(handles)).is_err() {
-        reason.push_str(crate::failure::DISK_FULL);
+        fatal.reason.push_str("; the disk is full: free disk space and restart the node");
+        fatal.io = Some(std::io::ErrorKind::StorageFull);
     }
     // What was loaded from a damaged file, or damaged since, must not be served any longer.
     let is_damage = matches!(error, StoreError::Damage { .. });
     if is_damage {
-        handles.lifecycle.fail_of_damage(&reason);
+        handles.lifecycle.fail_of_damage(&fatal.reason);
     } else {
-        handles.lifecycle.fail_of_storage(&reason);
+        handles.lifecycle.fail_of_storage(&fatal);
     }
 }
 

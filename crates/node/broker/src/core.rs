@@ -188,7 +188,7 @@ impl Core {
             Ok(turn) => return Some(turn),
             Err(error) => error,
         };
-        let reason = error.to_string();
+        let reason = queen_raft::Fatal::of(&error);
         if let RoundError::Machine(MachineError::Refused(refused)) = error {
             tracing::error!("{reason}");
             let _is_first = self.shared.health.refused.set(*refused);
@@ -267,7 +267,7 @@ impl Core {
                 self.shared.node.inbox.sleep(Some(Duration::from_millis(10)));
             }
             if let Err(error) = self.turn(inputs) {
-                self.shared.node.lifecycle.fail(&error.to_string());
+                self.shared.node.lifecycle.fail(&queen_raft::Fatal::of(&error));
                 return;
             }
         }
@@ -460,6 +460,7 @@ impl Core {
         if self.shared.data.reader.qlog().layout().shards().number() == 0 {
             let is_advised = self.seen.spread.observe(Instant::now(), stats);
             metrics.shared_logs_advised.set(u8::from(is_advised));
+            self.shared.health.advises_shared_logs.store(is_advised, Ordering::Relaxed);
         }
         let [log, committed, applied, durable] = &metrics.index;
         let at = self.shared.progress.applied.load(Ordering::Relaxed) as f64;

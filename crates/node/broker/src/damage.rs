@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use metrics::Counter;
 use parking_lot::Mutex;
@@ -32,6 +33,7 @@ pub(crate) struct Shown {
 pub(crate) struct DamageReporter {
     pub(crate) met: DamageMet,
     pub(crate) failures: Counter,
+    pub(crate) has_reported: AtomicBool,
 }
 
 impl DamageReporter {
@@ -40,6 +42,7 @@ impl DamageReporter {
         let _fatal = queen_api::panic::fatal();
         let damage = damage.into();
         self.failures.increment(1);
+        self.has_reported.store(true, Ordering::Relaxed);
         let text = damage.text.clone();
         // Whoever asks for it again meets it again; one line is enough for that.
         if self.met.add(damage) {

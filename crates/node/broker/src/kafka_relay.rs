@@ -9,15 +9,12 @@ use std::time::Duration;
 
 use queen_api::CallError;
 use queen_raft::NotRun;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 
 use crate::shared::Shared;
 
 /// No forwarded push has that many parts.
 pub(crate) const PREFIX: &[u8] = b"\xfe\xff\xff\xfekafka";
-
-/// Takes each request, with the place for its response.
-pub(crate) type Listener = mpsc::Sender<(Vec<u8>, oneshot::Sender<Vec<u8>>)>;
 
 pub(crate) async fn forward(
     shared: &Shared,

@@ -74,11 +74,11 @@ impl LetterLimits {
         let now = self.data.clock.own();
         let state = self.data.state.read();
         let excess = |queue: &Queue| {
-            let ages = queue.dead_letter_count() > 0 && !state.is_expiry_suspended(queue);
+            let ages = queue.letters().count() > 0 && !state.is_expiry_suspended(queue);
             let ids = self.excess(&state, queue, ages.then(|| state.recorded_time(now)));
             (!ids.is_empty()).then(|| (queue.tenant, queue.name.to_string(), ids))
         };
-        self.due = state.all_queues().filter_map(excess).collect();
+        self.due = state.catalog().all_queues().filter_map(excess).collect();
     }
 
     fn report(&mut self, queue: &str, count: u64, now: Instant) {
@@ -91,7 +91,7 @@ impl LetterLimits {
 
     /// Without `now`, no dead letter is too old.
     fn excess(&self, state: &State, queue: &Queue, now: Option<Micros>) -> Vec<Uuid> {
-        let (mut rows, mut bytes) = (queue.dead_letter_count(), queue.dead_letter_bytes());
+        let (mut rows, mut bytes) = (queue.letters().count(), queue.letters().bytes());
         let is_excess = |entry: &&LetterEntry| {
             let age_us = now.map_or(0, |now| now.0 - state.real_time(entry.header().failed).0);
             let age_s = u64::try_from(age_us / 1_000_000).unwrap_or(0);
@@ -100,7 +100,8 @@ impl LetterLimits {
             is_excess
         };
         queue
-            .letter_entries_before(None)
+            .letters()
+            .entries_before(None)
             .rev()
             .take(PASS_ROWS)
             .take_while(is_excess)

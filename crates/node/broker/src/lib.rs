@@ -11,7 +11,8 @@ mod damage;
 mod digest;
 mod ephemeral;
 mod erasure;
-mod failure;
+#[cfg(feature = "fixtures")]
+pub mod fixtures;
 mod inbox;
 mod jobs;
 mod kafka_relay;
@@ -45,7 +46,6 @@ mod view_storage;
 
 pub use checkpoint::StoreScrubPace;
 pub use cluster::StateOwners;
-pub use failure::FailureKind;
 pub use lifecycle::End;
 pub use node::Node;
 pub use options::{NodeOptions, NodeParts, RetentionOptions};

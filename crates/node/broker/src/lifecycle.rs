@@ -7,13 +7,13 @@ use parking_lot::Mutex;
 use queen_api::CallError;
 use queen_model::{FLOOR_VERSION, Link};
 use queen_raft::Cluster;
+use queen_raft::Fatal;
 use queen_standby::Standby;
 use queen_state::State;
 use queen_views::arrivals::Arrivals;
 use tokio::sync::watch;
 
 use crate::ephemeral::Ephemeral;
-use crate::failure::FailureKind;
 use crate::inbox::Inbox;
 
 /// Why the process must end at once.
@@ -32,7 +32,7 @@ pub(crate) struct Lifecycle {
     /// Empty on a single node.
     pub(crate) standby: OnceLock<Arc<Standby>>,
     /// Empty without a Kafka listener.
-    pub(crate) kafka: OnceLock<crate::kafka_relay::Listener>,
+    pub(crate) kafka: OnceLock<queen_api::subjects::KafkaListener>,
     /// Whether the core proposes entries.
     pub(crate) leads: AtomicBool,
     /// Whether the first entry after a restore or a forced recovery is yet to be applied.
@@ -119,19 +119,23 @@ impl Lifecycle {
     pub(crate) fn gone(&self) -> CallError {
         let reason = self.failed.lock().clone();
         if reason.is_none() && self.cluster.get().is_some() {
-            return if self.is_standby() { CallError::standby() } else { CallError::LeadLost };
+            return if self.is_standby() {
+                CallError::from(queen_api::Unserved::Standby)
+            } else {
+                CallError::LeadLost
+            };
         }
-        CallError::NotServing(reason.unwrap_or_else(|| "the node is stopping".to_owned()))
+        CallError::not_serving(reason.unwrap_or_else(|| "the node is stopping".to_owned()))
     }
 
     /// Stops the node for good: nothing more is written or answered. Its cluster goes on without it, under another leader.
-    pub(crate) fn fail(&self, reason: &str) {
-        self.fail_with(reason, FailureKind::of_text(reason) == FailureKind::Io);
+    pub(crate) fn fail(&self, fatal: &Fatal) {
+        self.fail_with(&fatal.reason, fatal.io.is_some() && !fatal.is_disk_full());
     }
 
     /// Like [`Lifecycle::fail`], for a failure that is known to be one of the logs or the store.
-    pub(crate) fn fail_of_storage(&self, reason: &str) {
-        self.fail_with(reason, FailureKind::of_text(reason) != FailureKind::DiskFull);
+    pub(crate) fn fail_of_storage(&self, fatal: &Fatal) {
+        self.fail_with(&fatal.reason, !fatal.is_disk_full());
     }
 
     fn fail_with(&self, reason: &str, is_storage_broken: bool) {

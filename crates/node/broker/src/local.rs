@@ -48,7 +48,7 @@ impl LocalNode {
         let kind = command.kind();
         let began = Instant::now();
         self.inbox.send(command).map_err(|refused| match refused {
-            NotTaken::Closed(reason) => CallError::NotServing(reason),
+            NotTaken::Closed(reason) => CallError::not_serving(reason),
             NotTaken::Full => CallError::Overloaded { retry_after_s: 1 },
         })?;
         let answered = tokio::time::timeout(deadline, answer).await;

@@ -224,13 +224,16 @@ impl Machine {
         self.cycle.set_fill_step(partitions);
     }
 
-    /// Checks the engine's invariants between two rounds. Only a node that plans keeps its engine current.
+    /// Checks the invariants of the state between two rounds, and on a node that plans also those
+    /// of the engine.
     ///
     /// # Errors
     /// The first invariant that does not hold.
     #[cfg(feature = "invariants")]
-    pub fn check_engine(&self) -> Result<(), String> {
-        if self.is_planning { self.cycle.check_engine(&self.state.read()) } else { Ok(()) }
+    pub fn check(&self) -> Result<(), String> {
+        let state = self.state.read();
+        state.check()?;
+        if self.is_planning { self.cycle.check_engine(&state) } else { Ok(()) }
     }
 
     pub(crate) fn set_pipeline(&mut self, entries: Option<usize>) {

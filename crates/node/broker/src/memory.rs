@@ -30,7 +30,7 @@ impl Memory {
 
     pub(crate) fn check_growth(&self) -> Result<(), CallError> {
         if self.pressure() == MemoryPressure::Hard {
-            return Err(CallError::memory_pressure());
+            return Err(CallError::from(queen_api::Unserved::MemoryPressure));
         }
         Ok(())
     }

@@ -113,11 +113,11 @@ impl Node {
     }
 
     /// Returns a function that stops the node as a failed write does, for the given reason.
-    pub fn storage_failure_hook(&self) -> impl Fn(&str) + Send + use<> {
+    pub fn storage_failure_hook(&self) -> impl Fn(&std::io::Error) + Send + use<> {
         let shared = Arc::downgrade(&self.shared);
-        move |reason| {
+        move |error| {
             if let Some(shared) = shared.upgrade() {
-                shared.node.lifecycle.fail_of_storage(reason);
+                shared.node.lifecycle.fail_of_storage(&queen_raft::Fatal::of(error));
             }
         }
     }

@@ -57,7 +57,9 @@ impl Job for Reclaim {
         });
         if let Err(fault) = swept {
             tracing::error!("reclaim failed: {fault}");
-            handles.lifecycle.fail_of_storage(&format!("reclaim failed: {fault}"));
+            handles
+                .lifecycle
+                .fail_of_storage(&queen_raft::Fatal::of(&fault).during("reclaim failed"));
             return None;
         }
         Some(if sweeper.is_busy() { SWEEP_EVERY } else { EVERY })

@@ -8,7 +8,7 @@ use queen_io::Disk;
 use queen_model::KINDS_VERSION;
 use queen_planner_ingest::filter::{Band, DuplicateFilter, Owner, window_s};
 use queen_qlog::{Cut, DurablePoint, Qlog, ReadError};
-use queen_raft::{Examined, Refused, Skips, TooNew, examine, replay};
+use queen_raft::{Examined, Refused, Rejection, Skips, TooNew, examine, replay};
 use queen_record::ids::{EntryIndex, LogId, Micros, PartitionId, QueueId};
 use queen_state::State;
 use queen_store::Checkpoint;
@@ -103,7 +103,7 @@ pub fn open(
     // The store reports every refused row as damage, also the one with the cluster version.
     let supported = state.reads();
     if let Some(too_new) = TooNew::of_version(state.catalogue(), supported) {
-        return Err(StartError::Directory(format!("the store was refused: {too_new}")));
+        return Err(StartError::TooNew(too_new));
     }
     let loaded = loaded?;
     state.end_load();
@@ -136,12 +136,14 @@ pub fn open(
             let cut = replay(recovery, &mut |index, term, entry| match entry {
                 Some(entry) => state.apply(index, term, entry).map_err(|error| {
                     match TooNew::of_entry(entry, supported) {
-                        Some(too_new) => too_new.to_string(),
-                        None => Refused::new((index, term), entry, error.effect, error.detail)
-                            .to_string(),
+                        Some(too_new) => too_new.into(),
+                        None => Rejection::Other(
+                            Refused::new((index, term), entry, error.effect, error.detail)
+                                .to_string(),
+                        ),
                     }
                 }),
-                None => state.pass(index, term).map_err(|error| error.to_string()),
+                None => state.pass(index, term).map_err(|it| Rejection::Other(it.to_string())),
             })?;
             (cut, state.term(), Vec::new(), None)
         }
@@ -223,7 +225,7 @@ pub fn fill_filter(
     now: Micros,
 ) -> Result<DuplicateFilter, ReadError> {
     let mut windows: BTreeMap<LogId, i64> = BTreeMap::new();
-    for queue in state.all_queues() {
+    for queue in state.catalog().all_queues() {
         for log in qlog.layout().message_logs(queue.route) {
             let longest = windows.entry(log).or_default();
             *longest = window_s(&queue.options, least_s).max(*longest);

@@ -67,6 +67,7 @@ pub(crate) struct HealthSigns {
     pub(crate) readiness: Readiness,
     pub(crate) moved: Moved,
     pub(crate) round: RoundTimer,
+    pub(crate) advises_shared_logs: std::sync::atomic::AtomicBool,
     /// The entry that it could not apply, if that has stopped it.
     pub(crate) refused: OnceLock<Refused>,
     /// Entries that were left out of its logs.

@@ -11,6 +11,9 @@ pub enum StartError {
     /// The store refuses.
     #[error("{0}")]
     Store(#[from] StoreError),
+    /// A newer release has written the checkpoint.
+    #[error("the store was refused: {0}")]
+    TooNew(queen_raft::TooNew),
     /// The queue logs refuse.
     #[error("{0}")]
     Logs(#[from] OpenError),
@@ -38,4 +41,16 @@ pub enum StartError {
     /// A thread could not be started.
     #[error("a thread could not be started: {0}")]
     Thread(#[from] std::io::Error),
+}
+
+impl StartError {
+    /// Whether a newer release has written the data.
+    pub fn is_too_new(&self) -> bool {
+        matches!(
+            self,
+            Self::TooNew(_)
+                | Self::Store(StoreError::TooNew { .. })
+                | Self::Replay(ReplayError::TooNew(_))
+        )
+    }
 }

@@ -102,7 +102,8 @@ pub(super) fn resubscribe(
 ) {
     let ResubscribeCommand { tenant, group, time, reply } = command;
     let (plan, time) = (cx.plans.current(), state.timestamp_of_date(time));
-    let queues: Vec<String> = state.queues(tenant).map(|queue| queue.name.to_string()).collect();
+    let queues: Vec<String> =
+        state.catalog().queues(tenant).map(|queue| queue.name.to_string()).collect();
     let mut changed = 0;
     for queue in queues {
         let mut catalog = Catalog { state, overlay: &mut cx.overlay, plan };
@@ -260,7 +261,7 @@ pub(super) fn delete_group(
     let plan = cx.plans.current();
     let queues = match &queue {
         Some(queue) => vec![queue.clone()],
-        None => state.queues(tenant).map(|queue| queue.name.to_string()).collect(),
+        None => state.catalog().queues(tenant).map(|queue| queue.name.to_string()).collect(),
     };
     let too_long = queues.iter().find_map(|queue| check_names(queue, &group).err());
     if let Some(refusal) = too_long.or_else(|| check_names("", &group).err()) {
@@ -282,7 +283,10 @@ pub(super) fn delete_group(
         // A group that loses its last queue is deleted altogether.
         let remains = |name: &&str| {
             deleted.queues.is_empty()
-                || state.queues(tenant).any(|it| &*it.name != *name && it.group(&group).is_some())
+                || state
+                    .catalog()
+                    .queues(tenant)
+                    .any(|it| &*it.name != *name && it.group(&group).is_some())
         };
         kv::delete_kafka_rows(cx, state, draft, (tenant, &group), queue.as_deref().filter(remains));
     }

@@ -186,7 +186,7 @@ pub(super) fn evaluate_appended(
     reader: &Reader,
     draft: &mut Draft<'_>,
 ) {
-    if !state.has_filters() {
+    if !state.catalog().has_filters() {
         return;
     }
     let (mut budget, mut results) = (PLAN_BYTES, Vec::new());
@@ -203,7 +203,7 @@ pub(super) fn evaluate_appended(
             }),
         };
         let Some((queue, name)) = place else { continue };
-        let mut groups = state.filtered_groups(queue).peekable();
+        let mut groups = state.catalog().filtered_groups(queue).peekable();
         if groups.peek().is_none() || !is_kept(cx, state, queue) {
             continue;
         }

@@ -11,7 +11,7 @@
 //! A rollback changes nothing, so it is not stored and does not use up the key.
 
 use bytes::Bytes;
-use queen_api::{CallError, IdempotencyKey, Rollback, RollbackReason};
+use queen_api::{CallError, IdempotencyKey, RefusalKind, Rollback};
 use queen_model::{Outcome, Partitions};
 use queen_ops::kv::{Expiry, KvAction, KvOp, KvRead, KvResult};
 use queen_ops::timer::{TimerChange, TimerResult};
@@ -71,7 +71,7 @@ pub(super) fn check_key(
             "transaction rolled back: this caller's idempotency keys use all of their {bytes_max} bytes; retry when older \
              keys have expired, or raise the node's memory limit"
         );
-        Ok(TransactionOutcome::RolledBack(Rollback { reason: RollbackReason::TooLarge, error }))
+        Ok(TransactionOutcome::RolledBack(Rollback { reason: RefusalKind::TooLarge, error }))
     })
 }
 

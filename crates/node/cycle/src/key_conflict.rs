@@ -36,7 +36,7 @@ pub(super) fn admit(vault: &Vault, command: Command) -> Option<Command> {
 }
 
 fn refuse<T>(reply: Reply<T>) -> Option<Command> {
-    drop(reply.send(Err(CallError::keys_differ())));
+    drop(reply.send(Err(CallError::from(queen_api::Unserved::KeysDiffer))));
     None
 }
 

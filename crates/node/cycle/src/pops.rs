@@ -50,6 +50,8 @@ pub struct PopGranted {
     pub conflates: bool,
     /// What the autopilot chose.
     pub chosen: Option<Chosen>,
+    /// See [`queen_api::PopAnswer::allows_spares`].
+    pub allows_spares: bool,
 }
 
 impl PopGranted {

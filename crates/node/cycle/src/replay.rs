@@ -12,7 +12,7 @@ mod successor;
 
 use std::collections::BTreeMap;
 
-use queen_api::{Rollback, RollbackReason};
+use queen_api::{RefusalKind, Rollback};
 use queen_model::{Effect, Evaluated, ExtensionEffect, PassReason, SharedCopy};
 use queen_planner_ingest::draft::{Draft, Route};
 use queen_planner_ingest::overlay::Original;
@@ -125,7 +125,7 @@ pub(super) fn judge_letters(
     parts: &[(PushPart, PushFacts)],
 ) -> Result<(), TransactionOutcome> {
     let refuse = |error| {
-        Err(TransactionOutcome::RolledBack(Rollback { reason: RollbackReason::BadRequest, error }))
+        Err(TransactionOutcome::RolledBack(Rollback { reason: RefusalKind::BadRequest, error }))
     };
     for ReplayedLetter { queue: name, id, only_for } in letters {
         let (queue, _) =
@@ -199,7 +199,7 @@ pub(super) fn live_letter<'s>(
 ) -> Option<(&'s Queue, &'s LetterEntry)> {
     cx.overlay.queue(state, tenant, queue).filter(|view| !view.in_flight)?;
     let queue = state.queue(tenant, queue)?;
-    Some((queue, queue.letter_entry(id).filter(|_| !cx.overlay.is_letter_gone(id))?))
+    Some((queue, queue.letters().entry(id).filter(|_| !cx.overlay.is_letter_gone(id))?))
 }
 
 /// Decides which of the copies at `places`, one for each letter, are needed and who gets them (R2).
@@ -286,7 +286,8 @@ fn earlier_copy(
         });
         return if may_skip { Earlier::Missed } else { Earlier::Suffices(copy) };
     }
-    let Some((copy, row)) = state.shared_copy(id, original).zip(state.partition(id)) else {
+    let Some((copy, row)) = state.progress().shared_copy(id, original).zip(state.partition(id))
+    else {
         return Earlier::None;
     };
     let (offset, created) = (copy.offset, row.last_created);
@@ -413,7 +414,7 @@ pub(super) fn remove_letter(
     let effect = Effect::DlqDelete { tenant, queue: name.to_owned(), id };
     draft.add(effect, Route::Queue(queue.route), 80 + name.len());
     // A group that was deleted and created again has not failed the message.
-    let filed_by = queue.dead_letter(id).map(|row| row.group);
+    let filed_by = queue.letters().get(id).map(|row| row.group);
     if let Some(group) = queue.group(entry.group()).filter(|group| Some(group.number) == filed_by)
         && !cx.overlay.is_group_deleted(tenant, name, &group.name)
         && let Ok(offset) = u64::try_from(entry.header().offset)

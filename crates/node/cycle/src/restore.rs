@@ -173,7 +173,7 @@ fn endangered<'s>(
             tracing::error!(
                 "cannot tell what has expired since the backup, so expiry is suspended for every queue: {error}"
             );
-            return state.all_queues().collect();
+            return state.catalog().all_queues().collect();
         }
     };
     let named = found.into_iter().inspect(|it| {

@@ -1,7 +1,7 @@
 //! Stream processors in the cycle: registering queries, and the part of a transaction that is theirs.
 
 use queen_api::{
-    CycleDone, QueryCycle, QuietClaim, QuietClaimed, QuietStatus, Rollback, RollbackReason,
+    CycleDone, QueryCycle, QuietClaim, QuietClaimed, QuietStatus, RefusalKind, Rollback,
 };
 use queen_ops::stream::{Registered, Registration, StateOp};
 use queen_planner::consume::{BatchDecision, EngineGroup};
@@ -114,7 +114,7 @@ pub(super) fn judge_cycle(
     if read_at.is_some_and(|read_at| is_stale(cx, state, cycle, read_at)) {
         let error = "cycle rolled back: it has no lease, and a row to be removed was changed after \
                      it was read: read the state again";
-        let (reason, error) = (RollbackReason::RejectedAck, error.to_owned());
+        let (reason, error) = (RefusalKind::RejectedAck, error.to_owned());
         return Err(TransactionOutcome::RolledBack(Rollback { reason, error }));
     }
     let mut judged = JudgedCycle { queue: queue.to_owned(), batch: None };
@@ -136,7 +136,7 @@ pub(super) fn judge_cycle(
         let decision = cx.engine.judge_batch(state, now, (partition, group), step);
         let decision = decision.ok_or_else(|| {
             let error = format!("cycle rolled back: {} on partition {partition}", acks::LEASE_LOST);
-            let reason = RollbackReason::RejectedAck;
+            let reason = RefusalKind::RejectedAck;
             TransactionOutcome::RolledBack(Rollback { reason, error })
         })?;
         judged.batch = Some((group, decision));
@@ -151,7 +151,7 @@ pub(super) fn judge_cycle(
                 "cycle rolled back: it has no lease, and its group has leased partition {partition}"
             );
             return Err(TransactionOutcome::RolledBack(Rollback {
-                reason: RollbackReason::RejectedAck,
+                reason: RefusalKind::RejectedAck,
                 error,
             }));
         }
@@ -163,7 +163,7 @@ pub(super) fn judge_cycle(
         };
         if cycle.ops.iter().any(is_gone) {
             let error = "cycle rolled back: a row to be removed was already removed by another cycle: read the state again";
-            let reason = RollbackReason::Duplicate;
+            let reason = RefusalKind::Duplicate;
             let rollback = Rollback { reason, error: error.to_owned() };
             return Err(TransactionOutcome::RolledBack(rollback));
         }

@@ -192,7 +192,7 @@ impl Tallies {
                 conflated: done.conflated,
             }
         };
-        state.all_queues().map(tally).collect()
+        state.catalog().all_queues().map(tally).collect()
     }
 }
 

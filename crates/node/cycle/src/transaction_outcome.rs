@@ -1,6 +1,6 @@
 //! How a transaction ends.
 
-use queen_api::{AckDone, CycleDone, Rollback, RollbackReason};
+use queen_api::{AckDone, CycleDone, Rollback};
 use queen_model::Refusal;
 use queen_ops::kv::{KvRefused, KvResult};
 use queen_ops::timer::TimerResult;
@@ -51,5 +51,5 @@ pub(super) fn of_refusal(refusal: &Refusal) -> Rollback {
     } else {
         format!("transaction rolled back: {refusal}")
     };
-    Rollback { reason: RollbackReason::of(refusal), error }
+    Rollback::of_refusal(refusal, error)
 }

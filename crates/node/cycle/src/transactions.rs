@@ -8,7 +8,7 @@ mod prepared;
 mod pushes;
 mod room;
 
-use queen_api::{AckDone, CallError, PositionSet, Rollback, RollbackReason, TransactionStep};
+use queen_api::{AckDone, CallError, PositionSet, RefusalKind, Rollback, TransactionStep};
 use queen_lookup::{Known, Lookup, LookupError};
 use queen_model::OpenTransactionId;
 use queen_ops::kv::{KvAction, KvOp};
@@ -133,7 +133,7 @@ impl Transactions {
         let ack_count = acks.len();
         let acks = acks.into_iter().map(|ack| (Some(ack.group), ack.item));
         let (groups, strays) = acks::group_items(prepared.tenant, acks);
-        let stray = || rolled_back(RollbackReason::BadRequest, acks::NO_PARTITION_ID);
+        let stray = || rolled_back(RefusalKind::BadRequest, acks::NO_PARTITION_ID);
         if let Some(outcome) = prepared
             .rollback
             .take()
@@ -352,11 +352,9 @@ fn judge_transaction(
                 }
             }
             // An earlier member of its request may still settle the cancelled message.
-            if lookups.is_empty()
-                && steps.iter().any(BundleStep::ends_cancelled)
-                && pending.has_writes()
-            {
-                return Judged::Ends(rolled_back(RollbackReason::JobCancelled, JOB_CANCELLED));
+            let ends_cancelled = steps.iter().any(BundleStep::ends_cancelled);
+            if ends_cancelled && lookups.is_empty() && pending.has_writes() {
+                return Judged::Ends(rolled_back(RefusalKind::JobCancelled, JOB_CANCELLED));
             }
         }
         BundleVerdict::Refused { at, result } => {
@@ -430,14 +428,14 @@ fn bundle_acks(
         let Some((queue, view)) = found else {
             let error =
                 format!("transaction rolled back: no partition {partition}, so no lease on it");
-            return Err(Rollback { reason: RollbackReason::RejectedAck, error });
+            return Err(Rollback { reason: RefusalKind::RejectedAck, error });
         };
         let name = group.name.as_deref().unwrap_or(QUEUE_MODE);
         check_names(queue, name).map_err(|refusal| of_refusal(&refusal))?;
         let id = cx.engine.group(pending.prepared.tenant, queue, name);
         if let Some(error) = acks::wrong_group(cx, state, (id, name), &group.call) {
             let error = format!("transaction rolled back: {error}");
-            return Err(Rollback { reason: RollbackReason::RejectedAck, error });
+            return Err(Rollback { reason: RefusalKind::RejectedAck, error });
         }
         let ack = GroupAcks::new(id, view, group.call.clone());
         acks.push((ack, facts.clone()));
@@ -469,7 +467,7 @@ fn judge_positions(
         let view = cx.overlay.queue(state, tenant, &position.queue);
         if view.is_none() && !pushed.contains_key(&*position.queue) {
             let error = format!("transaction rolled back: no queue {:?}", position.queue);
-            return Err(Rollback { reason: RollbackReason::QueueNotFound, error });
+            return Err(Rollback { reason: RefusalKind::QueueNotFound, error });
         }
         let id = view.and_then(|view| {
             let (queue, partition) = (&position.queue, &position.partition);
@@ -490,7 +488,7 @@ fn judge_positions(
                 "transaction rolled back: position {offset} is beyond the end of partition {:?}, {end}",
                 position.partition
             );
-            return Err(Rollback { reason: RollbackReason::BadRequest, error });
+            return Err(Rollback { reason: RefusalKind::BadRequest, error });
         }
     }
     Ok(())
@@ -599,7 +597,7 @@ fn set_position(
     }
 }
 
-fn rolled_back(reason: RollbackReason, error: &str) -> TransactionOutcome {
+fn rolled_back(reason: RefusalKind, error: &str) -> TransactionOutcome {
     let error = format!("transaction rolled back: {error}");
     TransactionOutcome::RolledBack(Rollback { reason, error })
 }
@@ -617,5 +615,5 @@ fn rejected_ack(partition: PartitionId, results: &[ItemResult]) -> Rollback {
         "transaction rolled back: {count} of {} acks on partition {partition} refused: {why}",
         results.len()
     );
-    Rollback { reason: RollbackReason::RejectedAck, error }
+    Rollback { reason: RefusalKind::RejectedAck, error }
 }

@@ -4,10 +4,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use queen_broker::StartError;
 use queen_broker::backup::STAGING;
 use queen_broker::recover::Opened;
 use queen_broker::verify;
-use queen_broker::{FailureKind, StartError};
 use queen_io::{Disk, ScratchDisk};
 use queen_qlog::walk::{is_leftover, log_of_name, number_of_name, number_of_side};
 use queen_state::Keyspace;
@@ -91,7 +91,7 @@ pub fn examine(
             };
             (verdict, Some(opened))
         }
-        Err(error) if error.kind() == FailureKind::TooNew => {
+        Err(error) if error.is_too_new() => {
             // Reading on would report as damage whatever this build cannot decode.
             let text = error.to_string();
             findings.add_too_new(&target.dir, &text);
@@ -177,7 +177,7 @@ fn served(
     let state = &opened.state;
     let stats = opened.qlog.stats();
     figures.rows = opened.rows;
-    figures.queues = state.all_queues().count() as u64;
+    figures.queues = state.catalog().all_queues().count() as u64;
     figures.partitions = state.partition_count();
     if opened.fresh && stats.files > 0 {
         let what = format!(

@@ -109,7 +109,10 @@ pub(crate) fn start_skipping(
 pub fn place(error: &StartError) -> Option<(&Path, Option<u64>)> {
     match error {
         StartError::Store(error) => error.path().map(|path| (path, None)),
-        StartError::Logs(error) | StartError::Replay(ReplayError::Logs(error)) => error.place(),
+        StartError::Logs(error)
+        | StartError::Replay(ReplayError::Logs(error) | ReplayError::TooNew(error)) => {
+            error.place()
+        }
         StartError::Key(error) => Some((error.path(), None)),
         StartError::Read(queen_qlog::ReadError::Damage { file, offset, .. }) => {
             Some((file, Some(*offset)))

@@ -34,12 +34,13 @@ pub fn overdue<'s>(
                 .is_ok_and(|age_s| age_s >= letter_age_s)
     };
     let mut found = Vec::new();
-    for queue in state.all_queues() {
+    for queue in state.catalog().all_queues() {
         let cutoff = Cutoffs::of(&queue.options, now, &terms).to_timestamps(state).any;
         let messages =
             cutoff.map_or(Ok(0), |cutoff| unconsumed_before(state, qlog, queue, cutoff))?;
         let letters = queue
-            .letter_entries_before(None)
+            .letters()
+            .entries_before(None)
             .rev()
             .take_while(|entry| is_overdue(entry.header().failed));
         let dead_letters = letters.count() as u64;
@@ -76,7 +77,7 @@ fn unconsumed_before(
         let first = wanted.unwrap_or_default().max(row.log_start());
         if first < end {
             let overdue = first..first_from(cutoff)?.max(first);
-            count += overdue.end.0 - overdue.start.0 - state.gap_count(id, overdue);
+            count += overdue.end.0 - overdue.start.0 - state.removals().gap_count(id, overdue);
         }
     }
     Ok(count)

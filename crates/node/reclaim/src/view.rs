@@ -66,7 +66,7 @@ impl Partitions for StateView {
         let mut found = Vec::new();
         for ids in ids.chunks(PER_HOLD) {
             let state = self.state.read();
-            let marks = ids.iter().map(|id| (*id, state.compaction(*id).released));
+            let marks = ids.iter().map(|id| (*id, state.removals().compaction(*id).released));
             found.extend(marks.filter(|(_, released)| released.0 > 0));
         }
         found
@@ -86,12 +86,12 @@ impl Partitions for StateView {
     }
 
     fn gaps(&self, id: PartitionId, offsets: Range<Offset>, max: usize) -> Vec<Range<Offset>> {
-        self.state.read().gaps_in(id, offsets).take(max).collect()
+        self.state.read().removals().gaps_in(id, offsets).take(max).collect()
     }
 
     fn in_use(&self, logs: &BTreeSet<LogId>) -> BTreeSet<LogId> {
         let mut used = BTreeSet::new();
-        let highest = self.state.read().all_queues().map(|queue| queue.number.0).max();
+        let highest = self.state.read().catalog().all_queues().map(|queue| queue.number.0).max();
         let last = highest.map_or(0, NonZeroU32::get);
         let mut next = 1;
         while next <= last {

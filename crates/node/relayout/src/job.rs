@@ -296,7 +296,7 @@ fn report(
         layouts: (old.layout(), layout),
         applied: opened.state.applied().0,
         cut_entries: opened.cut.entries,
-        queues: opened.state.all_queues().count() as u64,
+        queues: opened.state.catalog().all_queues().count() as u64,
         partitions: opened.state.partition_count(),
         records: sum(|tally| tally.records),
         messages: sum(|tally| tally.messages),

@@ -44,7 +44,7 @@ impl<N: Node> Service<N> {
             if let Some(id) = state.history_id() {
                 return Ok(id);
             }
-            state.all_queues().min_by_key(|queue| queue.number).map(|queue| queue.id)
+            state.catalog().all_queues().min_by_key(|queue| queue.number).map(|queue| queue.id)
         };
         // With a queue's ID, a copy from before this call gets the same history ID when restored.
         if let Some(id) = of_oldest_queue.or_else(|| self.node.mint_ids(1).pop()) {

@@ -6,7 +6,6 @@ use std::time::Duration;
 use queen_api::{
     AckStatus, BulkReplay, BulkReplayed, CallError, DeadLetterQuery, LetterOrigin, LetterRef,
     LetterSelect, NewMessage, PartitionRef, Pushes, Replay, ReplayEnd, ReplayRequest, Rollback,
-    RollbackReason,
 };
 use queen_cycle::{
     Command, DeleteLettersCommand, PartAnswer, PreparedTransaction, ReplayedLetter,
@@ -163,8 +162,8 @@ impl<N: Node> Service<N> {
         let prepared = self.prepare_with(tenant, Pushes::Items(&items), &ids, sealing);
         let Handed { parts, minted, places } = match prepared {
             Err(CallError::Refused(refusal)) => {
-                let (reason, error) = (RollbackReason::of(&refusal), refusal.to_string());
-                return Ok(Some(ReplayEnd::Refused(Rollback { reason, error })));
+                let rollback = Rollback::of_refusal(&refusal, refusal.to_string());
+                return Ok(Some(ReplayEnd::Refused(rollback)));
             }
             prepared => hand_over(prepared?),
         };
@@ -315,7 +314,8 @@ fn letters_of_message(
     let (state, hash) = (data.state.read(), tx_hash(transaction_id));
     let queue =
         state.queue_by_number(state.partition(id)?.queue).filter(|queue| queue.tenant == tenant)?;
-    let entries = queue.letter_entries_from(Bound::Included((id, i64::MIN, Micros(i64::MIN), NIL)));
+    let entries =
+        queue.letters().entries_from(Bound::Included((id, i64::MIN, Micros(i64::MIN), NIL)));
     let entries = entries
         .take_while(|entry| entry.header().partition == id)
         .filter(|entry| entry.transaction() == hash);
@@ -324,9 +324,13 @@ fn letters_of_message(
 
 fn find_letter(data: &Data, tenant: Tenant, of: LetterRef) -> Option<LetterEntry> {
     match of {
-        LetterRef::Id(id) => {
-            data.state.read().queues(tenant).find_map(|queue| queue.letter_entry(id)).cloned()
-        }
+        LetterRef::Id(id) => data
+            .state
+            .read()
+            .catalog()
+            .queues(tenant)
+            .find_map(|queue| queue.letters().entry(id))
+            .cloned(),
         LetterRef::Message { partition, transaction_id } => {
             let (_, entries) = letters_of_message(data, tenant, partition, &transaction_id)?;
             entries.into_iter().max_by_key(|entry| (entry.header().failed, entry.header().id))

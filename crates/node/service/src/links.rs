@@ -7,7 +7,7 @@ mod sources;
 use std::collections::BTreeMap;
 
 use queen_api::{
-    Admission, CallError, Link, NewMessage, Pushes, Rollback, RollbackReason, StoredMessage,
+    Admission, CallError, Link, NewMessage, Pushes, RefusalKind, Rollback, StoredMessage,
 };
 use queen_cipher::Sealing;
 use queen_cycle::PreparedTransaction;
@@ -41,7 +41,7 @@ fn merged(
     let kept = message.headers.block().iter().filter(|(name, _)| item.headers.get(name).is_none());
     for (name, value) in kept.chain(item.headers.iter()) {
         let invalid = |error| Rollback {
-            reason: RollbackReason::BadRequest,
+            reason: RefusalKind::BadRequest,
             error: format!("the headers of a link and its source: {error}"),
         };
         builder.add(name, value).map_err(invalid)?;

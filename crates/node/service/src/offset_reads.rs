@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use queen_api::{CallError, CallErrorKind, Place};
+use queen_api::{CallError, Place};
 use queen_cycle::Command;
 use queen_model::{Feature, Link};
 use queen_record::ids::PartitionId;
@@ -29,7 +29,7 @@ impl<N: Node> Service<N> {
             Ok(())
         };
         if let Err(error) = marked
-            && error.kind() != CallErrorKind::Standby
+            && !error.is_standby()
         {
             tracing::warn!("cannot record yet that a partition is read by offset: {error}");
         }

@@ -267,7 +267,7 @@ pub(crate) fn sealed<'p>(
 ) -> Result<Stored<'p>, CallError> {
     sealing.stored(payload).map_err(|error| {
         if error == CipherError::NoKey {
-            return CallError::no_key();
+            return CallError::from(queen_api::Unserved::NoKey);
         }
         tracing::error!(queue, "cannot store a payload: {error}");
         CallError::Internal(format!("nothing was stored: {error}"))

@@ -8,8 +8,7 @@ use std::time::Duration;
 
 use queen_api::panic::fatal_future;
 use queen_api::{
-    BatchAction, BatchAnswer, CallError, CallErrorKind, Place, PushAnswer, PushStatus, Pushes,
-    RequestId,
+    BatchAction, BatchAnswer, CallError, Place, PushAnswer, PushStatus, Pushes, RequestId,
 };
 use queen_cycle::{Command, PartAnswer, Pushed};
 use queen_planner_ingest::push::{PushPart, PushVerdict, is_stored_as};
@@ -85,7 +84,9 @@ impl<N: Node> Service<N> {
                     lost = Some(places.iter().filter_map(id).collect());
                 }
                 Relayed::Planned(Err(error)) => return Err(failed(error)),
-                Relayed::Unsealed if is_unsealed => return Err(failed(CallError::no_key())),
+                Relayed::Unsealed if is_unsealed => {
+                    return Err(failed(CallError::from(queen_api::Unserved::NoKey)));
+                }
                 // This node may not know yet that the queue is encrypted.
                 not_planned => is_unsealed = not_planned == Relayed::Unsealed,
             }
@@ -165,8 +166,8 @@ impl<N: Node> Service<N> {
 /// An error must not say that nothing was stored if an earlier attempt may have stored the push.
 fn after_attempts(error: CallError, is_unsure: bool) -> CallError {
     // After a standby's refusal, the client sends the push to the other cluster.
-    let is_kept = matches!(error, CallError::Timeout(_) | CallError::Refused(_))
-        || error.kind() == CallErrorKind::Standby;
+    let is_kept =
+        matches!(error, CallError::Timeout(_) | CallError::Refused(_)) || error.is_standby();
     if is_unsure && !is_kept { CallError::Forgotten } else { error }
 }
 

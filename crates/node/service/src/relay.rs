@@ -14,6 +14,8 @@
 //! - E2: a queue whose payloads are sealed as the leader knows it takes none that are not: its option may be newer than what
 //!   the other node has applied.
 
+mod errors;
+
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes};
@@ -24,7 +26,6 @@ use queen_cycle::codec::{
     uuid, verdict,
 };
 use queen_cycle::{Command, Pushed};
-use queen_model::Refusal;
 use queen_planner_ingest::limits::check_names;
 use queen_planner_ingest::push::{IdsOf, PushPart, PushPartItem, PushVerdict};
 use queen_record::compress::{CONTENT_MAX, content_size, decompress};
@@ -32,6 +33,7 @@ use queen_record::frame::FrameReader;
 use queen_record::ids::{PartitionId, Tenant, TxHash};
 
 use crate::{NoResponse, Node, Service};
+use errors::{error, put_error, put_refusal, refusal};
 
 /// Stands where a push has its number of parts.
 const READ_BY_OFFSET: [u8; 4] = [0xff; 4];
@@ -62,7 +64,7 @@ impl<N: Node> Service<N> {
                 return Relayed::NotPlanned;
             }
             if self.data.reader.vault().keys_differ() {
-                return Relayed::Planned(Err(CallError::keys_differ()));
+                return Relayed::Planned(Err(CallError::from(queen_api::Unserved::KeysDiffer)));
             }
         }
         let mut request = Vec::new();
@@ -137,7 +139,7 @@ impl<N: Node> Service<N> {
         let Ok(parts) = offload(request.len(), || parts(request)) else { return undecodable() };
         // This leader could deliver none of it.
         if !self.data.reader.vault().has_key() && parts.iter().any(is_encrypted) {
-            return Relayed::Planned(Err(CallError::no_key()));
+            return Relayed::Planned(Err(CallError::from(queen_api::Unserved::NoKey)));
         }
         let sealing = self.sealing();
         let is_sealed =
@@ -285,75 +287,9 @@ fn read_answer(mut from: Bytes) -> Read<Relayed> {
     if from.is_empty() { Ok(relayed) } else { Err(Unread) }
 }
 
-fn put_refusal(out: &mut Vec<u8>, refusal: &Refusal) {
-    let (kind, numbers, text) = match refusal {
-        Refusal::NameTooLong { bytes, max } => (0, (*bytes, *max), ""),
-        Refusal::TooLarge { bytes, max } => (1, (*bytes, *max), ""),
-        Refusal::BadRequest(text) => (2, (0, 0), text.as_str()),
-    };
-    out.put_u8(kind);
-    out.put_u64_le(numbers.0 as u64);
-    out.put_u64_le(numbers.1 as u64);
-    put_blob(out, text.as_bytes());
-}
-
-fn refusal(from: &mut Bytes) -> Read<Refusal> {
-    let kind = from.try_get_u8()?;
-    let number = |from: &mut Bytes| -> Read<usize> {
-        usize::try_from(from.try_get_u64_le()?).map_err(|_| Unread)
-    };
-    let (bytes, max, text) = (number(from)?, number(from)?, text(from)?);
-    Ok(match kind {
-        0 => Refusal::NameTooLong { bytes, max },
-        1 => Refusal::TooLarge { bytes, max },
-        _ => Refusal::BadRequest(text),
-    })
-}
-
-fn put_error(out: &mut Vec<u8>, error: &CallError) {
-    let (kind, number, text) = match error {
-        CallError::Refused(refusal) => {
-            out.put_u8(0);
-            return put_refusal(out, refusal);
-        }
-        CallError::Timeout(limit) => (1, u64::try_from(limit.as_millis()).unwrap_or(u64::MAX), ""),
-        CallError::Overloaded { retry_after_s } => (2, u64::from(*retry_after_s), ""),
-        CallError::StorageFull | CallError::NoRoom(_) => (3, 0, ""),
-        CallError::NoLeader => (4, 0, ""),
-        // What nobody but that node can know.
-        CallError::LeadLost
-        | CallError::UnderWay
-        | CallError::BackupRunning
-        | CallError::Disabled(_) => (5, 0, ""),
-        CallError::Forgotten => (8, 0, ""),
-        CallError::NotServing(text) => (6, 0, text.as_str()),
-        CallError::Internal(text) => (7, 0, text.as_str()),
-    };
-    out.put_u8(kind);
-    out.put_u64_le(number);
-    put_blob(out, text.as_bytes());
-}
-
-fn error(from: &mut Bytes) -> Read<CallError> {
-    let kind = from.try_get_u8()?;
-    if kind == 0 {
-        return Ok(CallError::Refused(refusal(from)?));
-    }
-    let (number, text) = (from.try_get_u64_le()?, text(from)?);
-    Ok(match kind {
-        1 => CallError::Timeout(Duration::from_millis(number)),
-        2 => CallError::Overloaded { retry_after_s: u32::try_from(number).map_err(|_| Unread)? },
-        3 => CallError::StorageFull,
-        4 => CallError::NoLeader,
-        5 => CallError::LeadLost,
-        6 => CallError::NotServing(text),
-        8 => CallError::Forgotten,
-        _ => CallError::Internal(text),
-    })
-}
-
 #[cfg(test)]
 mod tests {
+    use queen_model::Refusal;
     use queen_planner_ingest::overlay::Original;
     use queen_record::ids::{Micros, Offset, Uuid};
 
@@ -470,7 +406,7 @@ mod tests {
             CallError::NoLeader,
             CallError::LeadLost,
             CallError::Forgotten,
-            CallError::NotServing("a".to_owned()),
+            CallError::not_serving("a"),
             CallError::Internal("b".to_owned()),
         ];
         let errors = errors.into_iter().chain(refusals.into_iter().map(CallError::Refused));

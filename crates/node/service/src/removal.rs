@@ -313,7 +313,7 @@ fn mark_only(state: &State, id: PartitionId, cutoff: Micros) -> Option<Trim> {
     let row = state.partition(id)?;
     let start = row.log_start();
     let is_emptied = start > Offset(0) && start == row.next_offset() && row.last_created <= cutoff;
-    (is_emptied && !state.is_start_purged(id)).then(|| {
+    (is_emptied && !state.removals().is_start_purged(id)).then(|| {
         let mut trim = Trim::default();
         (trim.partition, trim.offsets, trim.marks_purge) = (id, start..start, true);
         trim.basis = Trim::basis(state, id, &trim.offsets);
@@ -353,7 +353,7 @@ fn count(
             (sum.partitions, sum.messages, sum.pending) =
                 (sum.partitions + 1, sum.messages + counts.total, sum.pending + counts.pending);
             sum.bytes += u64::try_from(row.retained_bytes).unwrap_or(0);
-            sum.dead_letters += queue.dead_letters_at(id, i64::MIN..=i64::MAX).count() as u64;
+            sum.dead_letters += queue.letters().at(id, i64::MIN..=i64::MAX).count() as u64;
         }
     }
     let mut timers = TimerWalk::new((*tenant, name, partitions));

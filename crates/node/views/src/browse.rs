@@ -94,7 +94,7 @@ fn targets(views: &Views, query: &MessageQuery) -> (Vec<Target>, ConsumeMode) {
     let is =
         |wanted: &Option<String>, text: &str| wanted.as_ref().is_none_or(|wanted| wanted == text);
     let named = query.queue.as_deref().map(|name| state.queue(query.tenant, name));
-    let all = named.is_none().then(|| state.queues(query.tenant));
+    let all = named.is_none().then(|| state.catalog().queues(query.tenant));
     let mut mode = ConsumeMode::default();
     let mut groups = std::collections::BTreeSet::new();
     let mut targets = Vec::new();

@@ -133,9 +133,11 @@ pub fn is_unordered(views: &Views, group: &str, (id, name): (PartitionId, &str))
     spread_prefix(name).is_some() && {
         let state = views.state.read();
         state.partition(id).is_some_and(|row| {
-            let spans = || state.spans(id, state.queue_by_number(row.queue)?.group(group)?.number);
+            let spans = || {
+                state.progress().spans(id, state.queue_by_number(row.queue)?.group(group)?.number)
+            };
             state.is_unordered(group, row)
-                || state.has_spans() && spans().is_some_and(|it| !it.open().is_empty())
+                || state.progress().has_spans() && spans().is_some_and(|it| !it.open().is_empty())
         })
     }
 }
@@ -183,6 +185,7 @@ pub fn pauses(state: &State, query: &StopQuery) -> Vec<Pause> {
     let queues: Vec<&Queue> = match query.tenant.zip(query.queue.as_deref()) {
         Some((tenant, name)) => state.queue(tenant, name).into_iter().collect(),
         None => state
+            .catalog()
             .all_queues()
             .filter(|queue| !queue.pauses.is_empty() && is_selected(queue, query))
             .collect(),

@@ -55,7 +55,7 @@ pub fn oldest_letters(
         while let Some(start) = from.take() {
             let state = views.state.read();
             let Some(queue) = target.queue(&state) else { break };
-            for entry in queue.letter_entries_from(start).take(LETTERS_PER_HOLD) {
+            for entry in queue.letters().entries_from(start).take(LETTERS_PER_HOLD) {
                 let letter = entry.header();
                 from = Some(Bound::Excluded((
                     letter.partition,
@@ -87,7 +87,7 @@ fn page(views: &Views, query: &DeadLetterQuery, scope: &Partitions) -> (Vec<Lett
     let (places, total) = newest(views, query, scope, &queues);
     let state = views.state.read();
     // One that was replayed or removed since is not shown.
-    let entry = |(_, id, at): Place| queues.get(at)?.queue(&state)?.letter_entry(id);
+    let entry = |(_, id, at): Place| queues.get(at)?.queue(&state)?.letters().entry(id);
     let mut left = BYTES_MAX;
     let fits = |entry: &&LetterEntry| {
         let had = left;
@@ -121,7 +121,7 @@ fn newest(
             let Some(queue) = target.queue(&state) else { break };
             let is_recent =
                 |row: &&LetterEntry| query.from.is_none_or(|from| row.header().failed >= from);
-            let rows = queue.letter_entries_before(before).take(LETTERS_PER_HOLD);
+            let rows = queue.letters().entries_before(before).take(LETTERS_PER_HOLD);
             let mut seen = 0;
             for row in rows.take_while(is_recent) {
                 seen += 1;
@@ -137,7 +137,7 @@ fn newest(
             }
             if is_every && (matching >= most || seen < LETTERS_PER_HOLD) {
                 // The others are older, and are counted already.
-                matching = usize::try_from(queue.dead_letter_count()).unwrap_or(usize::MAX);
+                matching = usize::try_from(queue.letters().count()).unwrap_or(usize::MAX);
                 break;
             }
             if seen < LETTERS_PER_HOLD {

@@ -48,7 +48,9 @@ pub fn stored_limits(
     queue: Option<&str>,
 ) -> Limited<Vec<StoredLimits>> {
     let (mut rows, mut left) = (Vec::new(), LISTED_MAX);
-    for row in state.queues(tenant).filter(|row| queue.is_none_or(|name| *name == *row.name)) {
+    for row in
+        state.catalog().queues(tenant).filter(|row| queue.is_none_or(|name| *name == *row.name))
+    {
         for (group, limits) in state.all_limits(row) {
             if left == 0 {
                 return Limited { value: rows, truncated: true };

@@ -312,7 +312,7 @@ impl Page<'_> {
                 let state = views.state.read();
                 let Some(row) = state.partition(id) else { return Ok(true) };
                 source.at.end = source.at.end.min(row.next_offset().0);
-                state.skip_gap(id, Offset(source.at.next).max(row.log_start()))
+                state.removals().skip_gap(id, Offset(source.at.next).max(row.log_start()))
             };
             if first.0 >= source.at.end {
                 return self.write_letters(source, u64::MAX);
@@ -383,11 +383,14 @@ impl Page<'_> {
             (message.offset, |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned());
         let (only_for, superseded, mut settled_by) = {
             let state = self.views.state.read();
-            let addressed =
-                state.addressed_from(source.id, offset).next().filter(|(at, _)| *at == offset);
+            let addressed = state
+                .progress()
+                .addressed_from(source.id, offset)
+                .next()
+                .filter(|(at, _)| *at == offset);
             (
                 addressed.map(|(_, group)| group.to_string()),
-                state.is_superseded_copy(source.id, offset),
+                state.progress().is_superseded_copy(source.id, offset),
                 groups::settled_by(&state, source, offset),
             )
         };

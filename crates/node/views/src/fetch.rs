@@ -170,7 +170,7 @@ impl Fetch {
         let log = qlog.log_of(queue_id(self.tenant, &reading.entry.queue), Some(id));
         let end = reading.answer.bounds.high_watermark;
         while reading.next < end && !reading.full && !self.room.is_spent() {
-            reading.next = views.state.read().skip_gap(id, Offset(reading.next)).0;
+            reading.next = views.state.read().removals().skip_gap(id, Offset(reading.next)).0;
             if reading.next >= end {
                 break;
             }
@@ -215,7 +215,8 @@ impl Fetch {
             for record in records {
                 // The next read reports offsets that are missing without being gaps.
                 if record.base.0 > reading.next
-                    && record.base > views.state.read().skip_gap(id, Offset(reading.next))
+                    && record.base
+                        > views.state.read().removals().skip_gap(id, Offset(reading.next))
                 {
                     break;
                 }
@@ -329,7 +330,10 @@ pub(crate) fn readable_bounds(
     id: PartitionId,
     row: &queen_state::Partition,
 ) -> Bounds {
-    Bounds { high_watermark: state.skip_gap_back(id, state.stable_end(id, row)).0, ..bounds(row) }
+    Bounds {
+        high_watermark: state.removals().skip_gap_back(id, state.stable_end(id, row)).0,
+        ..bounds(row)
+    }
 }
 
 /// The bounds of the partitions whose names are these numbers, gaps and uncommitted messages included.
@@ -352,13 +356,13 @@ pub fn numbered_readable(
         let readable = |name: &str, offset: u64| {
             let id = state.partition_named(queue?, name)?;
             let row = state.partition(id)?;
-            let is_start_purged = state.is_start_purged(id);
+            let is_start_purged = state.removals().is_start_purged(id);
             let from = if is_start_purged { offset.max(row.log_start().0) } else { offset };
             // No group has an empty name.
             let next = state.next_for_group("", (id, row), Offset(from));
             let mut found = Readable::new(bounds(row), state.stable_end(id, row).0, next.0);
             found.is_start_purged = is_start_purged;
-            if let Some((replay, _)) = state.addressed_from(id, next).next() {
+            if let Some((replay, _)) = state.progress().addressed_from(id, next).next() {
                 found.run_end = found.run_end.min(replay.0);
             }
             Some(found)
@@ -411,7 +415,7 @@ fn offset(views: &Views, tenant: Tenant, query: &OffsetQuery) -> Result<OffsetFo
             |place: queen_qlog::Place| (place.base.max(Offset(bounds.log_start)), place.created);
         found = place.map(start);
     }
-    let present = found.map(|(offset, _)| views.state.read().skip_gap(id, offset));
+    let present = found.map(|(offset, _)| views.state.read().removals().skip_gap(id, offset));
     if let Some(next) = present.filter(|next| found.is_some_and(|(offset, _)| offset < *next)) {
         let place = qlog.place_of(log, id, next).map_err(|error| views.damaged_read(error))?;
         found = place.map(|place| (next, place.created));

@@ -132,8 +132,8 @@ fn has_only_a_start(At { state, id, .. }: At<'_>, group: &Group) -> bool {
     group.filter().is_none()
         && !group.conflates()
         && &*group.name != QUEUE_MODE
-        && state.ahead(id, group.number).is_none()
-        && state.spans(id, group.number).is_none()
+        && state.progress().ahead(id, group.number).is_none()
+        && state.progress().spans(id, group.number).is_none()
 }
 
 impl Gathering {
@@ -158,8 +158,8 @@ impl Gathering {
         self.counts.total += counts.total;
         self.counts.pending += counts.pending;
         self.counts.processing += counts.processing;
-        let letters = if queue.dead_letter_count() > 0 {
-            queue.dead_letters_at(id, i64::MIN..=i64::MAX).count() as u64
+        let letters = if queue.letters().count() > 0 {
+            queue.letters().at(id, i64::MIN..=i64::MAX).count() as u64
         } else {
             0
         };
@@ -180,7 +180,7 @@ impl Gathering {
         let terms = Terms::of(self.now, &queue.options);
         let treats_groups_alike = queue.pauses.is_empty()
             && !state.is_unordered(QUEUE_MODE, row)
-            && state.addressed_from(id, Offset(0)).next().is_none();
+            && state.progress().addressed_from(id, Offset(0)).next().is_none();
         let mut distinct = Vec::new();
         let mut shared = None;
         let mut shared_at = None;
@@ -256,7 +256,7 @@ impl Gathering {
         lookups: &mut usize,
     ) -> Result<QueueFigures, CallError> {
         let letters =
-            |state: &queen_state::State| target.queue(state).map_or(0, Queue::dead_letter_count);
+            |state: &queen_state::State| target.queue(state).map_or(0, |it| it.letters().count());
         let mut counts = self.counts;
         counts.dead_letter = letters(&views.state.read());
         let route = target.route();

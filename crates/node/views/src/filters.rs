@@ -17,13 +17,13 @@ pub fn group_filter(
     queue: &str,
     group: &str,
 ) -> Option<Arc<Filter>> {
-    let queue = state.has_filters().then(|| state.queue(tenant, queue))??;
+    let queue = state.catalog().has_filters().then(|| state.queue(tenant, queue))??;
     Some(queue.group(group)?.filter()?.current().clone())
 }
 
 /// The filters of a queue's groups; `None` unless every group has one.
 fn all_filters(state: &State, queue: &Queue) -> Option<Vec<Arc<Filter>>> {
-    state.filtered_groups(queue).next()?;
+    state.catalog().filtered_groups(queue).next()?;
     queue
         .groups()
         .filter(|group| group.is_consumer())
@@ -41,7 +41,7 @@ pub fn unread(views: &Views, tenant: Tenant, queue: &str) -> Option<u64> {
     let filters = {
         let state = views.state.read();
         let queue = target.queue(&state)?;
-        state.filtered_groups(queue).next()?;
+        state.catalog().filtered_groups(queue).next()?;
         all_filters(&state, queue)
     };
     let Some(filters) = filters.filter(|all| all.iter().all(|it| it.reads_names())) else {
@@ -50,7 +50,7 @@ pub fn unread(views: &Views, tenant: Tenant, queue: &str) -> Option<u64> {
     let mut unread = 0;
     walk::all(views, &target, |at @ At { state, id, row, .. }| {
         if is_excluded(&filters, queue, at.name()) {
-            unread += state.message_count(id, row);
+            unread += state.removals().message_count(id, row);
         }
     });
     Some(unread)
@@ -59,9 +59,9 @@ pub fn unread(views: &Views, tenant: Tenant, queue: &str) -> Option<u64> {
 /// The same for each queue of a tenant that has a filtered group.
 pub fn unread_by_queue(views: &Views, tenant: Tenant) -> BTreeMap<String, u64> {
     let state = views.state.read();
-    let queues = state.queues(tenant).take_while(|_| state.has_filters());
+    let queues = state.catalog().queues(tenant).take_while(|_| state.catalog().has_filters());
     let names: Vec<_> = queues
-        .filter(|it| state.filtered_groups(it).next().is_some())
+        .filter(|it| state.catalog().filtered_groups(it).next().is_some())
         .map(|it| it.name.to_string())
         .collect();
     drop(state);

@@ -66,11 +66,11 @@ impl<'s> Groups<'s> {
         };
         let deciding = by_start.into_iter().flat_map(move |by_start| {
             let has_no_cursor = move |group: &&Group| state.cursor(id, group.number).is_none();
-            let addressed = state.addressed_from(id, Offset(0)).map(|(_, name)| name);
+            let addressed = state.progress().addressed_from(id, Offset(0)).map(|(_, name)| name);
             let named = addressed.chain([QUEUE_MODE]).filter_map(|name| queue.group(name));
             let is_unfiltered =
                 move |group: &&Group| has_no_cursor(group) && group.filter().is_none();
-            let filtered = state.filtered_groups(queue).filter(has_no_cursor);
+            let filtered = state.catalog().filtered_groups(queue).filter(has_no_cursor);
             let mut unfiltered = by_start.iter().copied().filter(is_unfiltered);
             let first = unfiltered.next();
             let second = first

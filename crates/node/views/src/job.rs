@@ -134,7 +134,7 @@ impl<'a> Step<'a> {
             return BTreeSet::from([name.clone()]);
         }
         let state = self.views.state.read();
-        let existing = state.queues(self.query.tenant).map(|queue| &*queue.name);
+        let existing = state.catalog().queues(self.query.tenant).map(|queue| &*queue.name);
         let awaited = state.timer_queues(self.query.tenant).map(|(name, _)| name);
         existing.chain(awaited).map(str::to_owned).collect()
     }
@@ -186,7 +186,7 @@ impl<'a> Step<'a> {
         if self.query.filter.is_none() && self.query.group.is_none() {
             return all;
         }
-        let replays = at.state.addressed_from(at.id, Offset(first));
+        let replays = at.state.progress().addressed_from(at.id, Offset(first));
         let hidden = replays
             .take_while(|(offset, _)| offset.0 < offsets.end)
             .filter(|(_, group)| !self.selects_group(&at.queue.name, at.name(), group));
@@ -386,7 +386,7 @@ impl<'a> Step<'a> {
             Some((frame.id, frame.transaction_id.to_owned()))
         });
         let is_stored =
-            |at: At<'_>| offset >= at.row.log_start() && !at.state.is_gap(at.id, offset);
+            |at: At<'_>| offset >= at.row.log_start() && !at.state.removals().is_gap(at.id, offset);
         if ids.is_none() && self.with(partition.id, is_stored) == Some(true) {
             let place = format!("offset {offset} of partition {}", partition.id);
             return Err(self.views.damaged_read(format!("the message at {place} is damaged")));
@@ -401,10 +401,10 @@ impl<'a> Step<'a> {
         let mut next = Some((id, range.start, Micros(i64::MIN), Uuid([0; 16])));
         while let Some(from) = next {
             let hold = |at: At<'_>| {
-                let mut entries = at
-                    .queue
-                    .letter_entries_from(Bound::Included(from))
-                    .take_while(|it| it.header().partition == id && it.header().offset < range.end);
+                let mut entries =
+                    at.queue.letters().entries_from(Bound::Included(from)).take_while(|it| {
+                        it.header().partition == id && it.header().offset < range.end
+                    });
                 for entry in entries.by_ref().take(ROWS_PER_HOLD) {
                     if self.selects_group(&at.queue.name, at.name(), entry.group()) {
                         compared += 1;

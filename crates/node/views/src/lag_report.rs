@@ -87,7 +87,7 @@ fn aged(mut report: LagReport, seconds: u64) -> LagReport {
 /// The queues of all tenants, except those of traces.
 pub(super) fn reported_queues(state: &State) -> Vec<&Queue> {
     let tenants: BTreeSet<Tenant> =
-        state.all_queues().map(|queue| queue.tenant).chain([Tenant::DEFAULT]).collect();
+        state.catalog().all_queues().map(|queue| queue.tenant).chain([Tenant::DEFAULT]).collect();
     let of_traces: BTreeSet<Tenant> = tenants.into_iter().map(traces::keeper).collect();
-    state.all_queues().filter(|queue| !of_traces.contains(&queue.tenant)).collect()
+    state.catalog().all_queues().filter(|queue| !of_traces.contains(&queue.tenant)).collect()
 }

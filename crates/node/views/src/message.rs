@@ -71,6 +71,7 @@ fn newest_versions(
         if views
             .state
             .read()
+            .progress()
             .addressed_from(id, offset)
             .next()
             .is_none_or(|(next, _)| next != offset)
@@ -106,7 +107,7 @@ fn report(
     let letter =
         std::iter::once(newest).chain(failed.map(|report| report.offset)).find_map(|offset| {
             let position = offset.0.cast_signed();
-            queue.letter_entry(queue.dead_letters_at(id, position..=position).next()?.letter.id)
+            queue.letters().entry(queue.letters().at(id, position..=position).next()?.letter.id)
         });
     let status = tally.status(state.is_cancelled(id, newest), letter.is_some());
     let detail = DescribedMessage {

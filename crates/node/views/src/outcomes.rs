@@ -77,9 +77,9 @@ fn outcome(
     let Some((group, cursor)) = reading else {
         return state.is_cancelled(id, offset).then_some((Uncompleted::Cancelled, None));
     };
-    let mut letters = queue.dead_letters_at(id, position..=position);
+    let mut letters = queue.letters().at(id, position..=position);
     if let Some(found) = letters.find(|letter| letter.group == group.number) {
-        return Some((Uncompleted::Failed(None), queue.letter_entry(found.letter.id).cloned()));
+        return Some((Uncompleted::Failed(None), queue.letters().entry(found.letter.id).cloned()));
     }
     let done = cursor.wanted().0.cast_signed() - 1;
     // Its holder can still complete a cancelled message.

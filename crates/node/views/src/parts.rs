@@ -23,7 +23,10 @@ pub(crate) fn leases(
 
 /// No job after this position is in a span, or was settled in one. `done` is the cursor's.
 pub(crate) fn last_claimed(at: At<'_>, group: &Group, done: i64) -> i64 {
-    at.state.spans(at.id, group.number).map_or(done, |it| it.frontier().0.cast_signed() - 1)
+    at.state
+        .progress()
+        .spans(at.id, group.number)
+        .map_or(done, |it| it.frontier().0.cast_signed() - 1)
 }
 
 /// A range of a partition to which the delivery rule applies by itself.
@@ -100,7 +103,7 @@ impl<'s> CursorParts<'s> {
         let At { state, queue, id, row } = at;
         let log = state.group_log(group, (id, row));
         let cursor = number.and_then(|number| state.cursor(id, number));
-        let spans = number.and_then(|number| state.spans(id, number));
+        let spans = number.and_then(|number| state.progress().spans(id, number));
         let is_unordered = queue.options.unordered_spread && state.is_unordered(group, row);
         let mut progress = log.progress(cursor, done);
         progress.wanted = spans.map_or(progress.wanted, Spans::frontier);

@@ -29,7 +29,7 @@ pub fn queues(
 ) -> Result<Vec<QueueSummary>, CallError> {
     let mut rows: Vec<QueueSummary> = {
         let state = views.state.read();
-        state.queues(tenant).map(summary).collect()
+        state.catalog().queues(tenant).map(summary).collect()
     };
     if counts {
         let figured = sampled::all(views, tenant)?;
@@ -115,7 +115,7 @@ pub fn queue(
 fn partition_summary(backlogs: Backlogs<'_>, now: Micros) -> PartitionSummary {
     let at @ At { queue, id, row, .. } = backlogs.at;
     let (counted, _) = backlogs.counts(now);
-    let dead_letter = queue.dead_letters_at(id, i64::MIN..=i64::MAX).count() as u64;
+    let dead_letter = queue.letters().at(id, i64::MIN..=i64::MAX).count() as u64;
     let counts = Counts {
         total: counted.total,
         pending: counted.pending,

@@ -40,7 +40,7 @@ impl Views {
     pub fn limit_scan(&self, tenant: Option<Tenant>, queue: Option<&str>) -> LimitScan {
         let state = self.state.read();
         let mut scan = LimitScan::default();
-        let selected = state.all_queues().filter(|row| {
+        let selected = state.catalog().all_queues().filter(|row| {
             tenant.is_none_or(|it| it == row.tenant) && queue.is_none_or(|it| *it == *row.name)
         });
         for row in selected.filter(|row| has_limits(&state, row)) {

@@ -142,7 +142,7 @@ pub(crate) struct Figured {
 
 /// The figures of all queues of a tenant, by name.
 pub(crate) fn all(views: &Arc<Views>, tenant: Tenant) -> Result<Vec<Figured>, CallError> {
-    of_queues(views, |state| state.queues(tenant).collect())
+    of_queues(views, |state| state.catalog().queues(tenant).collect())
 }
 
 /// The figures of the selected queues, by name.

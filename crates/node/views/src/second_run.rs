@@ -92,7 +92,12 @@ pub fn new_groups(views: &Views, request: &PopRequest) -> Vec<NewGroup> {
                     && task.as_ref().is_none_or(|label| queue.options.task == *label)
                     && grants.is_none_or(|it| it.may_consume(&queue.name, None, &pop.group))
             };
-            state.queues(pop.tenant).filter(is_selected).filter_map(|it| new_on(it, None)).collect()
+            state
+                .catalog()
+                .queues(pop.tenant)
+                .filter(is_selected)
+                .filter_map(|it| new_on(it, None))
+                .collect()
         }
     }
 }
@@ -179,10 +184,10 @@ impl NewGroup {
 fn newest_completed(at: At<'_>, group: &Group, now: Micros) -> Option<Offset> {
     let At { state, queue, id, row } = at;
     let done = state.cursor(id, group.number)?.committed;
-    let passed = state.passed(id, group.number);
+    let passed = state.progress().passed(id, group.number);
     let retained = |it: i64| u64::try_from(it).ok().map(Offset).filter(|it| *it >= row.log_start());
     let mut offset = retained(crate::parts::last_claimed(at, group, done).min(row.last_offset))?;
-    let spans = state.spans(id, group.number).map_or(&[][..], |spans| spans.open());
+    let spans = state.progress().spans(id, group.number).map_or(&[][..], |spans| spans.open());
     let mut spans = spans.iter().rev().peekable();
     for _ in 0..PROBES_MAX {
         // Open jobs use up no probe.

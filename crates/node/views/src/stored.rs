@@ -37,7 +37,7 @@ pub(crate) fn is_retained(views: &Views, id: PartitionId, offset: u64) -> bool {
     let state = views.state.read();
     let row = state.partition(id);
     row.is_some_and(|row| (row.log_start().0..row.next_offset().0).contains(&offset))
-        && !state.is_gap(id, Offset(offset))
+        && !state.removals().is_gap(id, Offset(offset))
 }
 
 /// The message at one offset, also a cancelled one; `None` when the log has nothing from there on.

@@ -33,7 +33,7 @@ pub fn all(state: &State) -> impl Iterator<Item = (Tenant, &Queue)> {
         let tenants = state.tenants().into_iter().chain([Tenant::DEFAULT]);
         tenants.map(|tenant| (keeper(tenant), tenant)).collect::<BTreeMap<_, _>>()
     });
-    state.all_queues().filter(|queue| &*queue.name == QUEUE).filter_map(move |queue| {
+    state.catalog().all_queues().filter(|queue| &*queue.name == QUEUE).filter_map(move |queue| {
         let named = Uuid::parse(&queue.options.task).map(Tenant);
         let named = named.filter(|owner| keeper(*owner) == queue.tenant);
         Some((named.or_else(|| owners.get(&queue.tenant).copied())?, queue))

@@ -187,8 +187,8 @@ impl Parts {
         self.add(HeldBy::Partitions, 0, partitions * PARTITION_BYTES);
         self.add(
             HeldBy::DeadLetters,
-            queue.dead_letter_bytes(),
-            queue.dead_letter_count() * LETTER_BYTES,
+            queue.letters().bytes(),
+            queue.letters().count() * LETTER_BYTES,
         );
         let cursors: u64 = queue.groups().map(|group| group.cursor_count).sum();
         let bytes = cursors.saturating_sub(partitions) * CURSOR_BYTES;
@@ -239,7 +239,7 @@ fn add_partition(backlogs: Backlogs<'_>, now: Micros, holders: &mut BTreeMap<Hel
         share(bytes, row.next_offset().0.saturating_sub(first.0).min(count), count)
     });
     if let Some((first, group)) = slowest.filter(|_| unconsumed > 0) {
-        let spans = queue.group(group).and_then(|group| state.spans(id, group.number));
+        let spans = queue.group(group).and_then(|group| state.progress().spans(id, group.number));
         let settled = spans.into_iter().flat_map(|it| it.settled_in(first..row.next_offset()));
         let settled = share(bytes, settled.map(|it| it.end.0 - it.start.0).sum(), count);
         let settled = settled.min(unconsumed);

@@ -127,7 +127,7 @@ pub(crate) fn all(views: &Views, target: &Target, mut visit: impl FnMut(At<'_>))
 
 /// A tenant's queues as they are now.
 pub(crate) fn queues(views: &Views, tenant: Tenant) -> Vec<Target> {
-    views.state.read().queues(tenant).map(Target::of).collect()
+    views.state.read().catalog().queues(tenant).map(Target::of).collect()
 }
 
 /// The named queue, or all of a tenant's; `None` if the named one does not exist.

@@ -85,7 +85,7 @@ fn whole_queue(
     WholeQueue {
         pending: figures.counts.pending,
         unread_seconds: is_unread.then(|| figures.oldest.map_or(0, |it| seconds_since(it, now))),
-        dead_letters: queue.dead_letter_count(),
+        dead_letters: queue.letters().count(),
         pushed_per_second: pushed as f64 / observed(views, seconds) as f64,
         is_full: refused.queues.iter().any(|(it, at)| *it == queue.name && is_recent(*at, now)),
     }
@@ -192,7 +192,7 @@ impl Subject<'_> {
         }
         let (key, results) = (rule.key_of(name), views.results.get());
         let attempts = results.map(|it| it.of_key(queue.number, &group.name, key));
-        let mut letters = queue.dead_letters_before(None).take(LETTERS_MAX);
+        let mut letters = queue.letters().before(None).take(LETTERS_MAX);
         let letter = letters.find(|it| it.group == group.number && it.letter.partition == id);
         Some(TroubledKey {
             letter_error: letter

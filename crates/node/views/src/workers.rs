@@ -25,7 +25,7 @@ type Seen = (Poller, Micros, bool);
 pub(crate) fn selected<'s>(state: &'s State, query: &WorkQuery) -> Vec<&'s Queue> {
     match (query.tenant, query.queue.as_deref()) {
         (Some(tenant), Some(name)) => state.queue(tenant, name).into_iter().collect(),
-        (Some(tenant), None) => state.queues(tenant).collect(),
+        (Some(tenant), None) => state.catalog().queues(tenant).collect(),
         (None, name) => {
             let all = crate::lag_report::reported_queues(state).into_iter();
             all.filter(|queue| name.is_none_or(|name| *name == *queue.name)).collect()

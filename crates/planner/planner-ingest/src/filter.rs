@@ -152,7 +152,7 @@ pub fn window_s(options: &QueueOptions, least: i64) -> i64 {
 
 /// The longest [`window_s`] of any queue.
 pub fn longest_window_s(state: &State, least: i64) -> i64 {
-    state.all_queues().map(|queue| window_s(&queue.options, least)).max().unwrap_or(least)
+    state.catalog().all_queues().map(|queue| window_s(&queue.options, least)).max().unwrap_or(least)
 }
 
 /// The queue that a hash is kept for.

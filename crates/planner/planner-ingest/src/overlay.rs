@@ -411,7 +411,7 @@ impl Overlay {
         {
             return tagged.value.clone();
         }
-        if !state.has_filters() || self.queue(state, tenant, queue)?.in_flight {
+        if !state.catalog().has_filters() || self.queue(state, tenant, queue)?.in_flight {
             return None;
         }
         state.queue(tenant, queue)?.group(group)?.filter().cloned()
@@ -421,7 +421,7 @@ impl Overlay {
     pub fn filter_count(&self, state: &State, (tenant, queue): (Tenant, &str)) -> usize {
         let is_applied = self.queue(state, tenant, queue).is_some_and(|view| !view.in_flight);
         let row = state.queue(tenant, queue).filter(|_| is_applied);
-        let applied = row.into_iter().flat_map(|row| state.filtered_groups(row));
+        let applied = row.into_iter().flat_map(|row| state.catalog().filtered_groups(row));
         let planned = self.filters.iter().filter(|((owner, of, _), tagged)| {
             (*owner, &**of) == (tenant, queue) && tagged.value.is_some()
         });

@@ -93,8 +93,8 @@ pub struct Trim {
 impl Trim {
     /// Changes whenever compaction changes what these offsets count as retained.
     pub fn basis(state: &State, id: PartitionId, offsets: &Range<Offset>) -> (Offset, u64) {
-        let counted = state.compaction(id).counted.min(offsets.end);
-        (counted, state.gap_count(id, offsets.start..counted.max(offsets.start)))
+        let counted = state.removals().compaction(id).counted.min(offsets.end);
+        (counted, state.removals().gap_count(id, offsets.start..counted.max(offsets.start)))
     }
 }
 
@@ -106,7 +106,7 @@ impl RetentionContext<'_> {
         let is_current = (options.cleanup.compaction || step.is_erasure)
             && options == step.options
             && step.now <= now
-            && step.seen == self.state.compaction(id)
+            && step.seen == self.state.removals().compaction(id)
             && row.log_start() <= step.from
             && step.marks.counted <= self.state.stable_end(id, row);
         if !is_current {
@@ -122,7 +122,7 @@ impl RetentionContext<'_> {
             if used.peek().is_some_and(|range| range.start <= offset) {
                 done.blocked_at = done.blocked_at.into_iter().chain(superseded_by).min();
                 done.kept_tombstone |= superseded_by.is_none();
-            } else if !self.state.is_gap(id, offset) {
+            } else if !self.state.removals().is_gap(id, offset) {
                 effect.freed += bytes;
                 (done.messages, done.bytes) = (done.messages + 1, done.bytes + bytes);
                 match effect.removed.last_mut() {

@@ -458,7 +458,7 @@ pub fn is_disused(
         && row.hashes_start() >= row.next_offset()
         && !state.is_read_by_offset(id)
         && !state.has_query_state(id)
-        && queue.dead_letters_at(id, i64::MIN..=i64::MAX).next().is_none()
+        && queue.letters().at(id, i64::MIN..=i64::MAX).next().is_none()
         && queue.groups().flat_map(|group| state.cursors_of(id, group.number)).all(|cursor| {
             cursor.created < cutoff && cursor.lease().is_none_or(|lease| lease.expires < cutoff)
         })

@@ -25,6 +25,8 @@ pub enum Fault {
     Poisoned {
         /// The first failure.
         cause: String,
+        /// Its I/O error, if it had one.
+        source: Option<io::Error>,
     },
     /// A record that was just written does not read back.
     #[error("damaged record at byte {offset} of {}: {reason}", file.display())]

@@ -83,7 +83,7 @@ pub(crate) struct Shared {
     /// Held while entries are truncated. A reader takes it only when it met an error, to tell what is going from damage.
     pub(crate) truncating: Mutex<()>,
     /// The first failure; while there is one, nothing is written.
-    pub(crate) poison: Mutex<Option<String>>,
+    pub(crate) poison: Mutex<Option<(String, Option<std::io::ErrorKind>)>>,
     pub(crate) recovered: AtomicBool,
     pub(crate) handles: Arc<Handles>,
     pub(crate) recent: RecentBlocks,
@@ -224,13 +224,16 @@ impl Shared {
     pub(crate) fn check_poison(&self) -> Result<(), Fault> {
         match &*self.poison.lock() {
             None => Ok(()),
-            Some(cause) => Err(Fault::Poisoned { cause: cause.clone() }),
+            Some((cause, kind)) => {
+                Err(Fault::Poisoned { cause: cause.clone(), source: kind.map(Into::into) })
+            }
         }
     }
 
     /// Keeps the first failure and hands it on.
     pub(crate) fn poisoned(&self, fault: Fault) -> Fault {
-        self.poison.lock().get_or_insert_with(|| fault.to_string());
+        let kind = if let Fault::Io { source, .. } = &fault { Some(source.kind()) } else { None };
+        self.poison.lock().get_or_insert_with(|| (fault.to_string(), kind));
         fault
     }
 

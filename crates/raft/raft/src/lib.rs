@@ -8,6 +8,7 @@
 
 mod basis;
 mod cluster;
+mod fatal;
 mod local;
 mod payloads;
 mod replay;
@@ -30,11 +31,12 @@ pub use cluster::{
     STAGED, STATE, SecurityOptions, Snapshot, SnapshotNeed, SnapshotSource, Tasks, Tokens, Traffic,
     View, WINDOW_ENTRIES_MAX, check_files, load_staged, promote, remote, start, start_here,
 };
+pub use fatal::Fatal;
 pub use local::LocalReplicator;
 pub use queen_cluster_types::{Refused, Skip, Skipped};
-pub use replay::{Examined, OnEntry, ReplayError, StoredEntry, examine, replay};
+pub use replay::{Examined, OnEntry, Rejection, ReplayError, StoredEntry, examine, replay};
 pub use skip::{SkipError, Skips, skipped};
-pub use too_new::TooNew;
+pub use too_new::{TooNew, Undecodable};
 
 /// An entry to replicate.
 #[derive(Debug)]

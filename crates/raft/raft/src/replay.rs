@@ -6,7 +6,7 @@ use queen_record::hash::queue_id;
 use queen_record::ids::{EntryIndex, PartitionId, QueueId};
 
 use crate::cluster::{SKIPPED_BYTES, is_own, own_text};
-use crate::too_new::{self, TooNew};
+use crate::too_new::{self, TooNew, Undecodable};
 
 /// Why the logs cannot be replayed.
 #[derive(Debug, thiserror::Error)]
@@ -14,10 +14,42 @@ pub enum ReplayError {
     /// The logs refuse.
     #[error(transparent)]
     Logs(#[from] OpenError),
+    /// A newer release has written an entry.
+    #[error(transparent)]
+    TooNew(OpenError),
+}
+
+/// Why a recovered entry is not taken.
+#[derive(Debug, thiserror::Error)]
+pub enum Rejection {
+    /// It raises the cluster version above that of this build.
+    #[error(transparent)]
+    TooNew(#[from] TooNew),
+    /// It cannot be decoded.
+    #[error("entry {0} cannot be decoded: {1}")]
+    Undecodable(EntryIndex, Undecodable),
+    /// It does not fit the logs or the state.
+    #[error("{0}")]
+    Other(String),
+}
+
+fn for_each(
+    recovery: Recovery,
+    each: &mut dyn FnMut(RecoveredEntry) -> Result<(), Rejection>,
+) -> Result<Cut, ReplayError> {
+    let mut is_too_new = false;
+    let cut = recovery.for_each(&mut |recovered| {
+        each(recovered).map_err(|rejection| {
+            use Rejection::{TooNew, Undecodable as Unread};
+            is_too_new = matches!(rejection, TooNew(_) | Unread(_, Undecodable::TooNew(_)));
+            rejection.to_string()
+        })
+    });
+    cut.map_err(if is_too_new { ReplayError::TooNew } else { ReplayError::Logs })
 }
 
 /// Takes an entry, or `None` for one that was left out, with its index and term.
-pub type OnEntry<'a> = &'a mut dyn FnMut(EntryIndex, u64, Option<&Entry>) -> Result<(), String>;
+pub type OnEntry<'a> = &'a mut dyn FnMut(EntryIndex, u64, Option<&Entry>) -> Result<(), Rejection>;
 
 /// Hands each recovered entry to `apply` in order, then cuts what is incomplete.
 ///
@@ -25,15 +57,16 @@ pub type OnEntry<'a> = &'a mut dyn FnMut(EntryIndex, u64, Option<&Entry>) -> Res
 /// When the logs refuse, when an entry's bytes are none, when an append has no message record, or when `apply`
 /// says so. Nothing was cut then.
 pub fn replay(recovery: Recovery, apply: OnEntry<'_>) -> Result<Cut, ReplayError> {
-    let cut = recovery.for_each(&mut |recovered| {
+    let cut = for_each(recovery, &mut |recovered| {
         let (index, term) = (recovered.index, recovered.term.max(1));
         if recovered.bytes == SKIPPED_BYTES {
             return apply(index, term, None);
         }
         let entry = too_new::decode(&recovered.bytes)
-            .map_err(|error| format!("entry {index} cannot be decoded: {error}"))?;
-        check_messages(&entry, &recovered)
-            .map_err(|append| format!("entry {index} has no message record for {append}"))?;
+            .map_err(|error| Rejection::Undecodable(index, error))?;
+        check_messages(&entry, &recovered).map_err(|append| {
+            Rejection::Other(format!("entry {index} has no message record for {append}"))
+        })?;
         apply(index, term, Some(&entry))
     })?;
     Ok(cut)
@@ -53,9 +86,9 @@ impl StoredEntry {
     ///
     /// # Errors
     /// What is wrong with them, for a person.
-    pub fn read(bytes: &[u8]) -> Result<Self, String> {
+    pub fn read(bytes: &[u8]) -> Result<Self, Undecodable> {
         if is_own(bytes) {
-            return own_text(bytes).map(Self::Own);
+            return own_text(bytes).map(Self::Own).map_err(Undecodable::Invalid);
         }
         too_new::decode(bytes).map(Self::Planned)
     }
@@ -82,14 +115,14 @@ pub struct Examined {
 pub fn examine(recovery: Recovery, supported: u32) -> Result<Examined, ReplayError> {
     let (mut last_term, mut made) = (None, Vec::new());
     let mut version = None;
-    let cut = recovery.for_each(&mut |recovered| {
+    let cut = for_each(recovery, &mut |recovered| {
         let index = recovered.index;
         last_term = Some(recovered.term);
         let stored = StoredEntry::read(&recovered.bytes)
-            .map_err(|error| format!("entry {index} cannot be decoded: {error}"))?;
+            .map_err(|error| Rejection::Undecodable(index, error))?;
         let StoredEntry::Planned(entry) = stored else { return Ok(()) };
         if let Some(too_new) = TooNew::of_entry(&entry, supported) {
-            return Err(too_new.to_string());
+            return Err(too_new.into());
         }
         version = version.max(crate::cluster::raised_version(&entry));
         made.extend(entry.effects.iter().filter_map(|effect| match effect {
@@ -98,8 +131,9 @@ pub fn examine(recovery: Recovery, supported: u32) -> Result<Examined, ReplayErr
             }
             _ => None,
         }));
-        check_messages(&entry, &recovered)
-            .map_err(|append| format!("entry {index} has no message record for {append}"))
+        check_messages(&entry, &recovered).map_err(|append| {
+            Rejection::Other(format!("entry {index} has no message record for {append}"))
+        })
     })?;
     Ok(Examined { cut, last_term, made, version })
 }

@@ -30,11 +30,21 @@ impl TooNew {
     }
 }
 
-/// Decodes an entry. The entry that raises the cluster version may already have effects of that
-/// version, so an unknown effect gets the same advice as the rise.
-pub(crate) fn decode(bytes: &[u8]) -> Result<Entry, String> {
+/// Bytes that are not an entry of this build.
+#[derive(Debug, thiserror::Error)]
+pub enum Undecodable {
+    /// The entry that raises the cluster version may already have effects of that version, so an
+    /// unknown effect gets the same advice as the rise.
+    #[error("{0}; {advice}", advice = TooNew::ADVICE)]
+    TooNew(DecodeError),
+    /// They are damaged.
+    #[error("{0}")]
+    Invalid(String),
+}
+
+pub(crate) fn decode(bytes: &[u8]) -> Result<Entry, Undecodable> {
     Entry::decode(bytes).map_err(|error| match error {
-        DecodeError::Unknown { .. } => format!("{error}; {}", TooNew::ADVICE),
-        _ => error.to_string(),
+        DecodeError::Unknown { .. } => Undecodable::TooNew(error),
+        _ => Undecodable::Invalid(error.to_string()),
     })
 }

@@ -16,7 +16,7 @@ pub(crate) const REASON: &str = "QUEEN_LINK_SOURCE names a primary that has olde
 
 /// When the oldest queue of a cluster that has never been linked was created.
 pub(crate) fn oldest_queue_us(state: &State) -> Option<i64> {
-    let queues = state.link().is_none().then(|| state.all_queues());
+    let queues = state.link().is_none().then(|| state.catalog().all_queues());
     queues?.map(|queue| queue.created.0).min()
 }
 

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use queen_api::Api;
 use queen_clock::LeaderClock;
 use queen_history::{Count, DiskUsage, Gauge, History, Row};
 use queen_host::usage::{processor_us, resident_bytes, virtual_bytes};
@@ -41,11 +40,7 @@ type Before = [u64; 12];
 
 impl Sampler {
     /// Writes a row again and again, and those of queues with it; a last one when the other end of `stop` is dropped.
-    pub async fn run<A: Api>(
-        self,
-        mut queues: Option<QueueSampler<A>>,
-        mut stop: oneshot::Receiver<()>,
-    ) {
+    pub async fn run(self, mut queues: Option<QueueSampler>, mut stop: oneshot::Receiver<()>) {
         let (mut before, mut since) = (self.counters().map(|(_, value)| value), Instant::now());
         let (mut looks, mut late, mut latest) = (0_u64, 0_u64, 0_u64);
         let (mut all_looks, mut all_late) = (0_u32, Duration::ZERO);

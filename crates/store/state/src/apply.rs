@@ -3,19 +3,19 @@
 //! No clock, no setting, no choice. A failure here means that the planner let something through or that nodes
 //! differ: the caller must stop the node with the index, never skip.
 
-mod marks;
+mod cursors;
+mod removal;
+
+use std::num::NonZeroU32;
 
 use queen_model::{
-    Append, CursorSet, DlqInsert, Effect, Entry, GroupUpsert, LinkEffect, LogPosition,
-    PartitionCreate, QueueOptions,
+    Append, DeliveryEffect, DlqInsert, Effect, Entry, ExtensionEffect, LinkEffect, LogPosition,
+    PartitionCreate,
 };
-use queen_record::ids::{EntryIndex, Micros, Offset, PartitionId, Tenant, Uuid};
+use queen_record::ids::EntryIndex;
 
-use crate::cursor::{Cursor, GroupNumber};
 use crate::cut::RowKey;
-use crate::partition::{Partition, QueueNumber};
-use crate::queue::{DeadLetterRow, Queue};
-use crate::tables::State;
+use crate::{DeadLetterRow, Partition, QueueNumber, State};
 
 /// Why an entry cannot be applied. The node must stop.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -39,7 +39,7 @@ impl State {
         if index <= self.applied() {
             return Ok(());
         }
-        self.check(index, entry).map_err(|detail| ApplyError { index, effect: 0, detail })?;
+        self.check_bases(index, entry).map_err(|detail| ApplyError { index, effect: 0, detail })?;
         for (at, effect) in entry.effects.iter().enumerate() {
             self.apply_effect(effect).map_err(|detail| ApplyError { index, effect: at, detail })?;
         }
@@ -69,7 +69,7 @@ impl State {
         Ok(())
     }
 
-    fn check(&self, index: EntryIndex, entry: &Entry) -> Result<(), String> {
+    fn check_bases(&self, index: EntryIndex, entry: &Entry) -> Result<(), String> {
         if index != self.applied().next() {
             return Err(format!("applied is {}", self.applied()));
         }
@@ -87,6 +87,7 @@ impl State {
     }
 
     fn apply_effect(&mut self, effect: &Effect) -> Result<(), String> {
+        let changes = &mut self.changes;
         match effect {
             Effect::Link(LinkEffect::SkipKeyVersions { count }) => {
                 let next = self.kv_version_next().checked_add(*count);
@@ -96,13 +97,21 @@ impl State {
             // `apply_link` applies the other link effects, because they need the entry's position.
             Effect::Noop | Effect::Link(_) => Ok(()),
             Effect::QueueUpsert { tenant, queue, id, options, created } => {
-                self.upsert_queue(*tenant, queue, *id, options, *created);
-                Ok(())
+                if self.catalog.queue(*tenant, queue).is_none() {
+                    let number = NonZeroU32::MIN.saturating_add(self.scalars.next_queue - 1);
+                    self.scalars.next_queue += 1;
+                    self.catalog.create_queue(changes, QueueNumber(number), *tenant, queue);
+                }
+                self.catalog.define_queue(changes, *tenant, queue, *id, options, *created)
             }
-            Effect::QueueDelete { tenant, queue } => self.delete_queue(*tenant, queue),
-            Effect::GroupUpsert(group) => self.upsert_group(group),
+            Effect::QueueDelete { tenant, queue } => {
+                self.catalog.delete_queue(changes, *tenant, queue)?;
+                self.drop_staged(*tenant, queue)
+            }
+            Effect::GroupUpsert(group) => self.catalog.upsert_group(changes, group).map(drop),
             Effect::GroupDelete { tenant, queue, group, metadata } => {
-                self.delete_group(*tenant, queue, group, *metadata)
+                let queue = self.catalog.live_queue(*tenant, queue)?;
+                self.catalog.delete_group(changes, queue, group, *metadata)
             }
             Effect::PartitionCreate(create) => self.create_partition(create),
             Effect::PartitionDelete { id } => self.remove_partition(*id),
@@ -110,9 +119,7 @@ impl State {
             Effect::CursorSet(set) => self.set_cursor(set),
             Effect::Delivery(effect) => self.apply_delivery(effect),
             Effect::CursorDelete { id, group } => self.delete_cursor(*id, group),
-            Effect::Watermark(marks) => {
-                self.move_marks(marks).map(|()| self.unindex_removed(marks.id))
-            }
+            Effect::Watermark(marks) => self.move_marks(marks),
             Effect::DlqInsert(letter) => self.file_dead_letter(letter),
             Effect::DlqDelete { tenant, queue, id } => self.remove_dead_letter(*tenant, queue, *id),
             Effect::KvPut(put) => {
@@ -151,395 +158,107 @@ impl State {
                 self.set_flag(*flag, *is_on);
                 Ok(())
             }
-            Effect::DeleteChunk { limit } => {
-                self.sweep(*limit);
-                Ok(())
+            Effect::DeleteChunk { limit } => self.sweep(*limit),
+        }
+    }
+
+    fn apply_delivery(&mut self, effect: &DeliveryEffect) -> Result<(), String> {
+        match effect {
+            DeliveryEffect::QueueRetry { tenant, queue, options } => {
+                self.catalog.set_extended_options(&mut self.changes, *tenant, queue, options)
             }
+            DeliveryEffect::CursorRetry { id, group, state } => {
+                self.set_retries(*id, group, *state)
+            }
+            DeliveryEffect::Address { id, offset, group } => self.address(*id, *offset, group),
+            DeliveryEffect::Extension(effect) => self.apply_extension(effect),
         }
     }
 
-    fn upsert_queue(
-        &mut self,
-        tenant: Tenant,
-        name: &str,
-        id: Uuid,
-        options: &QueueOptions,
-        created: Micros,
-    ) {
-        let number = if let Some(queue) = self.queue(tenant, name) {
-            queue.number
-        } else {
-            let next = self.scalars.next_queue;
-            self.scalars.next_queue += 1;
-            let number = QueueNumber(std::num::NonZeroU32::MIN.saturating_add(next - 1));
-            let queue = Queue::new(number, tenant, name, id);
-            self.names.entry(tenant).or_default().insert(queue.name.clone(), number);
-            // The row did not exist before: a cut under way must see that.
-            self.touch(&RowKey::Queue(number));
-            self.put_queue(queue);
-            number
-        };
-        self.touch(&RowKey::Queue(number));
-        if let Some(queue) = self.queue_mut(number) {
-            queue.id = id;
-            queue.options = options.clone().with_extended_of(&queue.options);
-            queue.created = created;
-        }
-    }
-
-    fn delete_queue(&mut self, tenant: Tenant, name: &str) -> Result<(), String> {
-        let names = self.names.get_mut(&tenant);
-        let number = names
-            .and_then(|names| names.remove(name))
-            .ok_or_else(|| format!("queue {name} does not exist"))?;
-        self.touch(&RowKey::Queue(number));
-        if let Some(queue) = self.queue_mut(number) {
-            queue.deleted = true;
-        }
-        // The sweep of the queue takes its groups along.
-        self.garbage.retain(|(queue, group)| *queue != number || group.is_none());
-        self.garbage.insert((number, None));
-        self.filtered.retain(|(queue, _)| *queue != number);
-        self.drop_staged(tenant, name)
-    }
-
-    fn upsert_group(&mut self, group: &GroupUpsert) -> Result<(), String> {
-        let number = self.live_queue(group.tenant, &group.queue)?;
-        let id = self.group_number(number, &group.group)?;
-        self.touch(&RowKey::Group(number, id));
-        if let Some(row) = self.queue_mut(number).and_then(|queue| queue.groups.get_mut(&id)) {
-            row.subscription = Some(group.clone());
-        }
-        Ok(())
-    }
-
-    fn delete_group(
-        &mut self,
-        tenant: Tenant,
-        queue: &str,
-        group: &str,
-        metadata: bool,
-    ) -> Result<(), String> {
-        let number = self.live_queue(tenant, queue)?;
-        let owner = self.queue_mut(number).ok_or("the queue does not exist")?;
-        let id = owner
-            .group_names
-            .remove(group)
-            .ok_or_else(|| format!("group {group} does not exist"))?;
-        self.touch(&RowKey::Group(number, id));
-        let owner = self.queue_mut(number).ok_or("the queue does not exist")?;
-        let row = owner.groups.get_mut(&id).ok_or("the group does not exist")?;
-        row.sweep_from = Some(0);
-        let subscription = if metadata { None } else { row.subscription.take() };
-        self.garbage.insert((number, Some(id)));
-        let filter = self.replace_filter((number, id), None);
-        if let Some(subscription) = subscription {
-            self.upsert_group(&subscription)?;
-            let successor = self.group_number(number, group)?;
-            self.replace_filter((number, successor), filter);
+    fn apply_extension(&mut self, effect: &ExtensionEffect) -> Result<(), String> {
+        use ExtensionEffect as Extension;
+        let changes = &mut self.changes;
+        match effect {
+            Extension::CursorFailures { id, group, failures } => {
+                self.set_failures(*id, group, failures)?;
+            }
+            Extension::LeaseHolder { id, group, holder } => {
+                self.change_busy(*id, group)?.holder = Some(holder.clone());
+            }
+            Extension::Pause { tenant, queue, scope, since } => {
+                self.catalog.set_pause(changes, *tenant, queue, scope, *since)?;
+            }
+            Extension::CursorPassed { id, group, range } => self.add_passed(*id, group, range),
+            Extension::LetterMetadata { id, letter, metadata } => {
+                let queue = self.partitions.get(*id).map(|row| row.queue);
+                let letters = queue.and_then(|queue| self.catalog.letters_mut(queue));
+                let bytes = letters.and_then(|it| it.set_metadata(changes, *letter, metadata));
+                let bytes = bytes.ok_or_else(|| format!("dead letter {letter} is not new"))?;
+                self.loaded_letter_bytes += bytes as u64;
+            }
+            Extension::SharedCopy { id, original, copy } => {
+                self.partitions.with_offset(*id, copy.offset)?;
+                self.progress.add_copy(changes, *id, *original, *copy);
+            }
+            Extension::Transaction(id, effect) => self.apply_transaction(*id, effect)?,
+            Extension::Compaction(step) => self.compact(step)?,
+            Extension::FilterSet(set) => self.catalog.set_filter(changes, set)?,
+            Extension::Evaluated(result) => self.apply_evaluated(result),
+            Extension::Timer { tenant, queue, key, effect } => {
+                self.change_timer((*tenant, queue, key), effect)?;
+            }
+            Extension::CursorAhead { id, group, ahead } => self.set_ahead(*id, group, ahead)?,
+            Extension::Superseded { id, offset } => {
+                self.partitions.with_offset(*id, *offset)?;
+                self.progress.supersede(changes, *id, *offset);
+            }
+            Extension::MatchesDropped { id, group, from } => self.drop_matches(*id, group, *from),
+            Extension::Cancelled { id, offset, settled_by } => {
+                self.cancel(*id, *offset, settled_by)?;
+            }
+            Extension::CursorSpans { id, group, changes } => {
+                self.change_spans(*id, group, changes)?;
+            }
+            Extension::Purged { id } => {
+                self.partitions.require(*id)?;
+                self.removals.mark_purged(changes, *id);
+            }
+            Extension::ReadByOffset { id } => self.partitions.mark_read_by_offset(changes, *id)?,
+            Extension::ClockDoubt { now, step_us, lead_us } => {
+                self.apply_doubt(*now, *step_us, *lead_us)?;
+            }
         }
         Ok(())
     }
 
     fn create_partition(&mut self, create: &PartitionCreate) -> Result<(), String> {
-        let queue = self.live_queue(create.tenant, &create.queue)?;
+        let queue = self.catalog.live_queue(create.tenant, &create.queue)?;
         if create.id != self.next_partition() {
             return Err(format!("partition {} is created out of order", create.id));
         }
-        self.touch(&RowKey::Partition(create.id));
         self.scalars.next_partition += 1;
-        self.put_partition(create.id, Partition::new(queue, create), &create.partition);
-        if let Some(queue) = self.queue_mut(queue) {
-            queue.tally.made += 1;
-        }
+        let row = Partition::new(queue, create);
+        self.catalog.add_partition(create.id, &row);
+        self.partitions.create(&mut self.changes, create.id, row);
         Ok(())
     }
 
     fn append(&mut self, append: &Append) -> Result<(), String> {
-        self.touch(&RowKey::Partition(append.id));
-        let retained = i64::from(append.retained());
-        let row = self.partitions.get_mut(append.id).ok_or("the partition does not exist")?;
-        if append.base != row.next_offset() {
-            return Err(format!(
-                "append at {} where {} was expected",
-                append.base,
-                row.next_offset()
-            ));
-        }
-        if append.created <= row.last_created {
-            return Err(format!("append at {} is not after {}", append.created, row.last_created));
-        }
-        if let Some(marks) = row.marks.as_deref_mut()
-            && marks.log_start == append.base.0
-        {
-            // Everything before it is gone.
-            marks.oldest = Some(append.created);
-        }
-        if row.last_offset < 0 {
-            // A transaction's positions may have made the partition long before.
-            row.created = append.created;
-        }
-        row.last_offset += i64::from(append.count());
-        row.last_created = append.created;
-        row.retained_bytes += retained;
-        let queue = row.queue;
-        if let Some(queue) = self.queue_mut(queue) {
-            queue.retained_bytes += retained;
-            queue.tally.appended += u64::from(append.count());
-        }
+        let queue = self.partitions.append(&mut self.changes, append)?;
+        self.catalog.count_messages(queue, append.count(), append.retained().into());
         self.scalars.max_created = self.scalars.max_created.max(append.created);
         Ok(())
     }
 
-    fn set_cursor(&mut self, set: &CursorSet) -> Result<(), String> {
-        let queue = self.partitions.get(set.id).ok_or("the partition does not exist")?.queue;
-        let group = self.group_number(queue, &set.group)?;
-        let mut cursor = Cursor::from_effect(group, set);
-        self.drop_passed_above(set.id, group, set.committed);
-        self.rewind_cancelled(set.id, group, set.committed);
-        self.unindex_cursor(set.id, group);
-        self.set_frontier(set.id, &mut cursor)?;
-        let inline = self.partitions.get(set.id).is_some_and(|row| {
-            row.cursor
-                .as_ref()
-                .map_or(row.other_cursor(group).is_none(), |first| first.group == group)
-        });
-        let before = if inline {
-            self.touch(&RowKey::Partition(set.id));
-            let row = self.partitions.get_mut(set.id).ok_or("the partition does not exist")?;
-            row.cursor.replace(cursor)
-        } else {
-            self.touch(&RowKey::Cursor(set.id, group));
-            self.partitions
-                .get_mut(set.id)
-                .ok_or("the partition does not exist")?
-                .put_other_cursor(cursor)
-        };
-        if let Some(queue) = self.queue_mut(queue) {
-            let consumed = before.as_ref().map_or(0, |before| before.consumed);
-            queue.tally.consumed += set.consumed.saturating_sub(consumed);
-            queue.consuming_cursors += u64::from(set.consumed > 0);
-            queue.consuming_cursors -= u64::from(consumed > 0);
-            if before.is_none()
-                && let Some(group) = queue.groups.get_mut(&group)
-            {
-                group.cursor_count += 1;
-            }
-        }
-        Ok(())
-    }
-
-    fn delete_cursor(&mut self, id: PartitionId, group: &str) -> Result<(), String> {
-        let queue = self.partitions.get(id).ok_or("the partition does not exist")?.queue;
-        let owner = self.queue_by_number(queue).ok_or("the queue does not exist")?;
-        let number = owner.group(group).ok_or("the group does not exist")?.number;
-        self.unsettle_cancelled(id, number, Offset(0)..Offset(u64::MAX));
-        self.drop_cursor(id, number);
-        Ok(())
-    }
-
-    /// Removes a group's cursor from a partition, wherever it lies; whether there was one.
-    fn drop_cursor(&mut self, id: PartitionId, group: GroupNumber) -> bool {
-        let stored = self.partitions.get(id).and_then(|row| {
-            row.cursor.as_ref().filter(|it| it.group == group).or_else(|| row.other_cursor(group))
-        });
-        let has_consumed = stored.is_some_and(|cursor| cursor.consumed > 0);
-        self.drop_passed_above(id, group, -1);
-        self.drop_ahead(id, group);
-        self.drop_spans(id, group);
-        self.unindex_cursor(id, group);
-        let inline = self
-            .partitions
-            .get(id)
-            .and_then(|row| row.cursor.as_ref())
-            .is_some_and(|cursor| cursor.group == group);
-        if inline {
-            self.touch(&RowKey::Partition(id));
-            if let Some(row) = self.partitions.get_mut(id) {
-                row.cursor = None;
-            }
-        } else if self.other_cursor(id, group).is_some() {
-            self.touch(&RowKey::Cursor(id, group));
-            if let Some(row) = self.partitions.get_mut(id) {
-                row.remove_other_cursor(group);
-            }
-        } else {
-            return false;
-        }
-        let queue = self.partitions.get(id).map(|row| row.queue);
-        if let Some(queue) = queue.and_then(|queue| self.queue_mut(queue)) {
-            queue.consuming_cursors -= u64::from(has_consumed);
-            if let Some(group) = queue.groups.get_mut(&group) {
-                group.cursor_count -= 1;
-            }
-        }
-        true
-    }
-
     fn file_dead_letter(&mut self, letter: &DlqInsert) -> Result<(), String> {
-        let queue =
-            self.partitions.get(letter.partition).ok_or("the partition does not exist")?.queue;
-        let group = self.group_number(queue, &letter.group)?;
-        self.touch(&RowKey::Dead(letter.partition, letter.id));
+        let queue = self.partitions.require(letter.partition)?.queue;
+        let group = self.catalog.group_number(&mut self.changes, queue, &letter.group)?;
+        if let Some(owner) = self.catalog.by_number(queue) {
+            self.changes.touch(&RowKey::Dead(letter.partition, letter.id), owner.letters());
+        }
         self.loaded_letter_bytes +=
             (letter.payload.len() + letter.error.len() + letter.transaction_id.len()) as u64;
-        if let Some(queue) = self.queue_mut(queue) {
-            queue.put_dead(DeadLetterRow { group, letter: letter.clone() }, None);
-        }
+        self.catalog.insert_letter(queue, DeadLetterRow { group, letter: letter.clone() }, None);
         Ok(())
-    }
-
-    fn remove_dead_letter(&mut self, tenant: Tenant, queue: &str, id: Uuid) -> Result<(), String> {
-        let number = self.live_queue(tenant, queue)?;
-        let row = self.queue_by_number(number).and_then(|queue| queue.dead_letter(id));
-        let row = row.ok_or_else(|| format!("dead letter {id} does not exist"))?;
-        let DlqInsert { failed, partition, offset, .. } = row.letter;
-        self.touch(&RowKey::Dead(partition, id));
-        if let Some(queue) = self.queue_mut(number) {
-            queue.remove_dead(&(failed, id));
-        }
-        self.prune_copies_of_letter(partition, offset);
-        Ok(())
-    }
-
-    fn remove_partition(&mut self, id: PartitionId) -> Result<(), String> {
-        let queue = self.partitions.get(id).ok_or("the partition does not exist")?.queue;
-        let groups: Vec<GroupNumber> =
-            self.queue_by_number(queue).map_or(Vec::new(), |q| q.groups.keys().copied().collect());
-        for group in groups {
-            self.drop_cursor(id, group);
-        }
-        self.drop_dead_letters(queue, id);
-        self.drop_query_state(id);
-        self.drop_addresses_below(id, Offset(u64::MAX));
-        self.drop_gaps_below(id, Offset(u64::MAX));
-        self.drop_superseded_below(id, Offset(u64::MAX));
-        self.drop_matches_below(id, Offset(u64::MAX));
-        self.drop_cancelled_below(id, Offset(u64::MAX));
-        self.drop_compaction(id);
-        self.drop_purged(id);
-        self.drop_read_by_offset(id);
-        self.drop_uncommitted(id);
-        self.touch(&RowKey::Partition(id));
-        let row = self.partitions.get(id).ok_or("the partition does not exist")?;
-        let name = self.partition_name(row).to_owned();
-        let retained = row.retained_bytes;
-        if let Some(queue) = self.queue_mut(queue) {
-            queue.names.forget(id, &name);
-            queue.members.remove(id.0);
-            queue.retained_bytes -= retained;
-            queue.tally.gone += 1;
-        }
-        self.partitions.remove(id);
-        self.prune_copies(id, Offset(0)..Offset(u64::MAX));
-        Ok(())
-    }
-
-    /// Removes up to `limit` rows of what was deleted, oldest queue first.
-    fn sweep(&mut self, limit: u32) {
-        let mut left = limit;
-        while left > 0
-            && let Some(first) = self.garbage.first().copied()
-        {
-            let (queue, group) = first;
-            let done = match group {
-                None => self.sweep_queue(queue, &mut left),
-                Some(group) => self.sweep_group(queue, group, &mut left),
-            };
-            if done {
-                self.garbage.remove(&first);
-            }
-        }
-        self.sweep_queries(&mut left);
-    }
-
-    fn sweep_queue(&mut self, number: QueueNumber, left: &mut u32) -> bool {
-        while *left > 0 {
-            *left -= 1;
-            let Some(queue) = self.queue_by_number(number) else { return true };
-            if let Some((key, row)) = queue.dead.first_key_value() {
-                let (key, id) = (*key, RowKey::Dead(row.header().partition, key.1));
-                self.touch(&id);
-                if let Some(queue) = self.queue_mut(number) {
-                    queue.remove_dead(&key);
-                }
-            } else if let Some(id) = queue.members.min() {
-                // What queries keep for it may be more than all else that it has.
-                if self.drop_one_query_state(PartitionId(id)) {
-                    continue;
-                }
-                let gone = self.remove_partition(PartitionId(id));
-                debug_assert!(gone.is_ok(), "a member of the queue has a row");
-            } else if let Some(group) = queue.groups.keys().next().copied() {
-                self.touch(&RowKey::Group(number, group));
-                if let Some(queue) = self.queue_mut(number) {
-                    queue.groups.remove(&group);
-                }
-            } else {
-                self.touch(&RowKey::Queue(number));
-                if let Some(slot) = self.queues.get_mut(number.0.get() as usize) {
-                    *slot = None;
-                }
-                return true;
-            }
-        }
-        false
-    }
-
-    fn sweep_group(&mut self, number: QueueNumber, group: GroupNumber, left: &mut u32) -> bool {
-        while *left > 0 {
-            *left -= 1;
-            let Some(queue) = self.queue_by_number(number) else { return true };
-            let Some(from) = queue.groups.get(&group).and_then(|row| row.sweep_from) else {
-                return true;
-            };
-            let next = queue.partitions_from(PartitionId(from)).next();
-            self.touch(&RowKey::Group(number, group));
-            if let Some(id) = next {
-                self.drop_cursor(id, group);
-                self.drop_matches_of(id, group);
-            }
-            let Some(queue) = self.queue_mut(number) else { return true };
-            if let Some(id) = next {
-                if let Some(row) = queue.groups.get_mut(&group) {
-                    row.sweep_from = Some(id.0 + 1);
-                }
-            } else {
-                queue.groups.remove(&group);
-                return true;
-            }
-        }
-        false
-    }
-
-    fn live_queue(&self, tenant: Tenant, name: &str) -> Result<QueueNumber, String> {
-        let queue =
-            self.queue(tenant, name).ok_or_else(|| format!("queue {name} does not exist"))?;
-        Ok(queue.number)
-    }
-
-    /// The number of the group of this name, made without subscription when it is new.
-    pub(crate) fn group_number(
-        &mut self,
-        queue: QueueNumber,
-        name: &str,
-    ) -> Result<GroupNumber, String> {
-        let owner = self.queue_by_number(queue).ok_or("the queue does not exist")?;
-        if let Some(group) = owner.group(name) {
-            return Ok(group.number);
-        }
-        let number = owner.next_group();
-        self.touch(&RowKey::Queue(queue));
-        self.touch(&RowKey::Group(queue, number));
-        self.queue_mut(queue).ok_or("the queue does not exist")?.group_or_new(name);
-        Ok(number)
-    }
-}
-
-/// The offset after a cursor: what its group reads next.
-impl Cursor {
-    /// First offset that the group has not done.
-    pub fn wanted(&self) -> Offset {
-        Offset(u64::try_from(self.committed + 1).unwrap_or(0))
     }
 }

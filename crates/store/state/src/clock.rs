@@ -14,7 +14,6 @@
 use queen_model::{INTERNAL_TENANT, KvPut, LOCK_NAMESPACE};
 use queen_record::ids::{Micros, PartitionId};
 
-use crate::cut::RowKey;
 use crate::{Cursor, KEY_DELAYS_NAMESPACE, Queue, Spans, State};
 
 const NAMESPACE: &str = "clock";
@@ -105,7 +104,8 @@ impl State {
     pub fn retrying_cursors(&self) -> impl Iterator<Item = (&Queue, &str, PartitionId, &Cursor)> {
         self.all_cursors().filter_map(|(id, cursor)| {
             cursor.retry_state().not_before?;
-            let queue = self.queue_by_number(self.partition(id)?.queue).filter(|it| !it.deleted)?;
+            let queue =
+                self.queue_by_number(self.partition(id)?.queue).filter(|it| !it.is_deleted())?;
             let group = queue.group(&queue.group_by_number(cursor.group)?.name)?;
             (group.number == cursor.group).then_some((queue, &*group.name, id, cursor))
         })
@@ -184,21 +184,19 @@ impl State {
 
     fn move_retries(&mut self, step: Step) -> Result<(), String> {
         let moved = self.retrying_cursors().filter_map(|(_, group, id, cursor)| {
-            let mut spans = self.spans(id, cursor.group).into_iter().flat_map(Spans::open);
+            let mut spans = self.progress.spans(id, cursor.group).into_iter().flat_map(Spans::open);
             let span = spans.position(|it| it.1 == *cursor);
             Some((id, step.moved_retry(cursor)?, group.to_owned(), span.zip(Some(cursor.group))))
         });
         for (id, until, group, span) in moved.collect::<Vec<_>>() {
-            let cursor = match span {
+            let busy = match span {
                 Some((at, group)) => {
-                    self.touch(&RowKey::Spans(id, group));
-                    self.spans
-                        .get_mut(&(id, group))
-                        .and_then(|it| Some(&mut it.open.get_mut(at)?.1))
+                    let cursor = self.progress.change_span(&mut self.changes, id, group, at);
+                    cursor.and_then(|it| it.busy.as_deref_mut())
                 }
-                None => self.cursor_mut(id, &group),
+                None => self.change_busy(id, &group).ok(),
             };
-            let retry = cursor.and_then(|it| it.busy.as_mut()?.retry.as_mut());
+            let retry = busy.and_then(|it| it.retry.as_mut());
             retry.ok_or("a cursor has lost its retry state")?.not_before = Some(until);
         }
         Ok(())

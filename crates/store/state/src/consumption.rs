@@ -65,11 +65,6 @@ impl Queue {
     pub fn partial_reads_key(&self) -> String {
         format!("{}/partial", self.number.0)
     }
-
-    /// Whether one of its cursors has counted a consumed message.
-    pub fn has_consuming_cursor(&self) -> bool {
-        self.consuming_cursors > 0
-    }
 }
 
 impl State {

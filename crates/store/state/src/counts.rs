@@ -3,8 +3,8 @@
 use queen_model::{Lease, SubscriptionMode};
 use queen_record::ids::{Micros, Offset, PartitionId};
 
+use crate::catalog::{Group, Queue};
 use crate::partition::Partition;
-use crate::queue::{Group, Queue};
 use crate::tables::State;
 
 /// Counts of one partition.
@@ -149,7 +149,7 @@ impl State {
     ) -> GroupBacklog {
         let lease = self.cursor(id, group.number).and_then(|cursor| cursor.live_lease(now));
         let mut backlog = self.group_backlog(&group.name, (id, row), done, lease);
-        if let Some(spans) = self.spans(id, group.number) {
+        if let Some(spans) = self.progress.spans(id, group.number) {
             let log = self.log_without_spans(&group.name, (id, row));
             let leased = spans.open().iter().filter_map(|(_, span)| {
                 let end = Offset(span.live_lease(now)?.batch_end.0 + 1);
@@ -192,7 +192,7 @@ impl State {
             self.partition(id).into_iter().flat_map(Partition::cursors).map(|cursor| cursor.group);
         numbers
             .filter_map(|number| queue.group_by_number(number))
-            .filter(|group| group.sweep_from.is_none())
+            .filter(|group| !group.is_deleted())
     }
 
     /// Like [`State::counts_with`], for some of the groups.
@@ -219,7 +219,12 @@ impl State {
         let unread = || self.group_backlog(QUEUE_MODE, (id, row), -1, None);
         let GroupBacklog { pending, processing, first } = slowest.unwrap_or_else(unread);
         (
-            PartitionCounts { total: self.message_count(id, row), pending, processing, consumed },
+            PartitionCounts {
+                total: self.removals.message_count(id, row),
+                pending,
+                processing,
+                consumed,
+            },
             first,
         )
     }
@@ -272,7 +277,7 @@ mod tests {
         state.apply(state.applied().next(), 1, &entry).unwrap();
         if log_start > 0 {
             let marks = Marks { log_start, ..Marks::default() };
-            state.partitions.get_mut(ID).unwrap().marks = Some(Box::new(marks));
+            state.partitions.change(&mut state.changes, ID).unwrap().marks = Some(Box::new(marks));
         }
         let (queue, row) =
             (state.queue(Tenant::DEFAULT, "q").unwrap(), state.partition(ID).unwrap());

@@ -102,6 +102,11 @@ impl Cursor {
         }
     }
 
+    /// First offset that the group has not done.
+    pub fn wanted(&self) -> Offset {
+        Offset(u64::try_from(self.committed + 1).unwrap_or(0))
+    }
+
     /// The lease that was given out and not settled; it may have expired.
     pub fn lease(&self) -> Option<&Lease> {
         self.busy.as_ref()?.lease.as_ref()

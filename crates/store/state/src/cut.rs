@@ -5,13 +5,16 @@
 //! costs the answer path nothing, and memory only for rows that change while the checkpoint runs.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, PoisonError};
 
 use queen_model::{Flag, OpenTransactionId};
 use queen_record::ids::{Offset, PartitionId, Uuid};
 
 use crate::cursor::GroupNumber;
+use crate::digest::Tally;
 use crate::ephemeral::{self, EphemeralName};
 use crate::kv::{Keyed, KvName};
+use crate::letters::StoredLetter;
 use crate::partition::QueueNumber;
 use crate::partition_set::PartitionSet;
 use crate::{
@@ -169,7 +172,43 @@ pub struct StoredRow {
 pub(crate) struct Cut {
     pub(crate) pending: RowSet,
     pub(crate) saved: BTreeMap<RowKey, Option<Vec<u8>>>,
-    /// Dead letters to unload when it is complete, each with the hash of its row.
-    pub(crate) letters: Vec<(PartitionId, Uuid, u64)>,
+    /// Dead letters to unload when it is complete.
+    pub(crate) letters: Vec<StoredLetter>,
     pub(crate) letter_bytes: u64,
+}
+
+/// A part of the state that has stored rows.
+pub(crate) trait Rows {
+    /// The stored value of one of its rows, or `None` if that row does not exist.
+    fn encode(&self, key: &RowKey) -> Option<Vec<u8>>;
+
+    /// The hash of a row whose value is only in the store.
+    fn unloaded_hash(&self, _key: &RowKey) -> Option<u64> {
+        None
+    }
+}
+
+/// Records which rows change, for the next checkpoint and for a digest that is under way.
+#[derive(Default)]
+pub(crate) struct Changes {
+    pub(crate) dirty: RowSet,
+    /// It has its own lock, so that the checkpoint needs only shared access to the state.
+    pub(crate) cut: Option<Mutex<Cut>>,
+    pub(crate) tally: Option<Box<Tally>>,
+}
+
+impl Changes {
+    /// Call it before a row of `owner` changes, because a cut or a digest may need the old value.
+    pub(crate) fn touch(&mut self, key: &RowKey, owner: &dyn Rows) {
+        if let Some(tally) = &mut self.tally {
+            tally.count_before(key, owner);
+        }
+        if let Some(cut) = &mut self.cut {
+            let cut = cut.get_mut().unwrap_or_else(PoisonError::into_inner);
+            if cut.pending.remove(key) {
+                cut.saved.insert(key.clone(), owner.encode(key));
+            }
+        }
+        self.dirty.insert(key);
+    }
 }

@@ -17,8 +17,8 @@ use queen_model::{DeliveryLimits, INTERNAL_TENANT, KeyLimits};
 use queen_record::hash::tx_hash;
 use queen_record::ids::{Micros, TxHash, Uuid};
 
+use crate::catalog::Queue;
 use crate::kv::KvView;
-use crate::queue::Queue;
 use crate::tables::State;
 
 /// The namespace of limits.

@@ -231,14 +231,14 @@ fn meta(key: &[u8], row: &[u8]) -> Result<Vec<Field>, RowError> {
 
 fn queue(key: &[u8], row: &[u8]) -> Result<Vec<Field>, RowError> {
     let number_of = nonzero(rows::split_u32(key)?.0)?;
-    let queue = rows::queue_from_row(number_of, row)?;
+    let queue = crate::catalog::rows::queue_from_row(number_of, row)?;
     Ok(vec![
         ("queueNumber", number(number_of.get())),
         ("tenant", text(queue.tenant)),
         ("queue", text(&queue.name)),
         ("id", text(queue.id)),
         ("createdUs", number(queue.created.0)),
-        ("deleted", FieldValue::Flag(queue.deleted)),
+        ("deleted", FieldValue::Flag(queue.is_deleted())),
         ("options", text(format_args!("{:?}", queue.options))),
     ])
 }
@@ -262,12 +262,12 @@ pub fn describe_options(options: &QueueOptions, are_extended: bool) -> Field {
 fn group(key: &[u8], row: &[u8]) -> Result<Vec<Field>, RowError> {
     let (queue, rest) = rows::split_u32(key)?;
     let group_number = crate::GroupNumber(nonzero(rows::split_u32(rest)?.0)?);
-    let group = rows::group_from_row(group_number, row)?;
+    let group = crate::catalog::rows::group_from_row(group_number, row)?;
     let mut fields = vec![
         ("queueNumber", number(queue)),
         ("groupNumber", number(group_number.0.get())),
         ("group", text(&group.name)),
-        ("deleted", FieldValue::Flag(group.sweep_from.is_some())),
+        ("deleted", FieldValue::Flag(group.is_deleted())),
     ];
     if let Some(subscription) = &group.subscription {
         fields.push(("subscription", text(format_args!("{:?}", subscription.mode))));
@@ -289,7 +289,8 @@ fn matches(key: &[u8], row: &[u8]) -> Result<Vec<Field>, RowError> {
 }
 
 fn partition(key: &[u8], row: &[u8]) -> Result<Vec<Field>, RowError> {
-    let (partition, name) = rows::partition_from_row(row)?;
+    let partition = rows::partition_from_row(row)?;
+    let name = &partition.name;
     let mut fields = vec![
         partition_of(rows::split_partition(key)?.0),
         ("queueNumber", number(partition.queue.0.get())),

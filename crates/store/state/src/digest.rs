@@ -9,7 +9,7 @@ use queen_record::ids::EntryIndex;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::Keyspace;
-use crate::cut::RowKey;
+use crate::cut::{RowKey, Rows};
 use crate::rows;
 use crate::stored::RowPlace;
 use crate::tables::{SCALARS_KEY, State};
@@ -40,18 +40,36 @@ fn add(sums: &mut Digest, keyspace: Keyspace, hash: u64) {
     }
 }
 
+fn count(sums: &mut Digest, key: &RowKey, owner: &dyn Rows) {
+    if let Some(hash) = owner.unloaded_hash(key) {
+        add(sums, Keyspace::DeadLetters, hash);
+    } else if let Some(value) = owner.encode(key) {
+        let (keyspace, key) = key.stored();
+        add(sums, keyspace, row_hash(&key, &value));
+    }
+}
+
+impl Tally {
+    /// A row is about to change.
+    pub(crate) fn count_before(&mut self, key: &RowKey, owner: &dyn Rows) {
+        if !self.place.is_behind(key) && self.counted.insert(key.clone()) {
+            count(&mut self.sums, key, owner);
+        }
+    }
+}
+
 impl State {
     /// Equal on two nodes exactly when their rows are.
     pub fn digest(&self) -> Digest {
         let mut sums = self.digest_of_scalars();
         let mut place = RowPlace::default();
-        while self.walk(&mut place, usize::MAX, &mut |key| self.count(&mut sums, &key)) {}
+        while self.walk(&mut place, usize::MAX, &mut |key| count(&mut sums, &key, self)) {}
         sums
     }
 
     /// Begins a digest as of the last applied entry; one that is under way is given up.
     pub fn begin_digest(&mut self) {
-        self.tally = Some(Box::new(Tally {
+        self.changes.tally = Some(Box::new(Tally {
             index: self.applied(),
             place: RowPlace::default(),
             counted: BTreeSet::new(),
@@ -62,15 +80,15 @@ impl State {
     /// Counts about `max` more rows; the digest and its entry once all are. Whether there is one under way says
     /// [`State::is_digesting`].
     pub fn next_of_digest(&mut self, max: usize) -> Option<(EntryIndex, Digest)> {
-        let mut tally = self.tally.take()?;
+        let mut tally = self.changes.tally.take()?;
         let Tally { place, counted, sums, .. } = &mut *tally;
         let is_more = self.walk(place, max, &mut |key| {
             if !counted.remove(&key) {
-                self.count(sums, &key);
+                count(sums, &key, self);
             }
         });
         if is_more {
-            self.tally = Some(tally);
+            self.changes.tally = Some(tally);
             return None;
         }
         Some((tally.index, tally.sums))
@@ -78,25 +96,7 @@ impl State {
 
     /// Whether a digest is under way.
     pub fn is_digesting(&self) -> bool {
-        self.tally.is_some()
-    }
-
-    /// A row is about to change.
-    pub(crate) fn count_before(&mut self, key: &RowKey) {
-        let Some(mut tally) = self.tally.take() else { return };
-        if !tally.place.is_behind(key) && tally.counted.insert(key.clone()) {
-            self.count(&mut tally.sums, key);
-        }
-        self.tally = Some(tally);
-    }
-
-    fn count(&self, sums: &mut Digest, key: &RowKey) {
-        if let Some(hash) = self.unloaded_hash(key) {
-            add(sums, Keyspace::DeadLetters, hash);
-        } else if let Some(value) = self.encode(key) {
-            let (keyspace, key) = key.stored();
-            add(sums, keyspace, row_hash(&key, &value));
-        }
+        self.changes.tally.is_some()
     }
 
     fn digest_of_scalars(&self) -> Digest {

@@ -31,7 +31,7 @@ impl State {
 
     /// Whether any queue is encrypted, or was when it was deleted.
     pub fn has_encrypted_names(&self) -> bool {
-        self.all_queues().any(|queue| queue.options.encryption_enabled)
+        self.catalog.all_queues().any(|queue| queue.options.encryption_enabled)
             || self.kv_namespaces(INTERNAL_TENANT).any(|it| it.0 == DELETED_ENCRYPTED_NAMESPACE)
     }
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use queen_model::{EphemeralOptions, EphemeralSet, ephemeral_from_bytes, ephemeral_to_bytes};
 use queen_record::ids::{Tenant, Uuid};
 
-use crate::cut::RowKey;
+use crate::cut::{RowKey, Rows};
 use crate::rows::{RowError, TakeRow, VERSION};
 use crate::tables::State;
 
@@ -38,6 +38,13 @@ pub(crate) fn from_row(key: &[u8], row: &[u8]) -> Result<EphemeralSet, RowError>
     Ok(EphemeralSet { tenant: Tenant(Uuid(*tenant)), queue: queue.to_owned(), options })
 }
 
+impl Rows for EphemeralTable {
+    fn encode(&self, key: &RowKey) -> Option<Vec<u8>> {
+        let RowKey::Ephemeral(name) = key else { return None };
+        self.get(name).map(row)
+    }
+}
+
 impl State {
     /// The options of an ephemeral queue that is declared.
     pub fn ephemeral(&self, tenant: Tenant, queue: &str) -> Option<&EphemeralOptions> {
@@ -66,7 +73,7 @@ impl State {
 
     pub(crate) fn set_ephemeral(&mut self, set: &EphemeralSet) {
         let name: EphemeralName = (set.tenant, Arc::from(&*set.queue));
-        self.touch(&RowKey::Ephemeral(name.clone()));
+        self.changes.touch(&RowKey::Ephemeral(name.clone()), &self.ephemeral);
         self.ephemeral.insert(name, set.options);
     }
 
@@ -75,7 +82,7 @@ impl State {
         if !self.ephemeral.contains_key(&name) {
             return Err(format!("ephemeral queue {queue} is not declared"));
         }
-        self.touch(&RowKey::Ephemeral(name.clone()));
+        self.changes.touch(&RowKey::Ephemeral(name.clone()), &self.ephemeral);
         self.ephemeral.remove(&name);
         Ok(())
     }

@@ -1,56 +1,14 @@
-//! The failures and the lease holder of a cursor: apply, stored form, and the index of held partitions.
+//! The failures and the lease holder of a cursor, and their stored form.
 //!
 //! Both are stored after the cursor's retry state, and only if the cursor has one of them.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use queen_model::{Failure, Failures, RetryState, Trial, failures_from_bytes, failures_to_bytes};
-use queen_record::ids::{Offset, PartitionId};
+use queen_record::ids::Offset;
 
-use crate::cursor::{Busy, Cursor, GroupNumber};
-use crate::partition::QueueNumber;
-use crate::queue::{Group, Queue};
+use crate::cursor::{Busy, Cursor};
 use crate::rows::{PutRow, RowError, TakeRow};
-use crate::tables::State;
-
-/// Derived from the cursors, and not stored.
-#[derive(Default)]
-pub(crate) struct FailureIndex {
-    /// No set is empty.
-    held: BTreeMap<(QueueNumber, GroupNumber), BTreeSet<PartitionId>>,
-    /// The sum of [`Failures::bytes`].
-    pub(crate) bytes: usize,
-}
-
-impl FailureIndex {
-    pub(crate) fn add(
-        &mut self,
-        (queue, id): (QueueNumber, PartitionId),
-        start: Offset,
-        cursor: &Cursor,
-    ) {
-        self.bytes += cursor.failures().map_or(0, |failures| failures.bytes());
-        self.add_if_held((queue, id), start, cursor);
-    }
-
-    pub(crate) fn add_if_held(
-        &mut self,
-        (queue, id): (QueueNumber, PartitionId),
-        start: Offset,
-        cursor: &Cursor,
-    ) {
-        if cursor.last_failure(start).is_some_and(|failure| failure.is_held) {
-            self.held.entry((queue, cursor.group)).or_default().insert(id);
-        }
-    }
-
-    pub(crate) fn release(&mut self, pair: (QueueNumber, GroupNumber), id: PartitionId) {
-        if self.held.get_mut(&pair).is_some_and(|held| held.remove(&id) && held.is_empty()) {
-            self.held.remove(&pair);
-        }
-    }
-}
 
 impl Cursor {
     /// The failures of messages that the group has not completed.
@@ -63,68 +21,13 @@ impl Cursor {
         self.failures()?.last.as_ref().filter(|failure| failure.offset >= log_start)
     }
 
+    pub(crate) fn failure_bytes(&self) -> usize {
+        self.failures().map_or(0, |failures| failures.bytes())
+    }
+
     /// The consumer that took [`Cursor::lease`].
     pub fn holder(&self) -> Option<&Arc<str>> {
         self.busy.as_ref()?.holder.as_ref()
-    }
-}
-
-impl State {
-    /// The partitions that are held, for each group that has any.
-    pub fn held_partitions(
-        &self,
-    ) -> impl Iterator<Item = (&Queue, &Group, &BTreeSet<PartitionId>)> {
-        self.failing.held.iter().filter_map(|((queue, group), held)| {
-            let queue = self.queue_by_number(*queue).filter(|queue| !queue.deleted)?;
-            let group = queue.group_by_number(*group).filter(|group| group.sweep_from.is_none())?;
-            Some((queue, group, held))
-        })
-    }
-
-    /// About how much memory the failures of all cursors take.
-    pub fn failure_bytes(&self) -> usize {
-        self.failing.bytes
-    }
-
-    pub(crate) fn set_failures(
-        &mut self,
-        id: PartitionId,
-        group: &str,
-        failures: &Arc<Failures>,
-    ) -> Option<()> {
-        let number = self.cursor_mut(id, group)?.group;
-        self.unindex_failures(id, number);
-        let cursor = self.cursor_mut(id, group)?;
-        cursor.busy.get_or_insert_default().failures = Some(failures.clone());
-        let (cursor, row) = (cursor.clone(), self.partitions.get(id)?);
-        self.failing.add((row.queue, id), row.log_start(), &cursor);
-        Some(())
-    }
-
-    /// Call before a cursor is replaced or removed.
-    pub(crate) fn unindex_failures(&mut self, id: PartitionId, group: GroupNumber) {
-        if self.failing.bytes > 0
-            && let Some(bytes) =
-                self.cursor(id, group).and_then(Cursor::failures).map(|it| it.bytes())
-            && let Some(row) = self.partitions.get(id)
-        {
-            self.failing.bytes -= bytes;
-            self.failing.release((row.queue, group), id);
-        }
-    }
-
-    /// Retention has moved the start of a partition, which ends a hold on a removed message.
-    pub(crate) fn unindex_removed(&mut self, id: PartitionId) {
-        let Some(row) = self.partitions.get(id) else { return };
-        let pairs = self.failing.held.range((row.queue, GroupNumber(std::num::NonZeroU32::MIN))..);
-        let pairs = pairs.map(|(pair, _)| *pair).take_while(|(queue, _)| *queue == row.queue);
-        let is_removed = |(_, group): &(QueueNumber, GroupNumber)| {
-            let cursors = self.cursors_of(id, *group);
-            !cursors.filter_map(|it| it.last_failure(row.log_start())).any(|it| it.is_held)
-        };
-        for pair in pairs.filter(is_removed).collect::<Vec<_>>() {
-            self.failing.release(pair, id);
-        }
     }
 }
 

@@ -2,7 +2,7 @@
 
 use queen_model::{Flag, Flags};
 
-use crate::cut::RowKey;
+use crate::cut::{RowKey, Rows};
 use crate::rows::{RowError, TakeRow, VERSION};
 use crate::tables::State;
 
@@ -10,9 +10,10 @@ pub(crate) fn key(flag: Flag) -> Vec<u8> {
     flag.name().as_bytes().to_vec()
 }
 
-/// The row of a switch; `None` while it is on.
-pub(crate) fn row(flags: Flags, flag: Flag) -> Option<Vec<u8>> {
-    (!flags.is_on(flag)).then(off_row)
+impl Rows for Flags {
+    fn encode(&self, key: &RowKey) -> Option<Vec<u8>> {
+        matches!(key, RowKey::Flag(flag) if !self.is_on(*flag)).then(off_row)
+    }
 }
 
 pub(crate) fn off_row() -> Vec<u8> {
@@ -36,7 +37,7 @@ impl State {
     }
 
     pub(crate) fn set_flag(&mut self, flag: Flag, is_on: bool) {
-        self.touch(&RowKey::Flag(flag));
+        self.changes.touch(&RowKey::Flag(flag), &self.flags);
         self.flags.set(flag, is_on);
     }
 }

@@ -66,9 +66,9 @@ impl State {
         (id, row): (PartitionId, &'s Partition),
     ) -> GroupLog<'s> {
         let mut log = self.log_without_spans(group, (id, row));
-        if !self.spans.is_empty() {
+        if self.progress.has_spans() {
             let known = self.queue_by_number(row.queue).and_then(|it| it.group(group));
-            log.spans = known.and_then(|known| self.spans(id, known.number));
+            log.spans = known.and_then(|known| self.progress.spans(id, known.number));
         }
         log
     }
@@ -80,15 +80,14 @@ impl State {
         group: &'s str,
         (id, row): (PartitionId, &'s Partition),
     ) -> GroupLog<'s> {
-        let is_plain =
-            self.filtered.is_empty() && self.ahead.is_empty() && self.superseded.is_empty();
+        let is_plain = !self.catalog.has_filters() && self.progress.is_plain();
         let known = if is_plain {
             None
         } else {
             self.queue_by_number(row.queue).and_then(|it| it.group(group))
         };
-        let selection = known.and_then(|known| self.selection_of(id, known));
-        let ahead = known.and_then(|known| self.ahead(id, known.number));
+        let selection = known.and_then(|known| self.progress.selection(id, known));
+        let ahead = known.and_then(|known| self.progress.ahead(id, known.number));
         GroupLog {
             state: self,
             id,
@@ -147,11 +146,11 @@ impl<'s> GroupLog<'s> {
 
     /// The messages in a range that have a row of their own, and that an unfiltered group skips. They may repeat, in any order.
     fn marked_in(&self, offsets: Range<Offset>) -> impl Iterator<Item = Offset> {
-        let (range, group) = ((self.id, offsets.start)..(self.id, offsets.end), self.group);
-        let addressed = self.state.addressed.range(range.clone());
-        let others = addressed.filter(move |(_, to)| ***to != *group).map(|(key, _)| key.1);
-        let superseded = self.skips_superseded.then(|| self.state.superseded.range(range));
-        others.chain(superseded.into_iter().flatten().map(|key| key.1))
+        let (progress, group, end) = (&self.state.progress, self.group, offsets.end);
+        let addressed = progress.addressed_from(self.id, offsets.start);
+        let others = addressed.take_while(move |it| it.0 < end).filter(move |it| it.1 != group);
+        let superseded = self.skips_superseded.then(|| progress.superseded_in(self.id, offsets));
+        others.map(|(offset, _)| offset).chain(superseded.into_iter().flatten())
     }
 
     /// Why the group skips the offset `from`, and the next offset that this reason does not cover. `None` if it receives it.
@@ -170,22 +169,23 @@ impl<'s> GroupLog<'s> {
 
     #[inline]
     fn skip_without_spans(&self, from: Offset) -> Option<(Offset, Skip)> {
-        let (state, key) = (self.state, (self.id, from));
+        let state = self.state;
         if from < self.start {
             return Some((self.start, Skip::Removed));
         }
         if self.settled_in(&(from..after(from))).next().is_some() {
             return Some((after(from), Skip::Settled));
         }
-        if !state.gaps.is_empty()
-            && let Some(end) = Some(state.skip_gap(self.id, from)).filter(|end| *end > from)
+        if state.removals.has_gaps()
+            && let Some(end) =
+                Some(state.removals.skip_gap(self.id, from)).filter(|end| *end > from)
         {
             return Some((end, Skip::Gap));
         }
-        if state.addressed.get(&key).is_some_and(|to| **to != *self.group) {
+        if state.progress.addressee(self.id, from).is_some_and(|to| to != self.group) {
             return Some((after(from), Skip::OtherGroup));
         }
-        if self.skips_superseded && state.superseded.contains(&key) {
+        if self.skips_superseded && state.progress.is_superseded_copy(self.id, from) {
             return Some((after(from), Skip::Superseded));
         }
         let next = self.selection?.next(from);
@@ -229,8 +229,9 @@ impl<'s> GroupLog<'s> {
         }
         // A settled message was received, so it is not marked, and no message has two marks.
         let skipped = settled.chain(self.marked_in(offsets.clone()));
-        let skipped = skipped.filter(|offset| !state.is_gap(self.id, *offset)).count() as u64;
-        (offsets.end.0 - offsets.start.0 - state.gap_count(self.id, offsets.clone()))
+        let skipped =
+            skipped.filter(|offset| !state.removals.is_gap(self.id, *offset)).count() as u64;
+        (offsets.end.0 - offsets.start.0 - state.removals.gap_count(self.id, offsets.clone()))
             .saturating_sub(skipped)
     }
 
@@ -239,8 +240,10 @@ impl<'s> GroupLog<'s> {
     pub fn batch_end(&self, offsets: Range<Offset>) -> Offset {
         let (state, id) = (self.state, self.id);
         let mut end = self.settled_in(&offsets).next().unwrap_or(offsets.end);
-        if self.selection.is_none() && !(state.gaps.is_empty() && state.addressed.is_empty()) {
-            end = state.gaps_in(id, offsets.start..end).next().map_or(end, |gap| gap.start);
+        if self.selection.is_none() && (state.removals.has_gaps() || state.progress.has_addresses())
+        {
+            end =
+                state.removals.gaps_in(id, offsets.start..end).next().map_or(end, |gap| gap.start);
             end = self.marked_in(offsets.start..end).next().unwrap_or(end);
         }
         end
@@ -252,8 +255,9 @@ impl<'s> GroupLog<'s> {
         if let Some(selection) = self.selection {
             return selection.matches(offsets).rfind(is_received);
         }
-        let before =
-            |end: Offset| self.state.skip_gap_back(self.id, end).0.checked_sub(1).map(Offset);
+        let before = |end: Offset| {
+            self.state.removals.skip_gap_back(self.id, end).0.checked_sub(1).map(Offset)
+        };
         let earlier = std::iter::successors(before(offsets.end), |offset| before(*offset));
         earlier.take_while(|offset| *offset >= offsets.start).find(is_received)
     }
@@ -266,11 +270,11 @@ impl<'s> GroupLog<'s> {
     /// The retained messages after this one that the group is known to receive, without replays.
     fn successors(&self, original: Offset) -> impl Iterator<Item = Offset> {
         let (state, id) = (self.state, self.id);
-        let own_copy = state.shared_copy(id, original).map(|copy| copy.offset);
+        let own_copy = state.progress.shared_copy(id, original).map(|copy| copy.offset);
         let is_copy = move |offset: &Offset| {
             own_copy == Some(*offset)
-                || state.addressed.contains_key(&(id, *offset))
-                || state.superseded.contains(&(id, *offset))
+                || state.progress.addressee(id, *offset).is_some()
+                || state.progress.is_superseded_copy(id, *offset)
         };
         let next = |offset: &Offset| Some(self.first_known(after(*offset)));
         let later = std::iter::successors(next(&original), next);
@@ -317,12 +321,12 @@ impl State {
         let group_of = |name: &str| self.queue_by_number(row.queue)?.group(name);
         // Only a conflating group's own replay is known to be of the newest message.
         let is_old_replay = self
-            .addressed
-            .get(&(id, original))
+            .progress
+            .addressee(id, original)
             .is_some_and(|to| !group_of(to).is_some_and(crate::Group::conflates));
         // No group has an empty name.
         is_old_replay
-            || self.superseded.contains(&(id, original))
+            || self.progress.is_superseded_copy(id, original)
             || self.group_log("", (id, row)).has_successor(original)
     }
 }

@@ -99,7 +99,7 @@ impl Progress<'_> {
 impl Intake {
     /// For a cursor with so many spans. Each that [`Intake::counts`] must then be added.
     pub fn new(breaker: Breaker, spans: usize, group: Option<&Group>) -> Self {
-        let group_spans = group.map_or(0, |group| group.span_count);
+        let group_spans = group.map_or(0, Group::span_count);
         Self { breaker, spans, group_spans, failing: 0, running: 0, has_running_trial: false }
     }
 

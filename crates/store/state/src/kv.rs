@@ -13,7 +13,7 @@ use triomphe::ThinArc;
 
 use crate::Keyspace;
 use crate::clock::Step;
-use crate::cut::RowKey;
+use crate::cut::{RowKey, Rows};
 use crate::tables::State;
 
 /// The expiry of a row that has none.
@@ -503,6 +503,13 @@ pub struct KvTotals {
     pub bytes: u64,
 }
 
+impl Rows for KvTable {
+    fn encode(&self, key: &RowKey) -> Option<Vec<u8>> {
+        let RowKey::Keyed(_, name) = key else { return None };
+        self.view(name).map(crate::rows::kv_row)
+    }
+}
+
 impl State {
     /// The row of a key.
     pub fn kv(&self, tenant: Tenant, namespace: &str, key: &str) -> Option<KvView<'_>> {
@@ -569,7 +576,7 @@ impl State {
     /// Writes a key; the caller has checked the version.
     pub(crate) fn put_kv(&mut self, put: &KvPut) -> Result<(), String> {
         let (number, row, name) = self.kv.made(put)?;
-        self.touch(&RowKey::Keyed(Keyed::Kv, name));
+        self.changes.touch(&RowKey::Keyed(Keyed::Kv, name), &self.kv);
         self.kv.put(number, row);
         Ok(())
     }
@@ -583,7 +590,7 @@ impl State {
         let name = self.kv.name(tenant, namespace, key);
         let name =
             name.ok_or_else(|| format!("key {key} of namespace {namespace} does not exist"))?;
-        self.touch(&RowKey::Keyed(Keyed::Kv, name.clone()));
+        self.changes.touch(&RowKey::Keyed(Keyed::Kv, name.clone()), &self.kv);
         self.kv.remove(&name);
         Ok(())
     }

@@ -1,296 +1,226 @@
-//! Dead letters whose payloads and errors are only in the store.
-//!
-//! After [`State::keep_letters_in_store`], a dead letter is *unloaded* as soon as a checkpoint holds its row: memory keeps only its
-//! fixed-size fields. The stored row does not change.
-//!
-//! - L1: an unloaded row is never dirty. The only change to a dead letter is its removal, so it is never encoded again.
-//! - L2: memory keeps the row's hash. It stands for the row in a digest, and verifies what is read back.
+//! The dead letters of one queue, with their indexes.
 
+mod entry;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::{Bound, RangeInclusive};
 use std::sync::Arc;
 
 use queen_model::{DlqInsert, MessageMetadata};
-use queen_record::hash::tx_hash;
-use queen_record::headers::HeaderBlock;
-use queen_record::ids::{PartitionId, TxHash, Uuid};
+use queen_record::ids::{Micros, PartitionId, Uuid};
 
-use crate::cut::RowKey;
-use crate::digest::row_hash;
-use crate::queue::DeadLetterRow;
-use crate::rows::{self, PutRow, RowError, TakeRow};
-use crate::tables::State;
+use crate::cursor::GroupNumber;
+use crate::cut::{Changes, RowKey, Rows};
+pub use entry::LetterEntry;
+pub(crate) use entry::{from_row, row};
 
-/// The version of a row with metadata: flags for the trace ID (1), the producer (2) and headers (4), those fields, and a row without metadata.
-const VERSION_WITH_METADATA: u8 = 3;
+/// One dead letter and the group it belongs to.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DeadLetterRow {
+    /// The group's number.
+    pub group: GroupNumber,
+    /// What was filed.
+    pub letter: DlqInsert,
+}
 
-pub(crate) fn row(letter: &DeadLetterRow, metadata: Option<&MessageMetadata>) -> Vec<u8> {
-    let plain = rows::dead_letter_row(letter);
-    let Some(MessageMetadata { trace_id, producer_sub, headers, .. }) = metadata else {
-        return plain;
-    };
-    let flags = u8::from(trace_id.is_some())
-        | u8::from(producer_sub.is_some()) << 1
-        | u8::from(!headers.is_empty()) << 2;
-    let mut row = vec![VERSION_WITH_METADATA, flags];
-    row.extend(trace_id.iter().flat_map(|id| id.0));
-    if let Some(sub) = producer_sub {
-        row.put_text(sub);
+/// A dead letter whose row a checkpoint holds.
+#[derive(Clone, Copy)]
+pub(crate) struct StoredLetter {
+    pub(crate) partition: PartitionId,
+    pub(crate) id: Uuid,
+    pub(crate) row_hash: u64,
+}
+
+/// The dead letters of one queue.
+#[derive(Default)]
+pub struct Letters {
+    /// By the time of the failure.
+    entries: BTreeMap<(Micros, Uuid), Box<LetterEntry>>,
+    /// The bytes of their payloads.
+    bytes: u64,
+    /// Whether the ID of one does not begin with its time.
+    has_untimed: bool,
+    /// The keys of `entries`, by partition and offset.
+    by_offset: BTreeSet<(PartitionId, i64, Micros, Uuid)>,
+}
+
+/// The time that a version 7 UUID begins with.
+fn millis_of(id: Uuid) -> i64 {
+    id.0.iter().take(6).fold(0, |sum, byte| sum << 8 | i64::from(*byte))
+}
+
+fn is_untimed(letter: &DlqInsert) -> bool {
+    millis_of(letter.id) != letter.failed.0.div_euclid(1000)
+}
+
+fn offset_key(letter: &DlqInsert) -> (PartitionId, i64, Micros, Uuid) {
+    (letter.partition, letter.offset, letter.failed, letter.id)
+}
+
+impl Letters {
+    /// All of them, oldest failure first.
+    pub fn all(&self) -> impl DoubleEndedIterator<Item = &DeadLetterRow> + '_ {
+        self.entries.values().map(|entry| &entry.row)
     }
-    if !headers.is_empty() {
-        let block = headers.block().as_bytes();
-        row.put_number(block.len() as u64);
-        row.extend_from_slice(block);
+
+    /// Those that failed before this one, or all, newest failure first.
+    pub fn before(&self, key: Option<(Micros, Uuid)>) -> impl Iterator<Item = &DeadLetterRow> + '_ {
+        self.entries_before(key).map(|entry| &entry.row)
     }
-    row.extend_from_slice(&plain);
-    row
-}
 
-pub(crate) fn from_row(row: &[u8]) -> Result<(DeadLetterRow, Option<MessageMetadata>), RowError> {
-    let [VERSION_WITH_METADATA, flags @ 0..=7, rest @ ..] = row else {
-        return Ok((rows::dead_letter_from_row(row)?, None));
-    };
-    let mut take = TakeRow(rest);
-    let trace_id = (flags & 1 != 0).then(|| take.uuid()).transpose()?;
-    let producer_sub = (flags & 2 != 0).then(|| take.text().map(str::to_owned)).transpose()?;
-    let mut metadata = MessageMetadata::new(trace_id, producer_sub);
-    if flags & 4 != 0 {
-        let len = take.narrow::<usize>("a length")?;
-        let block = HeaderBlock::parse(take.bytes(len)?);
-        metadata.headers =
-            block.map_err(|error| RowError(format!("invalid headers: {error}")))?.into();
+    /// The same as entries, which also describe unloaded letters.
+    pub fn entries_before(
+        &self,
+        key: Option<(Micros, Uuid)>,
+    ) -> impl DoubleEndedIterator<Item = &LetterEntry> + '_ {
+        let end = key.map_or(Bound::Unbounded, Bound::Excluded);
+        self.entries.range((Bound::Unbounded, end)).rev().map(|(_, entry)| &**entry)
     }
-    Ok((rows::dead_letter_from_row(take.rest())?, Some(metadata)))
-}
 
-fn header_bytes(metadata: &MessageMetadata) -> usize {
-    metadata.headers.block().as_bytes().len()
-}
+    /// The dead letter that was filed then under this id.
+    pub fn filed(&self, failed: Micros, id: Uuid) -> Option<&DeadLetterRow> {
+        self.entries.get(&(failed, id)).map(|entry| &entry.row)
+    }
 
-/// A dead letter as memory holds it.
-#[derive(Clone, Debug)]
-pub struct LetterEntry {
-    pub(crate) row: DeadLetterRow,
-    pub(crate) group: Arc<str>,
-    metadata: Option<Box<MessageMetadata>>,
-    transaction: TxHash,
-    transaction_bytes: usize,
-    payload_bytes: usize,
-    header_bytes: usize,
-    error_json_bytes: usize,
-    /// The hash of the stored row, once it is unloaded.
-    pub(crate) stored_hash: Option<u64>,
-}
+    /// The dead letter of this id.
+    ///
+    /// An id begins with the millisecond at which its letter was filed, so mostly only the letters of that moment are
+    /// looked at.
+    pub fn get(&self, id: Uuid) -> Option<&DeadLetterRow> {
+        self.entry(id).map(|entry| &entry.row)
+    }
 
-impl LetterEntry {
-    pub(crate) fn new(
+    /// The same as an entry.
+    pub fn entry(&self, id: Uuid) -> Option<&LetterEntry> {
+        let (mut from, end) = if self.has_untimed {
+            (i64::MIN, i64::MAX)
+        } else {
+            (millis_of(id) * 1000, millis_of(id) * 1000 + 999)
+        };
+        // One step for each distinct time: many letters may have been filed at once.
+        loop {
+            let ((failed, found), entry) = self
+                .entries
+                .range((Micros(from), id)..)
+                .next()
+                .filter(|((failed, _), _)| failed.0 <= end)?;
+            if *found == id {
+                return Some(entry);
+            }
+            from = failed.0.checked_add((*found > id).into())?;
+        }
+    }
+
+    /// All of them by partition and offset, from a position in that order.
+    pub fn entries_from(
+        &self,
+        from: Bound<(PartitionId, i64, Micros, Uuid)>,
+    ) -> impl Iterator<Item = &LetterEntry> + '_ {
+        let keys = self.by_offset.range((from, Bound::Unbounded));
+        keys.filter_map(|(_, _, failed, id)| {
+            self.entries.get(&(*failed, *id)).map(|entry| &**entry)
+        })
+    }
+
+    /// The bytes of their payloads.
+    pub fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Their number.
+    pub fn count(&self) -> u64 {
+        self.entries.len() as u64
+    }
+
+    /// The dead letters of one partition's messages in a range of offsets, by offset; a timer's is negative.
+    pub fn at(
+        &self,
+        partition: PartitionId,
+        offsets: RangeInclusive<i64>,
+    ) -> impl DoubleEndedIterator<Item = &DeadLetterRow> + '_ {
+        let (from, to) = (*offsets.start(), *offsets.end());
+        // An empty range is no range of the set.
+        let to = to.max(from.saturating_sub(1));
+        let first = (partition, from, Micros(i64::MIN), Uuid([0; 16]));
+        let last = (partition, to, Micros(i64::MAX), Uuid([0xff; 16]));
+        let keys = (first <= last).then(|| self.by_offset.range(first..=last));
+        keys.into_iter().flatten().filter_map(|(_, _, failed, id)| self.filed(*failed, *id))
+    }
+
+    /// Adds one without marking its row. `group` is the name of its group, if that still exists.
+    pub(crate) fn insert(
+        &mut self,
         row: DeadLetterRow,
         metadata: Option<MessageMetadata>,
-        group: Arc<str>,
-    ) -> Self {
-        let DlqInsert { transaction_id, payload, error, .. } = &row.letter;
-        let escaped = |byte: u8| match byte {
-            b'"' | b'\\' | b'\n' | b'\r' | b'\t' => 2,
-            ..0x20 => 6,
-            _ => 1,
-        };
-        Self {
-            group,
-            header_bytes: metadata.as_ref().map_or(0, header_bytes),
-            metadata: metadata.map(Box::new),
-            transaction: tx_hash(transaction_id),
-            transaction_bytes: transaction_id.len(),
-            payload_bytes: payload.len(),
-            error_json_bytes: error.bytes().map(escaped).sum(),
-            stored_hash: None,
-            row,
-        }
+        group: Option<&Arc<str>>,
+    ) {
+        let letter = &row.letter;
+        self.by_offset.insert(offset_key(letter));
+        self.has_untimed |= is_untimed(letter);
+        self.bytes += letter.payload.len() as u64;
+        // The letters of a group share its name, also after the group is deleted.
+        let newest = self.entries.values().next_back().map(|entry| &entry.group);
+        let known = group.into_iter().chain(newest).find(|name| ***name == *letter.group);
+        let group = known.map_or_else(|| Arc::from(&*letter.group), Arc::clone);
+        let key = (letter.failed, letter.id);
+        self.entries.insert(key, Box::new(LetterEntry::new(row, metadata, group)));
     }
 
-    /// The dead letter. If it is unloaded, `payload`, `error`, `queue`, `group` and `transaction_id` are empty.
-    pub fn header(&self) -> &DlqInsert {
-        &self.row.letter
+    /// Returns the dead letter, if it existed.
+    pub(crate) fn remove(&mut self, changes: &mut Changes, id: Uuid) -> Option<Box<LetterEntry>> {
+        let DlqInsert { partition, failed, .. } = *self.entry(id)?.header();
+        changes.touch(&RowKey::Dead(partition, id), self);
+        let entry = self.entries.remove(&(failed, id))?;
+        self.bytes -= entry.payload_bytes() as u64;
+        self.by_offset.remove(&offset_key(entry.header()));
+        Some(entry)
     }
 
-    /// The optional fields of the message, unless it is unloaded.
-    pub fn metadata(&self) -> Option<&MessageMetadata> {
-        self.metadata.as_deref()
-    }
-
-    /// The length of the error as the content of a JSON string, at most.
-    pub fn error_json_bytes(&self) -> usize {
-        self.error_json_bytes
-    }
-
-    /// The name of the group that failed the message.
-    pub fn group(&self) -> &str {
-        &self.group
-    }
-
-    /// The hash of the transaction id.
-    pub fn transaction(&self) -> TxHash {
-        self.transaction
-    }
-
-    /// The length of the transaction id.
-    pub fn transaction_bytes(&self) -> usize {
-        self.transaction_bytes
-    }
-
-    /// The length of the stored payload.
-    pub fn payload_bytes(&self) -> usize {
-        self.payload_bytes
-    }
-
-    /// The length of the message's header block.
-    pub fn header_bytes(&self) -> usize {
-        self.header_bytes
-    }
-
-    /// The key of its row in the table of dead letters, if it is unloaded.
-    pub fn stored_key(&self) -> Option<Vec<u8>> {
-        self.stored_hash.map(|_| RowKey::Dead(self.header().partition, self.header().id).stored().1)
-    }
-
-    /// The whole dead letter from its stored row, with the optional fields of the message.
-    ///
-    /// # Errors
-    /// The row is not the one that was written.
-    pub fn load(&self, row: &[u8]) -> Result<(DlqInsert, Option<MessageMetadata>), RowError> {
-        if self.stored_key().map(|key| row_hash(&key, row)) != self.stored_hash {
-            return Err(RowError("the row differs from the one that was written".to_owned()));
-        }
-        from_row(row).map(|(row, metadata)| (row.letter, metadata))
-    }
-
-    pub(crate) fn unload(&mut self, hash: u64) {
-        let letter = &mut self.row.letter;
-        (letter.payload, letter.queue, letter.group, letter.transaction_id) = Default::default();
-        (letter.error, self.metadata) = Default::default();
-        self.stored_hash = Some(hash);
-    }
-}
-
-impl State {
-    /// Unloads dead letters that are loaded or checkpointed from now on. The caller must be able to read them from the store.
-    pub fn keep_letters_in_store(&mut self) {
-        self.unloads_letters = true;
-    }
-
-    /// Bytes of dead letters that leave memory with the next checkpoints, at most.
-    pub fn letter_bytes_to_unload(&self) -> u64 {
-        if self.unloads_letters { self.loaded_letter_bytes } else { 0 }
-    }
-
-    /// The dead letter of this id in a partition.
-    pub fn letter_entry(&self, partition: PartitionId, id: Uuid) -> Option<&LetterEntry> {
-        self.queue_by_number(self.partitions.get(partition)?.queue)?.letter_entry(id)
-    }
-
-    /// Returns `None` unless the dead letter is still loaded.
-    pub(crate) fn set_letter_metadata(
+    /// Returns the bytes of its headers, or `None` unless the dead letter is still loaded.
+    pub(crate) fn set_metadata(
         &mut self,
-        partition: PartitionId,
+        changes: &mut Changes,
         id: Uuid,
         metadata: &MessageMetadata,
-    ) -> Option<()> {
-        let entry = self.letter_entry(partition, id).filter(|entry| entry.stored_hash.is_none())?;
-        let (key, queue) = ((entry.header().failed, id), self.partitions.get(partition)?.queue);
-        self.touch(&RowKey::Dead(partition, id));
-        let entry = self.queue_mut(queue)?.dead.get_mut(&key)?;
-        (entry.metadata, entry.header_bytes) =
-            (Some(Box::new(metadata.clone())), header_bytes(metadata));
-        self.loaded_letter_bytes += header_bytes(metadata) as u64;
-        Some(())
+    ) -> Option<usize> {
+        let entry = self.entry(id).filter(|entry| entry.stored_hash.is_none())?;
+        let DlqInsert { partition, failed, .. } = *entry.header();
+        changes.touch(&RowKey::Dead(partition, id), self);
+        Some(self.entries.get_mut(&(failed, id))?.set_metadata(metadata))
     }
 
-    /// The hash of a row that is only in the store.
-    pub(crate) fn unloaded_hash(&self, key: &RowKey) -> Option<u64> {
-        let RowKey::Dead(partition, id) = *key else { return None };
-        self.letter_entry(partition, id)?.stored_hash
+    /// Does nothing if the dead letter has been removed or changed since it was stored.
+    pub(crate) fn unload(&mut self, changes: &Changes, stored: StoredLetter) {
+        let StoredLetter { partition, id, row_hash } = stored;
+        if let Some(failed) = self.entry(id).map(|entry| entry.header().failed)
+            && !changes.dirty.contains(&RowKey::Dead(partition, id))
+            && let Some(entry) = self.entries.get_mut(&(failed, id))
+        {
+            entry.unload(row_hash);
+        }
     }
 
-    /// The store holds this row of a dead letter. Returns `None` if the letter has been removed since.
-    pub(crate) fn unload_letter(
-        &mut self,
-        (partition, id, hash): (PartitionId, Uuid, u64),
-    ) -> Option<()> {
-        let entry = self
-            .letter_entry(partition, id)
-            .filter(|_| !self.is_dirty(&RowKey::Dead(partition, id)))?;
-        let (key, queue) = ((entry.header().failed, id), self.partitions.get(partition)?.queue);
-        self.queue_mut(queue)?.dead.get_mut(&key).map(|entry| entry.unload(hash))
+    #[cfg(any(test, feature = "invariants"))]
+    pub(crate) fn check(&self) -> crate::check::Checked {
+        use crate::check::{require, same};
+        let headers = || self.entries.values().map(|entry| entry.header());
+        same("dead letters by offset", &self.by_offset, &headers().map(offset_key).collect())?;
+        let bytes = self.entries.values().map(|entry| entry.payload_bytes() as u64).sum();
+        same("the bytes of dead letters", &self.bytes, &bytes)?;
+        require(self.has_untimed || !headers().any(is_untimed), "a dead letter cannot be found")
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use queen_model::{Effect, ExtensionEffect, NIL};
-    use queen_record::ids::{EntryIndex, Micros, Tenant};
+impl Rows for Letters {
+    fn encode(&self, key: &RowKey) -> Option<Vec<u8>> {
+        let RowKey::Dead(_, id) = *key else { return None };
+        let entry = self.entry(id)?;
+        assert!(entry.stored_hash.is_none(), "dead letter {id} is encoded without its payload");
+        Some(row(&entry.row, entry.metadata()))
+    }
 
-    use super::*;
-    use crate::fixtures;
-
-    #[test]
-    fn a_checkpoint_or_a_load_leaves_no_payload_in_memory_and_the_same_digest() {
-        let (tenant, partition, created, id) =
-            (Tenant::DEFAULT, PartitionId(1), Micros(5000), Uuid::v7(5, 1, 2));
-        let letter = DlqInsert {
-            id,
-            tenant,
-            queue: "q".into(),
-            partition,
-            group: "g".into(),
-            offset: 0,
-            message_id: None,
-            transaction_id: "t".repeat(1000),
-            payload: vec![b'1'; 100_000].into(),
-            encrypted: true,
-            error: "boom".into(),
-            retries: 0,
-            failed: created,
-        };
-        let metadata = MessageMetadata::new(Some(id), Some("shop".into()));
-        let effects = vec![
-            fixtures::queue(NIL, created),
-            fixtures::partition(partition, NIL, "q", "p", created),
-            Effect::DlqInsert(letter.clone()),
-            ExtensionEffect::LetterMetadata {
-                id: partition,
-                letter: id,
-                metadata: metadata.clone(),
-            }
-            .into(),
-        ];
-        let (mut written, mut loaded) = (State::new(), State::new());
-        written.keep_letters_in_store();
-        loaded.keep_letters_in_store();
-        written.apply(EntryIndex(1), 1, &fixtures::first_entry(created, effects)).unwrap();
-        let digest = written.digest();
-        let rows = [written.begin_cut(&[]), written.take_cut_rows(1000)].concat();
-        assert_eq!(written.letter_entry(partition, id).unwrap().header(), &letter);
-        assert_eq!(written.letter_bytes_to_unload(), 101_004);
-        written.finish_cut();
-        assert_eq!(written.letter_bytes_to_unload(), 0);
-        for row in &rows {
-            loaded.load_row(row.keyspace, &row.key, row.value.as_ref().unwrap()).unwrap();
-        }
-        for state in [written, loaded] {
-            let (entry, mut row) = (
-                state.letter_entry(partition, id).unwrap(),
-                rows.last().unwrap().value.clone().unwrap(),
-            );
-            assert_eq!(
-                (entry.header().payload.len(), entry.header().transaction_id.capacity()),
-                (0, 0)
-            );
-            assert_eq!((state.digest(), entry.load(&row).unwrap().0), (digest, letter.clone()));
-            assert_eq!((entry.header().error.capacity(), entry.metadata()), (0, None));
-            assert_eq!(entry.load(&row).unwrap().1.as_ref(), Some(&metadata));
-            row[50_000] ^= 1;
-            assert!(entry.load(&row).is_err());
-        }
-        assert!(
-            size_of::<LetterEntry>() <= 320,
-            "with its two index entries it must stay below 512 bytes"
-        );
+    fn unloaded_hash(&self, key: &RowKey) -> Option<u64> {
+        let RowKey::Dead(_, id) = *key else { return None };
+        self.entry(id)?.stored_hash
     }
 }

@@ -1,5 +1,9 @@
 //! The tables in RAM, their stored row format, the read view, and `apply`, the only mutator.
 //!
+//! [`State`] holds parts with private fields: the [`Catalog`] with the [`Letters`] of each queue,
+//! the partitions, the [`GroupProgress`] and the [`Removals`]. Each changes and encodes its own rows,
+//! and checks its own indexes. `State` gives an effect to the parts that it concerns.
+//!
 //! S1. Applying the same entries gives the same rows on every node, whatever it was restarted from.
 //! S2. `apply` changes nothing unless the entry is the next one and its bases are the state's own.
 //! S3. A row that changed since the last cut is dirty; a cut yields every row as of the entry it was taken at.
@@ -7,14 +11,12 @@
 //!     for one of its successor.
 #![forbid(unsafe_code)]
 
-mod addressed;
-mod ahead;
 mod apply;
-mod cancelled;
+mod catalog;
+#[cfg(any(test, feature = "invariants"))]
+mod check;
 mod clock;
-mod compaction;
 mod consumption;
-mod copies;
 mod counts;
 mod cursor;
 mod cut;
@@ -25,11 +27,9 @@ mod encrypted;
 mod ephemeral;
 mod extension;
 mod failures;
-mod filters;
 #[doc(hidden)]
 pub mod fixtures;
 mod flags;
-mod gaps;
 mod group_log;
 mod intake;
 mod keyspace;
@@ -38,21 +38,16 @@ mod letters;
 mod lineage;
 mod link;
 mod load;
-mod matches;
-mod names;
-mod offset_reads;
+mod lookups;
 mod partition;
 mod partition_set;
-mod partition_table;
-mod passed;
-mod pauses;
-mod purged;
-mod queue;
+mod partitions;
+mod progress;
 mod removal;
+mod removals;
 mod retry;
 mod rows;
 mod rule;
-mod spans;
 mod status;
 mod stored;
 mod streams;
@@ -63,7 +58,12 @@ mod timers;
 mod transactions;
 mod truncations;
 
+use partitions::offset_reads;
+use progress::{addressed, ahead, copies, matches, passed, spans};
+use removals::{cancelled, compaction, gaps, purged};
+
 pub use apply::ApplyError;
+pub use catalog::{Catalog, Group, GroupFilter, Pauses, Queue, Tally};
 pub use consumption::{CONSUMED_QUEUES_NAMESPACE, PartialReads};
 pub use counts::{GroupBacklog, PartitionCounts, QUEUE_MODE};
 pub use cursor::{Cursor, GroupNumber};
@@ -78,21 +78,20 @@ pub use describe::{
 };
 pub use digest::{DIGEST_FORMAT, Digest};
 pub use encrypted::{DELETED_ENCRYPTED_NAMESPACE, deleted_encrypted_key};
-pub use filters::GroupFilter;
 pub use group_log::{GroupLog, Skip, Successor};
 pub use intake::{Intake, Parking, Stop};
 pub use keyspace::Keyspace;
 pub use kv::{KvTotals, KvView};
-pub use letters::LetterEntry;
+pub use letters::{DeadLetterRow, LetterEntry, Letters};
 pub use lineage::{BACKUPS_NAMESPACE, HISTORY_KEY, Lineage};
 pub use link::{Fence, LINK_NOTE_VERSION, LinkNote, begins_following};
 pub use matches::Selection;
 pub use partition::{Marks, Partition, QueueNumber};
-pub use pauses::Pauses;
-pub use queue::{DeadLetterRow, Group, Queue, Tally};
+pub use progress::GroupProgress;
 pub use removal::{
     ERASED_NAMESPACE, ERASURES_NAMESPACE, IMPORTS_NAMESPACE, QUOTAS_NAMESPACE, import_row,
 };
+pub use removals::Removals;
 pub use retry::describe_delivery;
 pub use rows::RowError;
 pub use rule::{Next, Progress, Terms, Verdict};

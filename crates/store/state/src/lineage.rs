@@ -45,7 +45,7 @@ impl Lineage {
     /// The row cannot be decoded.
     pub fn add(&mut self, keyspace: Keyspace, key: &[u8], row: &[u8]) -> Result<(), RowError> {
         if keyspace == Keyspace::Queues {
-            self.queues.insert(rows::queue_from_row(NonZeroU32::MIN, row)?.id);
+            self.queues.insert(crate::catalog::rows::queue_from_row(NonZeroU32::MIN, row)?.id);
         } else if keyspace == Keyspace::Kv {
             let put = rows::kv_from_row(key, row)?;
             let is_of_backups = put.tenant == INTERNAL_TENANT && put.namespace == BACKUPS_NAMESPACE;

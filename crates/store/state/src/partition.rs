@@ -93,6 +93,19 @@ impl Partition {
         self.cursor.iter().chain(&self.other_cursors)
     }
 
+    /// The cursor of a group.
+    #[inline]
+    pub(crate) fn cursor_of(&self, group: GroupNumber) -> Option<&Cursor> {
+        self.cursor.as_ref().filter(|it| it.group == group).or_else(|| self.other_cursor(group))
+    }
+
+    /// Takes up to `bytes` off the retained bytes, and returns how many that were.
+    pub(crate) fn free(&mut self, bytes: u64) -> i64 {
+        let freed = i64::try_from(bytes).unwrap_or(i64::MAX).min(self.retained_bytes);
+        self.retained_bytes -= freed;
+        freed
+    }
+
     fn place_of(&self, group: GroupNumber) -> Result<usize, usize> {
         self.other_cursors.binary_search_by_key(&group, |cursor| cursor.group)
     }

@@ -90,9 +90,9 @@ impl State {
 
     /// The bytes and the partitions that count against a tenant's quota.
     pub fn quota_use(&self, tenant: Tenant) -> (u64, u64) {
-        self.queues(tenant).fold((0, 0), |(bytes, partitions), queue| {
+        self.catalog.queues(tenant).fold((0, 0), |(bytes, partitions), queue| {
             let retained = u64::try_from(queue.retained_bytes).unwrap_or(0);
-            (bytes + retained + queue.dead_letter_bytes(), partitions + queue.partition_count())
+            (bytes + retained + queue.letters().bytes(), partitions + queue.partition_count())
         })
     }
 }

@@ -1,92 +1,13 @@
-//! The extended options of queues and the retry state of cursors: apply, stored form, and the index
-//! of stuck cursors.
+//! The stored form of the extended options of queues and of the retry state of cursors.
 //!
 //! Both are stored at the end of their row, and only when they differ from the default. Other rows keep the bytes that the first
 //! release wrote.
 
 use queen_model::{DeliveryEffect, QueueOptions, RetryState};
-use queen_record::ids::{Micros, Offset, PartitionId};
+use queen_record::ids::{Micros, Offset};
 
-use crate::cursor::{Cursor, GroupNumber};
-use crate::cut::RowKey;
 use crate::describe::{Field, describe_options, number, text};
-use crate::partition::QueueNumber;
-use crate::queue::{Group, Queue};
 use crate::rows::{PutRow, RowError, TakeRow};
-use crate::tables::State;
-
-impl State {
-    /// The cursors whose leases keep expiring without progress, by partition.
-    pub fn stuck_cursors(&self) -> impl Iterator<Item = (&Queue, &Group, PartitionId, &Cursor)> {
-        self.stuck.iter().filter_map(|(id, number)| {
-            let row = self.partition(*id)?;
-            let queue = self.queue_by_number(row.queue)?;
-            let group =
-                queue.group_by_number(*number).filter(|group| group.sweep_from.is_none())?;
-            let is_stuck =
-                |it: &&Cursor| it.retry_state().is_stuck() && it.wanted() >= row.log_start();
-            Some((queue, group, *id, self.cursors_of(*id, *number).find(is_stuck)?))
-        })
-    }
-
-    pub(crate) fn apply_delivery(&mut self, effect: &DeliveryEffect) -> Result<(), String> {
-        match effect {
-            DeliveryEffect::QueueRetry { tenant, queue, options } => {
-                let number = self.queue(*tenant, queue).ok_or("the queue does not exist")?.number;
-                self.touch(&RowKey::Queue(number));
-                let queue = self.queue_mut(number).ok_or("the queue does not exist")?;
-                queue.options = queue.options.clone().with_extended_of(options);
-                Ok(())
-            }
-            DeliveryEffect::CursorRetry { id, group, state } => self
-                .set_retry_state(*id, group, *state)
-                .ok_or_else(|| format!("group {group} has no cursor in partition {id}")),
-            DeliveryEffect::Address { id, offset, group } => self.address(*id, *offset, group),
-            DeliveryEffect::Extension(effect) => self.apply_extension(effect),
-        }
-    }
-
-    fn set_retry_state(&mut self, id: PartitionId, group: &str, state: RetryState) -> Option<()> {
-        let cursor = self.cursor_mut(id, group)?;
-        cursor.busy.get_or_insert_default().retry = Some(Box::new(state));
-        let group = cursor.group;
-        if state.is_stuck() {
-            self.stuck.insert((id, group));
-        }
-        Some(())
-    }
-
-    /// A cursor that is about to change.
-    pub(crate) fn cursor_mut(&mut self, id: PartitionId, group: &str) -> Option<&mut Cursor> {
-        let group = self.queue_by_number(self.partitions.get(id)?.queue)?.group(group)?.number;
-        if self.other_cursor(id, group).is_some() {
-            self.touch(&RowKey::Cursor(id, group));
-            self.partitions.get_mut(id)?.other_cursor_mut(group)
-        } else {
-            self.touch(&RowKey::Partition(id));
-            self.partitions.get_mut(id)?.cursor.as_mut().filter(|cursor| cursor.group == group)
-        }
-    }
-
-    /// Indexes a cursor that was loaded from the checkpoint, in a partition whose oldest message is at `start`.
-    pub(crate) fn index_cursor(
-        &mut self,
-        (queue, id): (QueueNumber, PartitionId),
-        start: Offset,
-        cursor: &Cursor,
-    ) {
-        if cursor.retry_state().is_stuck() {
-            self.stuck.insert((id, cursor.group));
-        }
-        self.failing.add((queue, id), start, cursor);
-    }
-
-    /// Call before a cursor is replaced or removed.
-    pub(crate) fn unindex_cursor(&mut self, id: PartitionId, group: GroupNumber) {
-        self.stuck.remove(&(id, group));
-        self.unindex_failures(id, group);
-    }
-}
 
 /// With `is_followed`, all options are written, because the row continues after them.
 pub(crate) fn put_options(options: &QueueOptions, is_followed: bool, row: &mut Vec<u8>) {

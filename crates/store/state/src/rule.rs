@@ -144,6 +144,7 @@ impl<'s> GroupLog<'s> {
             attempts: cursor.busy.as_ref().map_or((None, 0), |it| (it.attempt_offset, it.attempts)),
             window_end: self
                 .state
+                .progress()
                 .ahead(self.id, cursor.group)
                 .map_or(Offset(0), |it| it.window_end),
         }

@@ -3,8 +3,8 @@
 use queen_model::PassReason;
 use queen_record::ids::{Micros, Offset, PartitionId};
 
+use crate::catalog::{Group, Queue};
 use crate::group_log::Skip;
-use crate::queue::{Group, Queue};
 use crate::tables::State;
 
 /// The status of a message, for one group or for all.
@@ -72,13 +72,13 @@ impl State {
         let skipped = |reason| (DeliveryStatus::Skipped, Some(reason));
         let (position, cursor) = (offset.0.cast_signed(), self.cursor(id, group.number));
         let log = self.partition(id).map(|row| self.group_log(&group.name, (id, row)));
-        let is_superseded = group.conflates() && self.superseded.contains(&(id, offset));
-        let is_addressed = self.addressed.get(&(id, offset)).is_some_and(|to| *to != group.name);
+        let is_superseded = group.conflates() && self.progress.is_superseded_copy(id, offset);
+        let is_addressed = self.progress.addressee(id, offset).is_some_and(|to| *to != *group.name);
         let skip = log.and_then(|log| log.skip(offset)).map(|(_, skip)| skip);
         let is_settled = position <= done
             || skip == Some(Skip::Settled)
             || log.is_some_and(|log| log.is_between_spans(offset));
-        let is_cancelled = self.cancelled.get(&(id, offset));
+        let is_cancelled = self.removals.settled_by(id, offset);
         let is_cancelled =
             is_cancelled.is_some_and(|by| !(is_settled && by.contains(&group.number)));
         match skip {
@@ -101,16 +101,16 @@ impl State {
                 None,
             );
         }
-        if queue.dead_letters_at(id, position..=position).any(|letter| letter.group == group.number)
-        {
+        if queue.letters().at(id, position..=position).any(|letter| letter.group == group.number) {
             return (DeliveryStatus::DeadLetter, None);
         }
         let Some(cursor) = cursor else { return skipped(SkipReason::BeforeStart) };
-        let frontier = self.spans(id, group.number).map_or(Offset(0), crate::Spans::frontier);
+        let frontier =
+            self.progress.spans(id, group.number).map_or(Offset(0), crate::Spans::frontier);
         let is_ahead = position > done && offset >= frontier;
-        let ranges = match self.ahead(id, group.number).filter(|_| is_ahead) {
+        let ranges = match self.progress.ahead(id, group.number).filter(|_| is_ahead) {
             Some(ahead) => &ahead.settled,
-            None => self.passed(id, group.number),
+            None => self.progress.passed(id, group.number),
         };
         let range = ranges.get(ranges.partition_point(|range| range.last < offset));
         match range.filter(|range| range.first <= offset).map(|range| range.reason) {

@@ -1,21 +1,20 @@
 //! Rows that did not change since the last checkpoint, a few at a time: what a scrub compares with the stored ones.
 
-use std::num::NonZeroU32;
-
 use queen_model::OpenTransactionId;
 use queen_record::ids::{Offset, PartitionId};
 
 use crate::Keyspace;
 use crate::addressed;
+use crate::catalog::rows::{group_from_row, group_row, queue_from_row, queue_row};
 use crate::cursor::GroupNumber;
-use crate::cut::{RowKey, StoredRow};
+use crate::cut::{RowKey, Rows, StoredRow};
 use crate::ephemeral::{self, EphemeralName};
 use crate::flags;
 use crate::kv::{Keyed, KvName};
-use crate::partition::QueueNumber;
 use crate::rows::{self, RowError};
 use crate::tables::State;
 use crate::transactions::{self, RUN_SUFFIX, TRANSACTION_SUFFIX};
+use crate::{Partition, Queue};
 use crate::{ahead, compaction, copies, gaps, letters, matches, passed, spans};
 
 /// A stored row as this build would store it: rows of an older version differ from it in their bytes only.
@@ -23,24 +22,14 @@ use crate::{ahead, compaction, copies, gaps, letters, matches, passed, spans};
 /// # Errors
 /// As a load of the row.
 pub fn stored_again(keyspace: Keyspace, key: &[u8], value: &[u8]) -> Result<Vec<u8>, RowError> {
-    let number = |number| {
-        NonZeroU32::new(number).ok_or_else(|| RowError("a number in the key is 0".to_owned()))
-    };
     Ok(match keyspace {
         Keyspace::Meta => value.to_vec(),
-        Keyspace::Queues => {
-            let queue = number(rows::split_u32(key)?.0)?;
-            rows::queue_row(&rows::queue_from_row(queue, value)?)
-        }
+        Keyspace::Queues => queue_row(&queue_from_row(rows::split_nonzero(key)?.0, value)?),
         Keyspace::Groups => {
-            let (_, rest) = rows::split_u32(key)?;
-            let group = GroupNumber(number(rows::split_u32(rest)?.0)?);
-            rows::group_row(&rows::group_from_row(group, value)?)
+            let (group, _) = rows::split_nonzero(rows::split_u32(key)?.1)?;
+            group_row(&group_from_row(GroupNumber(group), value)?)
         }
-        Keyspace::Partitions => {
-            let (partition, name) = rows::partition_from_row(value)?;
-            rows::partition_row(&partition, name)
-        }
+        Keyspace::Partitions => rows::partition_row(&rows::partition_from_row(value)?),
         Keyspace::Cursors if addressed::is_key(key) => {
             addressed::row(addressed::from_row(key, value)?.2)
         }
@@ -148,10 +137,10 @@ impl State {
     /// # Panics
     /// While a checkpoint is under way: what is stored is then neither the old row nor the new one for certain.
     pub fn unchanged_rows(&self, place: &mut RowPlace, max: usize) -> Option<Vec<StoredRow>> {
-        assert!(!self.is_cut(), "rows are compared while a checkpoint is under way");
+        assert!(self.changes.cut.is_none(), "rows are compared while a checkpoint is under way");
         let mut rows = Vec::new();
         let is_more = self.walk(place, max, &mut |key| {
-            if !self.is_dirty(&key) && self.unloaded_hash(&key).is_none() {
+            if !self.changes.dirty.contains(&key) && self.unloaded_hash(&key).is_none() {
                 let value = self.encode(&key);
                 let (keyspace, key) = key.stored();
                 rows.push(StoredRow { keyspace, key, value });
@@ -175,22 +164,22 @@ impl State {
             shown
         };
         let mut any = false;
-        for held in self.queues.iter().skip(place.queue) {
+        for held in self.catalog.slots_from(place.queue) {
             place.queue += 1;
-            let Some(queue) = held.as_deref() else { continue };
+            let Some(queue) = held else { continue };
             any = true;
             let mut shown = show(RowKey::Queue(queue.number));
-            for group in queue.groups.keys() {
-                shown = show(RowKey::Group(queue.number, *group));
+            for group in queue.group_numbers() {
+                shown = show(RowKey::Group(queue.number, group));
             }
             if shown >= max {
                 return true;
             }
         }
-        for (id, row) in self.partitions.iter_from(PartitionId(place.partition)) {
+        for (id, row) in self.partitions_from(PartitionId(place.partition)) {
             place.partition = id.0 + 1;
             any = true;
-            if self.rows_of(id, row.queue, &mut show) >= max {
+            if self.rows_of(id, row, &mut show) >= max {
                 return true;
             }
         }
@@ -244,57 +233,20 @@ impl State {
     fn rows_of(
         &self,
         id: PartitionId,
-        queue: QueueNumber,
+        row: &Partition,
         show: &mut impl FnMut(RowKey) -> usize,
     ) -> usize {
-        let mut shown = show(RowKey::Partition(id));
-        for (offset, _) in self.addressed_from(id, Offset(0)) {
-            shown = show(RowKey::Addressed(id, offset));
-        }
-        for (original, _) in self.shared_copies_from(id, Offset(0)) {
-            shown = show(RowKey::Copy(id, original));
-        }
-        for offset in self.superseded_below(id, Offset(u64::MAX)) {
-            shown = show(RowKey::Superseded(id, offset));
-        }
-        for offset in self.cancellations_in(id, Offset(0)..Offset(u64::MAX)) {
-            shown = show(RowKey::Cancelled(id, offset));
-        }
-        if self.compactions.contains_key(&id) {
-            shown = show(RowKey::Compaction(id));
-        }
-        if self.is_read_by_offset(id) {
-            shown = show(RowKey::ReadByOffset(id));
-        }
-        if self.is_start_purged(id) {
-            shown = show(RowKey::Purged(id));
-        }
+        let queue = self.queue_by_number(row.queue);
+        let groups = queue.into_iter().flat_map(Queue::group_numbers);
+        let letters = queue.into_iter().flat_map(|it| it.letters().at(id, i64::MIN..=i64::MAX));
         let runs = self.uncommitted_in(id, Offset(0)..Offset(u64::MAX));
-        for row in self.gap_rows(id).chain(runs.map(|(run, _)| RowKey::Uncommitted(id, run.start)))
-        {
-            shown = show(row);
-        }
-        for block in self.match_blocks(id, &(Offset(0)..Offset(u64::MAX))) {
-            shown = show(RowKey::Matches(block));
-        }
-        let Some(queue) = self.queue_by_number(queue) else { return shown };
-        for group in queue.groups.keys() {
-            if self.other_cursor(id, *group).is_some() {
-                shown = show(RowKey::Cursor(id, *group));
-            }
-            if self.passed.contains_key(&(id, *group)) {
-                shown = show(RowKey::Passed(id, *group));
-            }
-            if self.ahead.contains_key(&(id, *group)) {
-                shown = show(RowKey::Ahead(id, *group));
-            }
-            if self.spans(id, *group).is_some() {
-                shown = show(RowKey::Spans(id, *group));
-            }
-        }
-        for letter in queue.dead_letters_at(id, i64::MIN..=i64::MAX) {
-            shown = show(RowKey::Dead(id, letter.letter.id));
-        }
-        shown
+        let rows = (row.other_cursors.iter().map(|cursor| RowKey::Cursor(id, cursor.group)))
+            .chain(self.is_read_by_offset(id).then_some(RowKey::ReadByOffset(id)))
+            .chain(self.progress.rows_of(id, groups))
+            .chain(self.removals.rows_of(id))
+            .chain(runs.map(|(run, _)| RowKey::Uncommitted(id, run.start)))
+            .chain(letters.map(|row| RowKey::Dead(id, row.letter.id)));
+        let shown = show(RowKey::Partition(id));
+        rows.fold(shown, |_, key| show(key))
     }
 }

@@ -259,7 +259,7 @@ impl State {
 
     fn put_query(&mut self, row: &KvPut) -> Result<(), String> {
         let (number, row, name) = self.streams.queries.made(row)?;
-        self.touch(&RowKey::Keyed(Keyed::Queries, name));
+        self.changes.touch(&RowKey::Keyed(Keyed::Queries, name), &self.streams.queries);
         self.streams.queries.put(number, row);
         Ok(())
     }
@@ -282,7 +282,7 @@ impl State {
             updated: put.updated,
         };
         let (number, row, name) = self.streams.rows.made(&row)?;
-        self.touch(&RowKey::Keyed(Keyed::QueryState, name));
+        self.changes.touch(&RowKey::Keyed(Keyed::QueryState, name), &self.streams.rows);
         self.streams.rows.put(number, row);
         Ok(())
     }
@@ -302,7 +302,7 @@ impl State {
 
     fn drop_state_row(&mut self, space: &str, key: &str) {
         let Some(name) = self.streams.rows.name(NOBODY, space, key) else { return };
-        self.touch(&RowKey::Keyed(Keyed::QueryState, name.clone()));
+        self.changes.touch(&RowKey::Keyed(Keyed::QueryState, name.clone()), &self.streams.rows);
         self.streams.rows.remove(&name);
     }
 

@@ -29,6 +29,6 @@ impl State {
         let numbers = rows.filter_map(|row| row.key().parse::<NonZeroU32>().ok());
         numbers
             .filter_map(|number| self.queue_by_number(QueueNumber(number)))
-            .filter(|queue| !queue.deleted)
+            .filter(|queue| !queue.is_deleted())
     }
 }

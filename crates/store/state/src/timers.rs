@@ -273,7 +273,7 @@ impl State {
 
     fn put_timer(&mut self, row: &KvPut) -> Result<(), String> {
         let (number, row, name) = self.timers.made(row)?;
-        self.touch(&RowKey::Keyed(Keyed::Timers, name));
+        self.changes.touch(&RowKey::Keyed(Keyed::Timers, name), &self.timers);
         self.timers.put(number, row);
         Ok(())
     }
@@ -286,7 +286,7 @@ impl State {
     ) -> Result<(), String> {
         let name = self.timers.name(tenant, queue, key);
         let name = name.ok_or_else(|| format!("timer {key} of queue {queue} does not exist"))?;
-        self.touch(&RowKey::Keyed(Keyed::Timers, name.clone()));
+        self.changes.touch(&RowKey::Keyed(Keyed::Timers, name.clone()), &self.timers);
         self.timers.remove(&name);
         Ok(())
     }

@@ -13,7 +13,7 @@ use queen_record::ids::{Micros, Offset, PartitionId, Tenant};
 
 use crate::addressed;
 use crate::clock::Step;
-use crate::cut::RowKey;
+use crate::cut::{RowKey, Rows};
 use crate::partition::Partition;
 use crate::rows::{PutRow, RowError, TakeRow, VERSION};
 use crate::tables::State;
@@ -99,20 +99,22 @@ impl Transactions {
         self.runs.insert(key, run);
     }
 
-    pub(crate) fn row(&self, id: OpenTransactionId) -> Option<Vec<u8>> {
-        self.open.get(&id).map(row)
-    }
-
-    pub(crate) fn run_row(&self, id: PartitionId, first: Offset) -> Option<Vec<u8>> {
-        self.runs.get(&(id, first)).copied().map(run_row)
-    }
-
     pub(crate) fn ids_above(
         &self,
         last: Option<OpenTransactionId>,
     ) -> impl Iterator<Item = OpenTransactionId> {
         let from = last.map_or(Bound::Unbounded, Bound::Excluded);
         self.open.range((from, Bound::Unbounded)).map(|(id, _)| *id)
+    }
+}
+
+impl Rows for Transactions {
+    fn encode(&self, key: &RowKey) -> Option<Vec<u8>> {
+        match *key {
+            RowKey::Transaction(id) => self.open.get(&id).map(row),
+            RowKey::Uncommitted(id, first) => self.runs.get(&(id, first)).copied().map(run_row),
+            _ => None,
+        }
     }
 }
 
@@ -166,7 +168,7 @@ impl State {
         let all = self.transactions.open.iter();
         let moved = all.filter_map(|(id, it)| Some((*id, step.moved(it.started, it.deadline)?)));
         for (id, deadline) in moved.collect::<Vec<_>>() {
-            self.touch(&RowKey::Transaction(id));
+            self.changes.touch(&RowKey::Transaction(id), &self.transactions);
             let open = self.transactions.remove(id)?;
             self.transactions.insert(id, OpenTransaction { deadline, ..open });
         }
@@ -228,7 +230,7 @@ impl State {
         offsets: Range<Offset>,
     ) -> impl Iterator<Item = Range<Offset>> {
         let uncommitted = self.uncommitted_in(id, offsets.clone()).map(|(run, _)| run);
-        uncommitted.chain(self.gaps_in(id, offsets))
+        uncommitted.chain(self.removals.gaps_in(id, offsets))
     }
 
     pub(crate) fn apply_transaction(
@@ -241,7 +243,7 @@ impl State {
                 if self.open_transaction(transaction).is_some() {
                     return Err("the transaction is open already".to_owned());
                 }
-                self.touch(&RowKey::Transaction(transaction));
+                self.changes.touch(&RowKey::Transaction(transaction), &self.transactions);
                 let new = OpenTransaction::new(*tenant, owner, *started, *deadline);
                 self.transactions.insert(transaction, new);
                 Ok(())
@@ -251,7 +253,7 @@ impl State {
                 positions.iter().cloned().for_each(|position| open.stage(position));
             }),
             TransactionEffect::End { commits, .. } => {
-                self.touch(&RowKey::Transaction(transaction));
+                self.changes.touch(&RowKey::Transaction(transaction), &self.transactions);
                 self.transactions.remove(transaction)?;
                 for (id, first) in self.transaction_runs(transaction).collect::<Vec<_>>() {
                     if let Some(end) = self.remove_run(id, first).filter(|_| !commits) {
@@ -268,7 +270,7 @@ impl State {
         id: OpenTransactionId,
         change: impl FnOnce(&mut OpenTransaction),
     ) -> Result<(), String> {
-        self.touch(&RowKey::Transaction(id));
+        self.changes.touch(&RowKey::Transaction(id), &self.transactions);
         let mut transaction = self.transactions.remove(id)?;
         change(&mut transaction);
         self.transactions.insert(id, transaction);
@@ -288,14 +290,14 @@ impl State {
         let last = self.transactions.runs.range((id, Offset(0))..(id, offsets.start)).next_back();
         let continued = last.filter(|(_, run)| **run == (offsets.start, transaction));
         let first = continued.map_or(offsets.start, |((_, first), _)| *first);
-        self.touch(&RowKey::Uncommitted(id, first));
+        self.changes.touch(&RowKey::Uncommitted(id, first), &self.transactions);
         self.transactions.insert_run((id, first), (offsets.end, transaction));
         Ok(())
     }
 
     /// Returns its end.
     fn remove_run(&mut self, id: PartitionId, first: Offset) -> Option<Offset> {
-        self.touch(&RowKey::Uncommitted(id, first));
+        self.changes.touch(&RowKey::Uncommitted(id, first), &self.transactions);
         let (end, transaction) = self.transactions.runs.remove(&(id, first))?;
         self.transactions.members.remove(&(transaction, id, first));
         Some(end)

@@ -132,7 +132,7 @@ impl What {
             Self::Dead(place, offset, transaction_id) => {
                 let queue = state.queue(Tenant::DEFAULT, &place.queue);
                 let found = queue.and_then(|queue| {
-                    queue.dead_letters().find(|row| {
+                    queue.letters().all().find(|row| {
                         row.letter.partition == place.partition
                             && row.letter.offset == *offset
                             && row.letter.group == place.group

@@ -218,7 +218,8 @@ fn check_messages(bare: &Bare, history: &History, applied: u64) -> Result<(), St
         if let Some((offset, _)) = found.next() {
             return Err(format!("O4 the log of {id} has a further message at offset {offset}"));
         }
-        let messages = messages.map(|(at, stored)| (&*stored.payload, state.is_gap(id, at)));
+        let messages =
+            messages.map(|(at, stored)| (&*stored.payload, state.removals().is_gap(id, at)));
         if part.queue == compaction::QUEUE && !compaction::keeps_values(messages) {
             return Err(format!("O8 partition {id} gives a key another value"));
         }

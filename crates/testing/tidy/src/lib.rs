@@ -3,6 +3,7 @@
 #![expect(clippy::missing_errors_doc, reason = "an error fails the check and describes itself")]
 #![expect(missing_docs, reason = "items are documented where their name is not enough")]
 
+mod contributing;
 mod features;
 pub mod files;
 mod layers;
@@ -38,6 +39,7 @@ impl Finding {
 pub fn check(root: &Path, metadata: &serde_json::Value) -> anyhow::Result<Vec<Finding>> {
     let files = files::read(root)?;
     let mut findings = layers::check(metadata, &files)?;
+    findings.extend(contributing::check(&files));
     findings.extend(files::check(&files));
     findings.extend(targets::check(metadata, &files)?);
     findings.extend(versions::check(&files)?);

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use queen_api::{
-    Api, CursorName, CursorStatus, HeldGroup, LeaseRelease, Pause, PauseChange, PauseChanged,
-    StopQuery, Unblock, Unblocked,
+    CursorName, CursorStatus, HeldGroup, LeaseRelease, Pause, PauseChange, PauseChanged, StopQuery,
+    Unblock, Unblocked,
 };
 
 use super::Scoped;
@@ -20,7 +20,7 @@ fn of_cursor(name: &CursorName) -> Resource<'_> {
     Resource::partition(&name.queue, &name.partition).group(&name.group)
 }
 
-impl<A: Api> Scoped<'_, A> {
+impl Scoped<'_> {
     /// Needs `manage` on everything that the scope covers. For a key, its prefix is enough.
     pub async fn pause(
         self,
@@ -30,7 +30,7 @@ impl<A: Api> Scoped<'_, A> {
         let queue = Resource::queue(&request.queue).groups(request.scope.group.as_deref());
         let partitions = request.scope.partitions();
         parts(queue, &partitions).take(1).try_for_each(|part| self.require(Manage, part))?;
-        Ok(self.api.pause(request, deadline).await?)
+        Ok(self.api.delivery.pause(request, deadline).await?)
     }
 
     /// Needs `manage` for all groups on the queue, or on all queues.
@@ -41,13 +41,13 @@ impl<A: Api> Scoped<'_, A> {
         deadline: Duration,
     ) -> Result<Vec<String>, Error> {
         self.require(Manage, Resource::filtered(queue.as_deref(), None).groups(None))?;
-        Ok(self.api.resume_expiry(tenant, queue, deadline).await?)
+        Ok(self.api.tenants.resume_expiry(tenant, queue, deadline).await?)
     }
 
     /// Needs `manage` for the group on the partition.
     pub async fn unblock(self, request: Unblock, deadline: Duration) -> Result<Unblocked, Error> {
         self.require(Manage, of_cursor(&request.cursor))?;
-        Ok(self.api.unblock(request, deadline).await?)
+        Ok(self.api.delivery.unblock(request, deadline).await?)
     }
 
     /// Releases only partitions that the caller may consume. The grants replace the request's filter.
@@ -59,20 +59,21 @@ impl<A: Api> Scoped<'_, A> {
         if let Some(grants) = self.grants {
             request.filter = Some(grants.clone());
         }
-        Ok(self.api.release_lease(request, deadline).await?)
+        Ok(self.api.messages.release_lease(request, deadline).await?)
     }
 
     /// `None` without `read` or `consume` for the group on the partition.
     pub fn cursor_status(self, name: &CursorName) -> Option<CursorStatus> {
-        self.sees_cursors(of_cursor(name)).then(|| self.api.cursor_status(name))?
+        self.sees_cursors(of_cursor(name)).then(|| self.api.delivery.cursor_status(name))?
     }
 
     /// The held partitions that the caller may read or consume.
     pub fn held_partitions(self, query: &StopQuery) -> Vec<HeldGroup> {
         if self.grants.is_none() {
-            return self.api.held_partitions(query);
+            return self.api.delivery.held_partitions(query);
         }
-        let (mut groups, mut left) = (self.api.held_partitions(&widened(query)), query.limit);
+        let (mut groups, mut left) =
+            (self.api.delivery.held_partitions(&widened(query)), query.limit);
         for HeldGroup { queue, group, count, partitions, .. } in &mut groups {
             if !self.sees_cursors(Resource::queue(queue).group(group)) {
                 partitions.retain(|(name, _)| {
@@ -90,9 +91,9 @@ impl<A: Api> Scoped<'_, A> {
     /// The pauses that affect anything that the caller may read or consume.
     pub fn pauses(self, query: &StopQuery) -> Vec<Pause> {
         if self.grants.is_none() {
-            return self.api.pauses(query);
+            return self.api.delivery.pauses(query);
         }
-        let mut pauses = self.api.pauses(&widened(query));
+        let mut pauses = self.api.delivery.pauses(&widened(query));
         pauses.retain(|pause| {
             let selected = Resource {
                 queue: Names::One(&pause.queue),

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use queen_api::Api;
 use queen_api::ephemeral::{
     Delivered, Depth, EphemeralError, EphemeralList, EphemeralPop, EphemeralPush, GivenOptions,
     MessageId, Outcome, Removed, Settle,
@@ -16,11 +15,11 @@ use crate::grants::{Names, Resource};
 
 type Result<T> = std::result::Result<T, crate::Error<EphemeralError>>;
 
-impl<A: Api> Scoped<'_, A> {
+impl Scoped<'_> {
     /// Needs `produce` on the partition.
     pub fn ephemeral_push(self, push: EphemeralPush<'_>) -> Result<()> {
         self.require(Produce, Resource::partition(push.queue, push.partition))?;
-        Ok(self.api.ephemeral_push(push)?)
+        Ok(self.api.ephemeral.ephemeral_push(push)?)
     }
 
     /// Needs `consume` for the group on the partition, or on the whole queue.
@@ -29,7 +28,7 @@ impl<A: Api> Scoped<'_, A> {
         let resource = Resource::filtered(Some(&pop.queue), pop.partition.as_deref());
         self.require(Consume, resource.group(&pop.group))?;
         request.is_confined |= !self.allows(Consume, Resource::queue(&pop.queue).group(&pop.group));
-        Ok(self.api.ephemeral_pop(request).await?)
+        Ok(self.api.ephemeral.ephemeral_pop(request).await?)
     }
 
     /// Needs `consume` for the group on the partition of each message.
@@ -43,7 +42,7 @@ impl<A: Api> Scoped<'_, A> {
             let resource = Resource::filtered(Some(settle.queue), partition);
             self.require(Consume, resource.group(settle.group))?;
         }
-        Ok(self.api.ephemeral_settle(settle)?)
+        Ok(self.api.ephemeral.ephemeral_settle(settle)?)
     }
 
     /// Needs `manage` on the whole queue.
@@ -55,13 +54,13 @@ impl<A: Api> Scoped<'_, A> {
         deadline: Duration,
     ) -> Result<EphemeralOptions> {
         self.require(Manage, Resource::queue(&queue).groups(None))?;
-        Ok(self.api.ephemeral_configure(tenant, queue, given, deadline).await?)
+        Ok(self.api.ephemeral.ephemeral_configure(tenant, queue, given, deadline).await?)
     }
 
     /// Needs `manage` on the whole queue.
     pub fn ephemeral_reset(self, tenant: Tenant, queue: &str) -> Result<u64> {
         self.require(Manage, Resource::queue(queue).groups(None))?;
-        Ok(self.api.ephemeral_reset(tenant, queue)?)
+        Ok(self.api.ephemeral.ephemeral_reset(tenant, queue)?)
     }
 
     /// Needs `manage` on the whole queue.
@@ -72,12 +71,12 @@ impl<A: Api> Scoped<'_, A> {
         deadline: Duration,
     ) -> Result<Removed> {
         self.require(Manage, Resource::queue(&queue).groups(None))?;
-        Ok(self.api.ephemeral_delete(tenant, queue, deadline).await?)
+        Ok(self.api.ephemeral.ephemeral_delete(tenant, queue, deadline).await?)
     }
 
     /// The queues that the caller may read as a whole. The node's total is zero for a caller with grants.
     pub async fn ephemeral_queues(self, tenant: Tenant) -> Result<EphemeralList> {
-        let mut list = self.api.ephemeral_queues(tenant).await?;
+        let mut list = self.api.ephemeral.ephemeral_queues(tenant).await?;
         if self.grants.is_some() {
             list.queues.retain(|row| self.allows(Read, Resource::queue(&row.queue)));
             list.node_bytes = 0;
@@ -94,7 +93,7 @@ impl<A: Api> Scoped<'_, A> {
     ) -> Result<Option<Depth>> {
         let whole = Resource::queue(&queue);
         self.require(Read, group.as_deref().map_or(whole, |group| whole.group(group)))?;
-        let mut depth = self.api.ephemeral_depth(tenant, queue.clone(), group).await?;
+        let mut depth = self.api.ephemeral.ephemeral_depth(tenant, queue.clone(), group).await?;
         if let Some(depth) = &mut depth {
             depth.groups.retain(|row| self.allows(Read, Resource::queue(&queue).group(&row.group)));
         }

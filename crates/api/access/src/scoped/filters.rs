@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use queen_api::{Api, Filter, FilterChange, GroupDeclaration, PopRequest, PopTarget};
+use queen_api::{Filter, FilterChange, GroupDeclaration, PopRequest, PopTarget};
 use queen_record::ids::Tenant;
 
 use super::Scoped;
@@ -11,7 +11,7 @@ use crate::Action::{Consume, Manage, Read};
 use crate::grants::Resource;
 use crate::{Error, Forbidden};
 
-impl<A: Api> Scoped<'_, A> {
+impl Scoped<'_> {
     /// Needs `consume` or `manage` for the group on the whole queue.
     pub async fn declare_group(
         self,
@@ -22,18 +22,18 @@ impl<A: Api> Scoped<'_, A> {
         if !self.allows(Manage, group()) {
             self.require(Consume, group())?;
         }
-        Ok(self.api.declare_group(declaration, deadline).await?)
+        Ok(self.api.delivery.declare_group(declaration, deadline).await?)
     }
 
     /// Needs `consume` for the group on the whole queue.
     pub async fn set_filter(self, change: FilterChange, deadline: Duration) -> Result<bool, Error> {
         self.require(Consume, Resource::queue(&change.queue).group(&change.group))?;
-        Ok(self.api.set_filter(change, deadline).await?)
+        Ok(self.api.delivery.set_filter(change, deadline).await?)
     }
 
     /// `None` also without `read` or `consume` for the group on the whole queue: a filter can name other partitions.
     pub fn group_filter(self, tenant: Tenant, queue: &str, group: &str) -> Option<Arc<Filter>> {
-        let filter = self.api.group_filter(tenant, queue, group)?;
+        let filter = self.api.delivery.group_filter(tenant, queue, group)?;
         self.sees_cursors(Resource::queue(queue).group(group)).then_some(filter)
     }
 
@@ -42,7 +42,7 @@ impl<A: Api> Scoped<'_, A> {
         self,
         tenant: Tenant,
     ) -> Result<std::collections::BTreeMap<String, u64>, Error> {
-        let mut counts = self.api.unread_by_queue(tenant).await?;
+        let mut counts = self.api.delivery.unread_by_queue(tenant).await?;
         counts.retain(|queue, _| self.allows(Read, Resource::queue(queue)));
         Ok(counts)
     }
@@ -55,7 +55,7 @@ impl<A: Api> Scoped<'_, A> {
         partitions: &[&str],
     ) -> Vec<bool> {
         if self.allows(Read, Resource::queue(queue)) {
-            self.api.excluded_partitions(tenant, queue, partitions)
+            self.api.delivery.excluded_partitions(tenant, queue, partitions)
         } else {
             Vec::new()
         }
@@ -77,7 +77,7 @@ impl<A: Api> Scoped<'_, A> {
     /// Needs `read` on the whole queue.
     pub async fn unread(self, tenant: Tenant, queue: String) -> Result<Option<u64>, Error> {
         self.require(Read, Resource::queue(&queue))?;
-        Ok(self.api.unread(tenant, queue).await?)
+        Ok(self.api.delivery.unread(tenant, queue).await?)
     }
 
     /// A filter applies to every partition, so a pop that would store one needs `consume` on all of them. The cycle checks this
@@ -85,7 +85,7 @@ impl<A: Api> Scoped<'_, A> {
     pub(super) fn check_where(self, request: &PopRequest) -> Result<(), Forbidden> {
         let (pop, Some(_)) = (request, &request.group_filter) else { return Ok(()) };
         let PopTarget::Partition { queue, .. } = &pop.target else { return Ok(()) };
-        if self.api.group_filter(pop.tenant, queue, &pop.group).is_some() {
+        if self.api.delivery.group_filter(pop.tenant, queue, &pop.group).is_some() {
             return Ok(());
         }
         self.require(Consume, Resource::queue(queue).group(&pop.group))

@@ -2,8 +2,8 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use queen_api::KvRead;
 use queen_api::kafka::{GROUP_REFRESH, group_key, hidden_in, topic_key};
-use queen_api::{Api, KvRead};
 use queen_record::ids::{Micros, Tenant};
 use serde::{Deserialize, Serialize};
 
@@ -41,20 +41,20 @@ impl KafkaGroup {
     }
 }
 
-impl<A: Api> Scoped<'_, A> {
+impl Scoped<'_> {
     /// Needs no grant: call it only for a queue in a listing.
     pub fn is_kafka_topic(self, tenant: Tenant, queue: &str) -> bool {
-        self.api.kafka_row(tenant, &topic_key(queue)).is_some()
+        self.api.topics.kafka_row(tenant, &topic_key(queue)).is_some()
     }
 
     /// The number of partitions of a topic, if this partition is not one of them. Needs no grant: call it only for a partition
     /// that the caller has used.
     pub fn hidden_from_kafka(self, tenant: Tenant, queue: &str, partition: &str) -> Option<u32> {
-        hidden_in(&self.api.kafka_row(tenant, &topic_key(queue))?.value?, partition)
+        hidden_in(&self.api.topics.kafka_row(tenant, &topic_key(queue))?.value?, partition)
     }
 
     /// Needs no grant: call it only for a group in a listing.
     pub fn kafka_group(self, tenant: Tenant, group: &str) -> Option<KafkaGroup> {
-        KafkaGroup::read(&self.api.kafka_row(tenant, &group_key(group))?, SystemTime::now())
+        KafkaGroup::read(&self.api.topics.kafka_row(tenant, &group_key(group))?, SystemTime::now())
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use queen_api::{Api, Demand, LimitScope, Limited, LimitsChanged, LimitsPatched, StoredLimits};
+use queen_api::{Demand, LimitScope, Limited, LimitsChanged, LimitsPatched, StoredLimits};
 use queen_model::{DeliveryLimits, LimitsPatch};
 use queen_record::ids::Tenant;
 
@@ -17,7 +17,7 @@ fn of_scope(scope: &LimitScope) -> Resource<'_> {
     scope.group.as_deref().map_or(whole, |group| whole.group(group))
 }
 
-impl<A: Api> Scoped<'_, A> {
+impl Scoped<'_> {
     /// Needs `manage` on the whole queue, for the group or for all groups.
     pub async fn set_limits(
         self,
@@ -26,7 +26,7 @@ impl<A: Api> Scoped<'_, A> {
         deadline: Duration,
     ) -> Result<LimitsChanged, Error> {
         self.require(Manage, Resource::queue(&scope.queue).groups(scope.group.as_deref()))?;
-        Ok(self.api.set_limits(scope, limits, deadline).await?)
+        Ok(self.api.delivery.set_limits(scope, limits, deadline).await?)
     }
 
     /// Needs the same as [`Scoped::set_limits`].
@@ -37,18 +37,18 @@ impl<A: Api> Scoped<'_, A> {
         deadline: Duration,
     ) -> Result<LimitsPatched, Error> {
         self.require(Manage, Resource::queue(&scope.queue).groups(scope.group.as_deref()))?;
-        Ok(self.api.patch_limits(scope, patch, deadline).await?)
+        Ok(self.api.delivery.patch_limits(scope, patch, deadline).await?)
     }
 
     /// Needs `read` on the whole queue. For one group, `consume` is enough.
     pub fn limits(self, scope: &LimitScope) -> Result<Option<DeliveryLimits>, Error> {
         self.require_sight(scope)?;
-        Ok(self.api.limits(scope))
+        Ok(self.api.delivery.limits(scope))
     }
 
     /// Lists what [`Scoped::limits`] would return to the caller.
     pub fn stored_limits(self, tenant: Tenant, queue: Option<&str>) -> Limited<Vec<StoredLimits>> {
-        let mut rows = self.api.stored_limits(tenant, queue);
+        let mut rows = self.api.delivery.stored_limits(tenant, queue);
         rows.value.retain(|row| self.require_sight(&row.scope).is_ok());
         rows
     }
@@ -61,7 +61,7 @@ impl<A: Api> Scoped<'_, A> {
         group: String,
     ) -> Result<Option<Demand>, Error> {
         self.require_sight(&LimitScope::new(tenant, queue.clone(), Some(group.clone())))?;
-        Ok(self.api.demand(tenant, queue, group).await?)
+        Ok(self.api.monitoring.demand(tenant, queue, group).await?)
     }
 
     fn require_sight(self, scope: &LimitScope) -> Result<(), Forbidden> {
@@ -82,7 +82,7 @@ impl<A: Api> Scoped<'_, A> {
             return Ok(());
         }
         let scope = LimitScope::new(tenant, queue.to_owned(), Some(group.to_owned()));
-        let limits = self.api.limits(&scope).unwrap_or_default();
+        let limits = self.api.delivery.limits(&scope).unwrap_or_default();
         let Some(separator) = &limits.separator else { return Ok(()) };
         let key = limits.key_of(partition);
         let prefix = format!("{key}{separator}");

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use queen_api::{
-    Api, BulkReplayRequest, BulkReplayed, Configured, DeadLetterQuery, DeadLetterRequest,
-    GroupDeleted, LetterRef, LetterSelect, QueueChange, Replay, ReplayRequest,
+    BulkReplayRequest, BulkReplayed, Configured, DeadLetterQuery, DeadLetterRequest, GroupDeleted,
+    LetterRef, LetterSelect, QueueChange, Replay, ReplayRequest,
 };
 use queen_model::RetryPolicy;
 use queen_record::ids::{Tenant, Uuid};
@@ -22,7 +22,7 @@ pub(super) fn letters_of(filter: &DeadLetterQuery) -> Resource<'_> {
         .groups(filter.group.as_deref())
 }
 
-impl<A: Api> Scoped<'_, A> {
+impl Scoped<'_> {
     /// Needs `manage` on the whole queue.
     pub async fn configure_queue(
         self,
@@ -30,13 +30,13 @@ impl<A: Api> Scoped<'_, A> {
         deadline: Duration,
     ) -> Result<Configured, Error> {
         self.require(Manage, Resource::queue(&request.queue).groups(None))?;
-        Ok(self.api.configure_queue(request, deadline).await?)
+        Ok(self.api.queues.configure_queue(request, deadline).await?)
     }
 
     /// `None` without `read` on the queue.
     pub fn retry_policy(self, tenant: Tenant, queue: &str) -> Option<RetryPolicy> {
         let resource = Resource { partition: Names::Irrelevant, ..Resource::queue(queue) };
-        self.api.retry_policy(tenant, queue).filter(|_| self.allows(Read, resource))
+        self.api.queues.retry_policy(tenant, queue).filter(|_| self.allows(Read, resource))
     }
 
     /// Needs `manage` on the whole queue.
@@ -47,7 +47,7 @@ impl<A: Api> Scoped<'_, A> {
         deadline: Duration,
     ) -> Result<bool, Error> {
         self.require(Manage, Resource::queue(&queue).groups(None))?;
-        Ok(self.api.delete_queue(tenant, queue, deadline).await?)
+        Ok(self.api.queues.delete_queue(tenant, queue, deadline).await?)
     }
 
     /// Needs `manage` on the whole queue. Returns whether the queue exists.
@@ -58,12 +58,12 @@ impl<A: Api> Scoped<'_, A> {
         deadline: Duration,
     ) -> Result<bool, Error> {
         self.require(Manage, Resource::queue(&queue).groups(None))?;
-        if self.api.queue_options(tenant, &queue).is_none() {
+        if self.api.queues.queue_options(tenant, &queue).is_none() {
             return Ok(false);
         }
         let change =
             QueueChange::new(tenant, queue, queen_model::OptionChanges::end_of_encryption());
-        self.api.configure_queue(change, deadline).await?;
+        self.api.queues.configure_queue(change, deadline).await?;
         Ok(true)
     }
 
@@ -77,7 +77,7 @@ impl<A: Api> Scoped<'_, A> {
         deadline: Duration,
     ) -> Result<GroupDeleted, Error> {
         self.require(Manage, Resource::filtered(queue.as_deref(), None).group(&group))?;
-        Ok(self.api.delete_group(tenant, group, queue, metadata, deadline).await?)
+        Ok(self.api.groups.delete_group(tenant, group, queue, metadata, deadline).await?)
     }
 
     /// Needs `manage` on the dead letter's partition for each group that receives the copy, and `produce` on any other
@@ -90,17 +90,18 @@ impl<A: Api> Scoped<'_, A> {
         if !self.check_replay(&mut request).await? {
             return Ok(None);
         }
-        Ok(self.api.replay_letter(request, deadline).await?)
+        Ok(self.api.dead_letters.replay_letter(request, deadline).await?)
     }
 
     /// Returns whether the dead letter exists. Fixes in the request what was checked: a reference to a message could select another
     /// dead letter later, and the preset could change.
     async fn check_replay(self, request: &mut ReplayRequest) -> Result<bool, Error> {
         let Some(grants) = self.grants else { return Ok(true) };
-        let found = self.api.locate_letter(request.tenant, request.letter.clone()).await?;
+        let found =
+            self.api.dead_letters.locate_letter(request.tenant, request.letter.clone()).await?;
         let Some(found) = found else { return Ok(false) };
         request.letter = LetterRef::Id(found.id);
-        request.apply_preset(self.api, &found);
+        request.apply_preset(&*self.api.queues, &found);
         let source = Resource::partition(&found.queue, &found.partition);
         if !grants.allows(Manage, source.groups(request.is_group_only.then_some(&*found.group))) {
             return Err(Forbidden(NO_LETTER_GRANT.to_owned()).into());
@@ -115,7 +116,7 @@ impl<A: Api> Scoped<'_, A> {
 
     /// The default of `failedGroupOnly` for a queue. Needs no grant, because the replay is checked.
     pub fn replays_to_failed_group(self, tenant: Tenant, queue: &str) -> bool {
-        queen_api::replays_to_failed_group(self.api, tenant, queue)
+        queen_api::replays_to_failed_group(&*self.api.queues, tenant, queue)
     }
 
     /// Needs `manage` on what is selected, and for all groups if all of them receive the copies.
@@ -127,7 +128,7 @@ impl<A: Api> Scoped<'_, A> {
         let selected = letters_of(&request.replay.filter);
         let receivers = if request.replay.is_group_only { selected } else { selected.groups(None) };
         self.require_in(Manage, receivers, &request.scope)?;
-        Ok(self.api.replay_dead_letters(request, deadline).await?)
+        Ok(self.api.dead_letters.replay_dead_letters(request, deadline).await?)
     }
 
     /// Needs `manage` on what the query and the scope select.
@@ -140,7 +141,7 @@ impl<A: Api> Scoped<'_, A> {
             None => self.require_in(Manage, letters_of(&request.query), &request.scope)?,
             Some(id) => return self.delete_dead_letter(request.query.tenant, id, deadline).await,
         }
-        Ok(self.api.delete_dead_letters(request, deadline).await?)
+        Ok(self.api.dead_letters.delete_dead_letters(request, deadline).await?)
     }
 
     /// Needs `manage` on the dead letter's partition, for its group. Returns 0 if it does not exist.
@@ -150,7 +151,7 @@ impl<A: Api> Scoped<'_, A> {
         id: Uuid,
         deadline: Duration,
     ) -> Result<u64, Error> {
-        let found = self.api.locate_letter(tenant, LetterRef::Id(id)).await?;
+        let found = self.api.dead_letters.locate_letter(tenant, LetterRef::Id(id)).await?;
         let Some(found) = found else { return Ok(0) };
         let source = Resource::partition(&found.queue, &found.partition);
         if !self.allows(Manage, source.groups(Some(&found.group))) {
@@ -159,7 +160,7 @@ impl<A: Api> Scoped<'_, A> {
         let mut request = DeadLetterRequest::default();
         (request.query.tenant, request.query.queue) = (tenant, Some(found.queue));
         request.delete_only = Some(id);
-        Ok(self.api.delete_dead_letters(request, deadline).await?)
+        Ok(self.api.dead_letters.delete_dead_letters(request, deadline).await?)
     }
 
     /// Needs `manage` on what is selected.
@@ -182,6 +183,6 @@ impl<A: Api> Scoped<'_, A> {
                 }
             }
         }
-        Ok(self.api.delete_letters(tenant, select, deadline).await?)
+        Ok(self.api.dead_letters.delete_letters(tenant, select, deadline).await?)
     }
 }

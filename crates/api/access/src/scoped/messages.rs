@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use queen_api::{
-    Ack, AckAnswer, Acks, Api, LeaseExtension, PopAnswer, PopRequest, PopTarget, PushAnswer,
-    Pushes, Renewed, RequestId, Seek, Transaction, TransactionAnswer,
+    Ack, AckAnswer, Acks, LeaseExtension, PopAnswer, PopRequest, PopTarget, PushAnswer, Pushes,
+    Renewed, RequestId, Seek, Transaction, TransactionAnswer,
 };
 use queen_record::ids::{Micros, Tenant};
 
@@ -14,7 +14,7 @@ use crate::Action::{Consume, Produce};
 use crate::grants::{Names, Quoted, Resource};
 use crate::{Error, Forbidden};
 
-impl<A: Api> Scoped<'_, A> {
+impl Scoped<'_> {
     /// Needs `produce` on each partition.
     pub async fn push(
         self,
@@ -24,7 +24,7 @@ impl<A: Api> Scoped<'_, A> {
         deadline: Duration,
     ) -> Result<Vec<PushAnswer>, Error> {
         self.check_pushes(batch)?;
-        Ok(self.api.push(tenant, batch, request, deadline).await?)
+        Ok(self.api.messages.push(tenant, batch, request, deadline).await?)
     }
 
     /// The source of a link by the ID of its partition. [`Scoped::transaction`] checks the grant for it.
@@ -36,7 +36,7 @@ impl<A: Api> Scoped<'_, A> {
     ) -> queen_api::Link {
         let number = partition.and_then(|partition| self.partition_number(tenant, partition));
         queen_api::Link::new(
-            number.and_then(|number| self.api.partition_names(tenant, number)),
+            number.and_then(|number| self.api.lookup.partition_names(tenant, number)),
             offset,
             id,
         )
@@ -80,7 +80,7 @@ impl<A: Api> Scoped<'_, A> {
         if let Some(grants) = self.grants {
             request.filter = Some(grants.clone());
         }
-        let mut consumed = self.api.pop(request).await?;
+        let mut consumed = self.api.messages.pop(request).await?;
         for run in &mut consumed.second_runs {
             let partition = Resource::partition(&run.queue, &run.partition);
             run.completed_by.retain(|group| self.sees_cursors(partition.group(group)));
@@ -94,7 +94,7 @@ impl<A: Api> Scoped<'_, A> {
         let (PopTarget::Queue(queue) | PopTarget::Partition { queue, .. }) = &request.target else {
             return Ok(false);
         };
-        Ok(self.api.is_consumer(request.tenant, queue, &request.group))
+        Ok(self.api.groups.is_consumer(request.tenant, queue, &request.group))
     }
 
     fn check_pop(self, request: &PopRequest) -> Result<(), Forbidden> {
@@ -113,7 +113,7 @@ impl<A: Api> Scoped<'_, A> {
     pub async fn ack(self, mut acks: Acks, deadline: Duration) -> Result<Vec<AckAnswer>, Error> {
         self.number_acks(acks.tenant, acks.items.iter_mut());
         self.check_acks(acks.tenant, acks.items.iter_mut().map(|item| (&*acks.group, item)))?;
-        Ok(self.api.ack(acks, deadline).await?)
+        Ok(self.api.messages.ack(acks, deadline).await?)
     }
 
     /// Clears the ID of a partition that does not exist, so that the item fails even if the partition is created meanwhile.
@@ -126,7 +126,7 @@ impl<A: Api> Scoped<'_, A> {
         let mut known = BTreeMap::new();
         for (group, item) in acks {
             let Some(id) = item.partition_id else { continue };
-            match known.entry(id).or_insert_with(|| self.api.partition_names(tenant, id)) {
+            match known.entry(id).or_insert_with(|| self.api.lookup.partition_names(tenant, id)) {
                 None => item.partition_id = None,
                 Some((queue, name))
                     if grants.allows(Consume, Resource::partition(queue, name).group(group)) =>
@@ -171,7 +171,7 @@ impl<A: Api> Scoped<'_, A> {
         }
         self.check_keys(kv)?;
         self.check_timers(timers)?;
-        Ok(self.api.transaction(transaction, deadline).await?)
+        Ok(self.api.messages.transaction(transaction, deadline).await?)
     }
 
     /// Extends the lease only on partitions that the caller may consume. The grants replace the request's filter.
@@ -183,14 +183,14 @@ impl<A: Api> Scoped<'_, A> {
         if let Some(grants) = self.grants {
             request.filter = Some(grants.clone());
         }
-        Ok(self.api.renew_lease(request, deadline).await?)
+        Ok(self.api.messages.renew_lease(request, deadline).await?)
     }
 
     /// Needs `consume` for the group on the partition, or on the whole queue.
     pub async fn seek(self, seek: Seek, deadline: Duration) -> Result<Option<u64>, Error> {
         let resource = Resource::filtered(Some(&seek.queue), seek.partition.as_deref());
         self.require(Consume, resource.group(&seek.group))?;
-        Ok(self.api.seek(seek, deadline).await?)
+        Ok(self.api.groups.seek(seek, deadline).await?)
     }
 
     /// Needs `consume` for the group on all queues.
@@ -202,6 +202,6 @@ impl<A: Api> Scoped<'_, A> {
         deadline: Duration,
     ) -> Result<u64, Error> {
         self.require(Consume, Resource::filtered(None, None).group(&group))?;
-        Ok(self.api.resubscribe(tenant, group, time, deadline).await?)
+        Ok(self.api.groups.resubscribe(tenant, group, time, deadline).await?)
     }
 }

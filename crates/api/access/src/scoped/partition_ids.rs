@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use queen_api::{Ack, Api, PartitionRef};
+use queen_api::{Ack, PartitionRef};
 use queen_record::ids::{PartitionId, Tenant, Uuid};
 
 use super::Scoped;
 
-impl<A: Api> Scoped<'_, A> {
+impl Scoped<'_> {
     /// The number of each partition; `None` for a UUID that none of the tenant's partitions has. Needs no grant.
     pub fn partition_numbers(
         self,
@@ -43,6 +43,10 @@ impl<A: Api> Scoped<'_, A> {
     }
 
     fn resolve(self, tenant: Tenant, uuids: &BTreeSet<Uuid>) -> BTreeMap<Uuid, PartitionId> {
-        if uuids.is_empty() { BTreeMap::new() } else { self.api.partition_numbers(tenant, uuids) }
+        if uuids.is_empty() {
+            BTreeMap::new()
+        } else {
+            self.api.lookup.partition_numbers(tenant, uuids)
+        }
     }
 }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use queen_api::{Api, KeyPage, KeyQuery, LimitScope, Limited, PartitionFilter, Retried, Selection};
+use queen_api::{KeyPage, KeyQuery, LimitScope, Limited, PartitionFilter, Retried, Selection};
 use queen_api::{WorkQuery, WorkReport, WorkerReport};
 use queen_model::Partitions;
 use queen_record::ids::{Micros, Tenant};
@@ -37,7 +37,7 @@ impl PartitionFilter for Sight {
     }
 }
 
-impl<A> Scoped<'_, A> {
+impl Scoped<'_> {
     /// Needs the action on all that the scope selects of the resource.
     pub(super) fn require_in(
         self,
@@ -74,13 +74,13 @@ impl<A> Scoped<'_, A> {
     }
 }
 
-impl<A: Api> Scoped<'_, A> {
+impl Scoped<'_> {
     /// The separator of a queue's own limits; `None` if the queue does not exist. Needs `read` or
     /// `consume` on any part of the queue.
     pub fn separator(self, tenant: Tenant, queue: &str) -> Result<Option<Option<String>>, Error> {
         let any = Resource { partition: Names::Irrelevant, ..Resource::queue(queue) };
         self.require_sight_in(any, &Partitions::All)?;
-        let limits = self.api.limits(&LimitScope::new(tenant, queue.to_owned(), None));
+        let limits = self.api.delivery.limits(&LimitScope::new(tenant, queue.to_owned(), None));
         Ok(limits.map(|limits| limits.separator))
     }
 
@@ -93,14 +93,14 @@ impl<A: Api> Scoped<'_, A> {
             self.require_sight_in(Resource { group, ..selected }, &query.partitions)?;
         }
         query.filter = self.sight().filter(|_| !self.sees_cursors(selected));
-        Ok(self.api.keys(query).await?)
+        Ok(self.api.lookup.keys(query).await?)
     }
 
     /// The workers of the groups that the caller may read or consume on a whole queue. Of other
     /// groups, only those that run such jobs. The grants replace the query's filter.
     pub async fn workers(self, mut query: WorkQuery) -> Result<WorkerReport, Error> {
         query.filter = self.sight();
-        let mut report = self.api.workers(query).await?;
+        let mut report = self.api.monitoring.workers(query).await?;
         report.groups.retain(|it| self.sees_any_cursor(&it.queue, &it.group));
         Ok(report)
     }
@@ -108,7 +108,7 @@ impl<A: Api> Scoped<'_, A> {
     /// Has only what the caller may read or consume. The grants replace the query's filter.
     pub async fn work(self, mut query: WorkQuery) -> Result<WorkReport, Error> {
         query.filter = self.sight();
-        let mut report = self.api.work(query).await?;
+        let mut report = self.api.monitoring.work(query).await?;
         report.queues.retain_mut(|queue| {
             queue.whole.take_if(|_| !self.allows(Read, Resource::queue(&queue.name)));
             queue.groups.retain(|it| self.sees_any_cursor(&queue.name, &it.workers.group));
@@ -134,7 +134,7 @@ impl<A: Api> Scoped<'_, A> {
     /// Needs `read` on the selection, for any group.
     pub async fn keys_in(self, selection: Selection) -> Result<Limited<Vec<String>>, Error> {
         self.require_in(Read, Resource::queue(&selection.queue), &selection.partitions)?;
-        Ok(self.api.keys_in(selection).await?)
+        Ok(self.api.lookup.keys_in(selection).await?)
     }
 
     /// Needs `read` or `consume` for the group on the selection.
@@ -146,7 +146,7 @@ impl<A: Api> Scoped<'_, A> {
     ) -> Result<Option<u64>, Error> {
         let selected = Resource::queue(&selection.queue).group(&group);
         self.require_sight_in(selected, &selection.partitions)?;
-        Ok(self.api.consumed_in(selection, group, from).await?)
+        Ok(self.api.delivery.consumed_in(selection, group, from).await?)
     }
 
     /// Needs `manage` for the group on the selection.
@@ -158,6 +158,6 @@ impl<A: Api> Scoped<'_, A> {
     ) -> Result<Option<Retried>, Error> {
         let selected = Resource::queue(&selection.queue).group(&group);
         self.require_in(Manage, selected, &selection.partitions)?;
-        Ok(self.api.retry_in(selection, group, deadline).await?)
+        Ok(self.api.delivery.retry_in(selection, group, deadline).await?)
     }
 }

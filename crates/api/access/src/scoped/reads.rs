@@ -1,7 +1,7 @@
 //! Reads of what the request names. A missing queue, partition or group filter stands for all of them.
 
 use queen_api::{
-    Api, BrowseRequest, BusyPartitions, Changed, ChangedQuery, DeadLetterRequest, FetchRequest,
+    BrowseRequest, BusyPartitions, Changed, ChangedQuery, DeadLetterRequest, FetchRequest,
     FetchedMessages, Label, LabelSummary, LagRequest, Limited, ListedLetters, OffsetFound,
     OffsetQuery, Overview, PartitionLag, PartitionRef, QueueDepth, QueueDetail, QueueTotals,
     SearchHits, SearchRequest,
@@ -16,7 +16,7 @@ use crate::Action::Read;
 use crate::Error;
 use crate::grants::{Names, Resource};
 
-impl<A: Api> Scoped<'_, A> {
+impl Scoped<'_> {
     /// Needs `read` on the whole queue.
     pub async fn queue(
         self,
@@ -25,7 +25,7 @@ impl<A: Api> Scoped<'_, A> {
         partitions_max: usize,
     ) -> Result<Option<(QueueDetail, QueueTotals)>, Error> {
         self.require(Read, Resource::queue(&queue))?;
-        Ok(self.api.queue(tenant, queue, partitions_max).await?)
+        Ok(self.api.queues.queue(tenant, queue, partitions_max).await?)
     }
 
     /// Needs `read` on the whole queue. For one group, `consume` is enough.
@@ -41,7 +41,7 @@ impl<A: Api> Scoped<'_, A> {
         if !(group.is_some() && self.sees_cursors(resource)) {
             self.require(Read, resource)?;
         }
-        Ok(self.api.depth(tenant, queue, group, partitions_max).await?)
+        Ok(self.api.queues.depth(tenant, queue, group, partitions_max).await?)
     }
 
     /// Needs `read` on the whole queue.
@@ -52,7 +52,7 @@ impl<A: Api> Scoped<'_, A> {
         limit: usize,
     ) -> Result<BusyPartitions, Error> {
         self.require(Read, Resource::filtered(queue.as_deref(), None))?;
-        Ok(self.api.busy_partitions(tenant, queue, limit).await?)
+        Ok(self.api.queues.busy_partitions(tenant, queue, limit).await?)
     }
 
     /// Needs `read` or `consume` on what the query and the scope select.
@@ -63,7 +63,7 @@ impl<A: Api> Scoped<'_, A> {
         let query = &request.query;
         let selected = Resource::filtered(query.queue.as_deref(), query.partition.as_deref());
         self.require_sight_in(selected.groups(query.group.as_deref()), &request.scope)?;
-        Ok(self.api.explain_lag(request).await?)
+        Ok(self.api.monitoring.explain_lag(request).await?)
     }
 
     /// Needs `read` on what the query and the scope select.
@@ -72,7 +72,7 @@ impl<A: Api> Scoped<'_, A> {
         request: DeadLetterRequest,
     ) -> Result<ListedLetters, Error> {
         self.require_in(Read, letters_of(&request.query), &request.scope)?;
-        Ok(self.api.list_dead_letters(request).await?)
+        Ok(self.api.dead_letters.list_dead_letters(request).await?)
     }
 
     /// Needs `read` on what the query and the scope select.
@@ -83,7 +83,7 @@ impl<A: Api> Scoped<'_, A> {
         let query = &request.query;
         let selected = Resource::filtered(query.queue.as_deref(), query.partition.as_deref());
         self.require_in(Read, selected, &request.scope)?;
-        Ok(self.api.list_messages(request).await?)
+        Ok(self.api.browse.list_messages(request).await?)
     }
 
     /// Needs `read` on what the query and the scope select.
@@ -94,7 +94,7 @@ impl<A: Api> Scoped<'_, A> {
         let query = &request.query;
         let selected = Resource::filtered(query.queue.as_deref(), query.partition.as_deref());
         self.require_in(Read, selected, &request.scope)?;
-        Ok(self.api.search_messages(request).await?)
+        Ok(self.api.lookup.search_messages(request).await?)
     }
 
     /// Needs `read` on what the query names. Of the rest, it searches what the caller may read.
@@ -112,7 +112,7 @@ impl<A: Api> Scoped<'_, A> {
         if let Some(grants) = self.grants {
             query.filter = Some(grants.clone());
         }
-        Ok(self.api.find_job(query).await?)
+        Ok(self.api.lookup.find_job(query).await?)
     }
 
     /// Needs `read` on the partition, and shows only the groups that the caller may read.
@@ -128,7 +128,7 @@ impl<A: Api> Scoped<'_, A> {
         if !check.await? {
             return Ok(None);
         }
-        let mut found = self.api.message_report(tenant, partition, transaction_id).await?;
+        let mut found = self.api.browse.message_report(tenant, partition, transaction_id).await?;
         if let Some(report) = &mut found {
             let MessageReport { detail, groups: reports, .. } = report;
             let DescribedMessage { queue, partition, groups, .. } = detail;
@@ -149,7 +149,7 @@ impl<A: Api> Scoped<'_, A> {
         for entry in &request.entries {
             self.require(Read, Resource::partition(&entry.queue, &entry.partition))?;
         }
-        Ok(self.api.fetch(request).await?)
+        Ok(self.api.browse.fetch(request).await?)
     }
 
     /// Needs `read` on each partition.
@@ -161,7 +161,7 @@ impl<A: Api> Scoped<'_, A> {
         for query in &queries {
             self.require(Read, Resource::partition(&query.queue, &query.partition))?;
         }
-        Ok(self.api.offsets(tenant, queries).await?)
+        Ok(self.api.browse.offsets(tenant, queries).await?)
     }
 
     /// Needs `read` on each whole queue.
@@ -173,18 +173,18 @@ impl<A: Api> Scoped<'_, A> {
         for query in &queries {
             self.require(Read, Resource::queue(&query.queue))?;
         }
-        Ok(self.api.changed(tenant, queries).await?)
+        Ok(self.api.browse.changed(tenant, queries).await?)
     }
 
     /// Needs `read` on all queues.
     pub async fn labels(self, tenant: Tenant, label: Label) -> Result<Vec<LabelSummary>, Error> {
         self.require(Read, Resource::filtered(None, None))?;
-        Ok(self.api.labels(tenant, label).await?)
+        Ok(self.api.queues.labels(tenant, label).await?)
     }
 
     /// Needs `read` on all queues.
     pub async fn overview(self, tenant: Tenant) -> Result<Overview, Error> {
         self.require(Read, Resource::filtered(None, None))?;
-        Ok(self.api.overview(tenant).await?)
+        Ok(self.api.queues.overview(tenant).await?)
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use queen_api::{
-    Api, CallError, CancelRequest, Cancelled, ErasureStatus, PurgeRequest, Purged, Selection,
+    CallError, CancelRequest, Cancelled, ErasureStatus, PurgeRequest, Purged, Selection,
 };
 use queen_api::{ExportPage, ExportRequest, ImportBatch, ImportStart, Imported};
 use queen_record::ids::{Tenant, Uuid};
@@ -14,7 +14,7 @@ use crate::Action::{Manage, Read};
 use crate::grants::{Names, Resource};
 use crate::{Action, Error, Forbidden};
 
-impl<A: Api> Scoped<'_, A> {
+impl Scoped<'_> {
     /// Needs the action on the partitions of a selection, for all groups.
     fn require_on(self, action: Action, selection: &Selection) -> Result<(), Forbidden> {
         let queue = Resource::queue(&selection.queue).groups(None);
@@ -28,7 +28,7 @@ impl<A: Api> Scoped<'_, A> {
         deadline: Duration,
     ) -> Result<Option<Cancelled>, Error> {
         self.require(Manage, Resource::partition(&request.queue, &request.partition).groups(None))?;
-        Ok(self.api.cancel(request, deadline).await?)
+        Ok(self.api.tenants.cancel(request, deadline).await?)
     }
 
     /// Needs `manage` for all groups on every partition that the selection can cover.
@@ -38,7 +38,7 @@ impl<A: Api> Scoped<'_, A> {
         deadline: Duration,
     ) -> Result<Option<Purged>, Error> {
         self.require_on(Manage, &request.selection)?;
-        Ok(self.api.purge(request, deadline).await?)
+        Ok(self.api.tenants.purge(request, deadline).await?)
     }
 
     /// Needs the same as [`Scoped::purge`]. It removes limits only if the caller may change them.
@@ -50,12 +50,12 @@ impl<A: Api> Scoped<'_, A> {
         self.require_on(Manage, &request.selection)?;
         let queue = Resource::queue(&request.selection.queue).groups(None);
         request.keeps_limits |= !self.allows(Manage, queue);
-        Ok(self.api.erase(request, deadline).await?)
+        Ok(self.api.tenants.erase(request, deadline).await?)
     }
 
     /// `None` without `manage` for all groups on some partition of its queue. Its partitions are erased, so they cannot be checked.
     pub fn erasure(self, tenant: Tenant, id: Uuid) -> Option<ErasureStatus> {
-        self.api.erasure(tenant, id).filter(|status| {
+        self.api.tenants.erasure(tenant, id).filter(|status| {
             self.allows(
                 Manage,
                 Resource {
@@ -70,7 +70,7 @@ impl<A: Api> Scoped<'_, A> {
     pub async fn export(self, request: ExportRequest) -> Result<Option<ExportPage>, Error> {
         self.require_on(Read, &request.selection)?;
         let queue = request.cursor.is_none().then(|| request.selection.queue.clone());
-        let Some(mut page) = self.api.export(request).await? else { return Ok(None) };
+        let Some(mut page) = self.api.tenants.export(request).await? else { return Ok(None) };
         page.lines = self.hide_filters(queue.as_deref(), page.lines)?;
         Ok(Some(page))
     }
@@ -103,7 +103,7 @@ impl<A: Api> Scoped<'_, A> {
         } else if !self.allows(Manage, queue) {
             request.options = None;
         }
-        Ok(self.api.begin_import(request, deadline).await?)
+        Ok(self.api.tenants.begin_import(request, deadline).await?)
     }
 
     /// Needs `manage` for all groups on each partition. A caller with grants cannot name another producer than its `subject`.
@@ -124,6 +124,6 @@ impl<A: Api> Scoped<'_, A> {
             }
             item.producer_sub = subject.map(str::to_owned);
         }
-        Ok(self.api.import(batch, deadline).await?)
+        Ok(self.api.tenants.import(batch, deadline).await?)
     }
 }

@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use queen_api::{
-    Api, KvAction, KvNamespace, KvOp, KvOutcome, KvPage, KvQuery, RequestId, TimerAction,
-    TimerChange, TimerPage, TimerQuery, TimerResult, TimerRow,
+    KvAction, KvNamespace, KvOp, KvOutcome, KvPage, KvQuery, RequestId, TimerAction, TimerChange,
+    TimerPage, TimerQuery, TimerResult, TimerRow,
 };
 use queen_record::ids::Tenant;
 
@@ -16,7 +16,7 @@ use crate::Action::{self, Produce, Read, Write};
 use crate::grants::{Keys, Names, Quoted, Resource};
 use crate::{Error, Forbidden};
 
-impl<A: Api> Scoped<'_, A> {
+impl Scoped<'_> {
     /// Needs `read` or `write` on each key.
     pub async fn kv(
         self,
@@ -26,7 +26,7 @@ impl<A: Api> Scoped<'_, A> {
         deadline: Duration,
     ) -> Result<KvOutcome, Error> {
         self.check_keys(&ops)?;
-        Ok(self.api.kv(tenant, ops, request, deadline).await?)
+        Ok(self.api.state.kv(tenant, ops, request, deadline).await?)
     }
 
     /// `None` also without `write` on the key.
@@ -39,7 +39,7 @@ impl<A: Api> Scoped<'_, A> {
     ) -> Option<queen_record::ids::Micros> {
         let is_allowed =
             self.grants.is_none_or(|it| it.require_keys(Write, namespace, Keys::One(key)).is_ok());
-        self.api.kv_expiry(tenant, namespace, key, version).filter(|_| is_allowed)
+        self.api.state.kv_expiry(tenant, namespace, key, version).filter(|_| is_allowed)
     }
 
     pub(super) fn check_keys(self, ops: &[KvOp]) -> Result<(), Forbidden> {
@@ -63,7 +63,7 @@ impl<A: Api> Scoped<'_, A> {
 
     /// Lists the namespaces whose keys the caller may all read.
     pub async fn kv_namespaces(self, tenant: Tenant) -> Result<Vec<KvNamespace>, Error> {
-        let mut rows = self.api.kv_namespaces(tenant).await?;
+        let mut rows = self.api.state.kv_namespaces(tenant).await?;
         if let Some(grants) = self.grants {
             rows.retain(|row| grants.allows_keys(Read, &row.name, Keys::Prefix("")));
         }
@@ -75,7 +75,7 @@ impl<A: Api> Scoped<'_, A> {
         if let Some(grants) = self.grants {
             grants.require_keys(Read, &query.namespace, Keys::Prefix(&query.prefix))?;
         }
-        Ok(self.api.kv_page(query).await?)
+        Ok(self.api.state.kv_page(query).await?)
     }
 
     /// Needs `produce` on the partition of each key, and on each destination.
@@ -87,7 +87,7 @@ impl<A: Api> Scoped<'_, A> {
         deadline: Duration,
     ) -> Result<Vec<TimerResult>, Error> {
         self.check_timers(&ops)?;
-        Ok(self.api.change_timers(tenant, ops, request, deadline).await?)
+        Ok(self.api.state.change_timers(tenant, ops, request, deadline).await?)
     }
 
     pub(super) fn check_timers(self, ops: &[TimerChange]) -> Result<(), Forbidden> {
@@ -118,14 +118,14 @@ impl<A: Api> Scoped<'_, A> {
         key: String,
     ) -> Result<Option<TimerRow>, Error> {
         self.check_timer_key(Read, &queue, &key)?;
-        let timer = self.api.timer(tenant, queue.clone(), key).await?;
+        let timer = self.api.state.timer(tenant, queue.clone(), key).await?;
         Ok(timer.filter(|it| self.allows(Read, Resource::partition(&queue, &it.partition))))
     }
 
     /// Needs `read` on the whole queue.
     pub async fn list_timers(self, query: TimerQuery) -> Result<TimerPage, Error> {
         self.require(Read, Resource::queue(&query.queue))?;
-        Ok(self.api.list_timers(query).await?)
+        Ok(self.api.state.list_timers(query).await?)
     }
 
     /// Needs `read` on the whole queue.
@@ -136,6 +136,6 @@ impl<A: Api> Scoped<'_, A> {
         prefix: String,
     ) -> Result<u64, Error> {
         self.require(Read, Resource::queue(&queue))?;
-        Ok(self.api.timer_count(tenant, queue, prefix).await?)
+        Ok(self.api.state.timer_count(tenant, queue, prefix).await?)
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use queen_api::{
-    Api, CycleAnswer, CycleCommit, PartitionRef, QueryStateQuery, QueryStateRow, QuerySummary,
+    CycleAnswer, CycleCommit, PartitionRef, QueryStateQuery, QueryStateRow, QuerySummary,
     QuietClaim, QuietClaimed, Registered, Registration, StatePartitions, StatePartitionsQuery,
     WindowEnd,
 };
@@ -18,7 +18,7 @@ fn whole(queue: &str) -> Resource<'_> {
     Resource::queue(queue).groups(None)
 }
 
-impl<A: Api> Scoped<'_, A> {
+impl Scoped<'_> {
     /// Needs `consume` on the source and `produce` on the sink. If the name is taken, it also needs `consume` on that
     /// query's source.
     pub async fn register(
@@ -33,14 +33,14 @@ impl<A: Api> Scoped<'_, A> {
                 let resource = Resource { partition: Names::Irrelevant, ..Resource::queue(sink) };
                 grants.require(Produce, resource)?;
             }
-            let source = self.api.query_source(tenant, &registration.name);
+            let source = self.api.state.query_source(tenant, &registration.name);
             if source.is_some_and(|source| !grants.allows(Consume, whole(&source))) {
                 let name = Quoted(&registration.name);
                 let text = format!("the token has no consume grant for the source of query {name}");
                 return Err(Forbidden(text).into());
             }
         }
-        Ok(self.api.register(tenant, registration, deadline).await?)
+        Ok(self.api.state.register(tenant, registration, deadline).await?)
     }
 
     /// Needs `consume` on the query's source and on the partition's queue, and `produce` on each destination.
@@ -51,7 +51,7 @@ impl<A: Api> Scoped<'_, A> {
     ) -> Result<CycleAnswer, Error> {
         self.check_pushes(request.pushes)?;
         if self.grants.is_some() {
-            let source = self.api.query_source_by_id(request.tenant, request.cycle.query);
+            let source = self.api.state.query_source_by_id(request.tenant, request.cycle.query);
             let Some(source) = source else { return Ok(CycleAnswer::NoQuery) };
             if !self.allows(Consume, whole(&source)) {
                 let text = "the token has no consume grant for the source of this query";
@@ -61,12 +61,12 @@ impl<A: Api> Scoped<'_, A> {
         if !self.check_source(request.tenant, request.cycle.partition)? {
             return Ok(CycleAnswer::NoPartition);
         }
-        Ok(self.api.commit_cycle(request, deadline).await?)
+        Ok(self.api.state.commit_cycle(request, deadline).await?)
     }
 
     /// Needs no grant.
     pub fn applied_time(self) -> Option<Micros> {
-        self.api.applied_time()
+        self.api.state.applied_time()
     }
 
     /// Needs `consume` on the queue of each partition.
@@ -81,13 +81,15 @@ impl<A: Api> Scoped<'_, A> {
                 *id = PartitionId(u64::MAX);
             }
         }
-        Ok(self.api.claim_quiet(request, deadline).await?)
+        Ok(self.api.state.claim_quiet(request, deadline).await?)
     }
 
     /// Returns whether the partition exists.
     fn check_source(self, tenant: Tenant, id: PartitionId) -> Result<bool, Forbidden> {
         let Some(grants) = self.grants else { return Ok(true) };
-        let Some((queue, _)) = self.api.partition_names(tenant, id) else { return Ok(false) };
+        let Some((queue, _)) = self.api.lookup.partition_names(tenant, id) else {
+            return Ok(false);
+        };
         if grants.allows(Consume, whole(&queue)) {
             return Ok(true);
         }
@@ -104,13 +106,18 @@ impl<A: Api> Scoped<'_, A> {
         query: QueryStateQuery,
     ) -> Result<Option<Vec<QueryStateRow>>, Error> {
         if self.grants.is_some() {
-            match self.api.traced(query.tenant, PartitionRef::Number(query.partition)).await? {
+            match self
+                .api
+                .browse
+                .traced(query.tenant, PartitionRef::Number(query.partition))
+                .await?
+            {
                 None => return Ok(None),
                 Some((_, queue, _)) if self.may_see(&queue) => {}
                 Some(_) => return Err(Forbidden::by_id(Read).into()),
             }
         }
-        Ok(self.api.query_state(query).await?)
+        Ok(self.api.state.query_state(query).await?)
     }
 
     /// The partitions of queues that the caller may read or consume.
@@ -118,7 +125,7 @@ impl<A: Api> Scoped<'_, A> {
         self,
         query: StatePartitionsQuery,
     ) -> Result<Option<StatePartitions>, Error> {
-        let mut page = self.api.state_partitions(query).await?;
+        let mut page = self.api.state.state_partitions(query).await?;
         if let Some(page) = &mut page {
             page.rows.retain(|row| self.may_see(&row.queue));
         }
@@ -131,7 +138,7 @@ impl<A: Api> Scoped<'_, A> {
         tenant: Tenant,
         window_end: WindowEnd,
     ) -> Result<Vec<QuerySummary>, Error> {
-        let mut rows = self.api.stream_queries(tenant, window_end).await?;
+        let mut rows = self.api.state.stream_queries(tenant, window_end).await?;
         rows.retain(|row| self.may_see(&row.source));
         Ok(rows)
     }

@@ -6,9 +6,7 @@ use std::time::Duration;
 use queen_api::kafka::{
     DECLARED_PARTITIONS_MAX, NAMESPACE, check_new_topic_name, segments_key, topic_key,
 };
-use queen_api::{
-    Api, CallError, Expiry, KvAction, KvOp, KvOutcome, KvRead, QueueChange, RequestId,
-};
+use queen_api::{CallError, Expiry, KvAction, KvOp, KvOutcome, KvRead, QueueChange, RequestId};
 use queen_model::{OptionChanges, Refusal};
 use queen_record::ids::Tenant;
 use serde::{Deserialize, Serialize};
@@ -39,11 +37,11 @@ fn refused(reason: impl Into<String>) -> Error {
     CallError::from(Refusal::BadRequest(reason.into())).into()
 }
 
-impl<A: Api> Scoped<'_, A> {
+impl Scoped<'_> {
     /// The partitions of a topic with a valid row, and the names of the configs that Kafka clients
     /// have set. Needs no grant: call it only for a queue that the caller may read.
     pub fn kafka_topic(self, tenant: Tenant, queue: &str) -> Option<(i32, Vec<String>)> {
-        let row = Row::read(&self.api.kafka_row(tenant, &topic_key(queue))?).ok()?;
+        let row = Row::read(&self.api.topics.kafka_row(tenant, &topic_key(queue))?).ok()?;
         Some((row.partitions, row.configs.into_keys().collect()))
     }
 
@@ -62,14 +60,14 @@ impl<A: Api> Scoped<'_, A> {
             return Err(refused(format!("a topic has 1 to {DECLARED_PARTITIONS_MAX} partitions")));
         }
         // A new leader may not have applied the queue's creation yet.
-        if !self.api.may_read(deadline).await {
-            return Err(CallError::NotServing("the node has not caught up".to_owned()).into());
+        if !self.api.cluster.may_read(deadline).await {
+            return Err(CallError::not_serving("the node has not caught up").into());
         }
         let key = topic_key(queue);
         let invalid = |error| refused(format!("the KV row {key} is invalid: {error}"));
-        let stored = self.api.kafka_row(tenant, &key);
+        let stored = self.api.topics.kafka_row(tenant, &key);
         let expect = Some(stored.as_ref().map_or(0, |row| row.version));
-        let definition = self.api.queue_definition(tenant, queue);
+        let definition = self.api.topics.queue_definition(tenant, queue);
         // The row of a deleted queue does not count.
         let stored = stored.filter(|_| definition.is_some());
         let row = stored.as_ref().map(Row::read).transpose().map_err(invalid)?.unwrap_or_default();
@@ -89,13 +87,13 @@ impl<A: Api> Scoped<'_, A> {
             if definition.is_some_and(|it| it.options.cleanup.consumed_retention_seconds > 0) {
                 let keep = OptionChanges::default().consumed_retention_seconds(0);
                 let change = QueueChange::new(tenant, queue.to_owned(), keep);
-                self.api.configure_queue(change, deadline).await?;
+                self.api.queues.configure_queue(change, deadline).await?;
             }
         }
-        match self.api.kv(tenant, ops, request, deadline).await? {
+        match self.api.state.kv(tenant, ops, request, deadline).await? {
             KvOutcome::Done(_) => Ok(()),
             KvOutcome::Refused(_) => {
-                Err(CallError::NotServing("the topic has changed meanwhile".to_owned()).into())
+                Err(CallError::not_serving("the topic has changed meanwhile").into())
             }
         }
     }

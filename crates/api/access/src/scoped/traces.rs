@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use queen_api::{Api, PartitionRef, RequestId, Trace, TraceNames, TracePage, TraceQuery, TracesOf};
+use queen_api::{PartitionRef, RequestId, Trace, TraceNames, TracePage, TraceQuery, TracesOf};
 use queen_record::ids::{PartitionId, Tenant};
 use serde::Deserialize;
 
@@ -33,14 +33,14 @@ impl Origin {
     }
 }
 
-impl<A: Api> Scoped<'_, A> {
+impl Scoped<'_> {
     /// Needs `produce`, `consume` or `read` on the partition.
     pub async fn traced(
         self,
         tenant: Tenant,
         partition: PartitionRef,
     ) -> Result<Option<(PartitionId, String, String)>, Error> {
-        let Some((id, queue, name)) = self.api.traced(tenant, partition).await? else {
+        let Some((id, queue, name)) = self.api.browse.traced(tenant, partition).await? else {
             return Ok(None);
         };
         let resource = Resource::partition(&queue, &name);
@@ -58,7 +58,7 @@ impl<A: Api> Scoped<'_, A> {
         deadline: Duration,
     ) -> Result<(), Error> {
         if let Some(grants) = self.grants {
-            let names = self.api.partition_names(trace.tenant, trace.partition);
+            let names = self.api.lookup.partition_names(trace.tenant, trace.partition);
             let origin = serde_json::from_slice::<Origin>(&trace.body).ok();
             let is_allowed = names.zip(origin).is_some_and(|((queue, name), origin)| {
                 let resource = Resource::partition(&queue, &name);
@@ -69,13 +69,13 @@ impl<A: Api> Scoped<'_, A> {
                 return Err(Forbidden(text.to_owned()).into());
             }
         }
-        Ok(self.api.trace(trace, request, deadline).await?)
+        Ok(self.api.state.trace(trace, request, deadline).await?)
     }
 
     /// The traces of partitions and groups that the caller may read.
     pub async fn traces(self, query: TraceQuery) -> Result<TracePage, Error> {
         if self.allows(Read, Resource::filtered(None, None).groups(None)) {
-            return Ok(self.api.traces(query).await?);
+            return Ok(self.api.state.traces(query).await?);
         }
         if let TracesOf::Message(id, _) = query.of {
             let id = (query.tenant, PartitionRef::Number(id));
@@ -88,7 +88,8 @@ impl<A: Api> Scoped<'_, A> {
         let (mut page, mut page_bytes) = (TracePage::default(), 0);
         let (mut offset, mut examined_bytes) = (0, 0);
         while offset < EXAMINED_MAX && examined_bytes < EXAMINED_BYTES_MAX {
-            let step = self.api.traces(TraceQuery { offset, limit: STEP, ..query.clone() }).await?;
+            let step =
+                self.api.state.traces(TraceQuery { offset, limit: STEP, ..query.clone() }).await?;
             let is_last = step.rows.is_empty() || offset + step.rows.len() >= step.total;
             offset += step.rows.len();
             for (body, created) in step.rows {
@@ -121,6 +122,6 @@ impl<A: Api> Scoped<'_, A> {
         limit: usize,
     ) -> Result<TraceNames, Error> {
         self.require(Read, Resource::filtered(None, None).groups(None))?;
-        Ok(self.api.trace_names(tenant, offset, limit).await?)
+        Ok(self.api.state.trace_names(tenant, offset, limit).await?)
     }
 }

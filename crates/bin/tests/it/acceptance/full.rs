@@ -10,13 +10,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metrics::NoopRecorder;
-use queen_api::Api;
+use queen_api::prelude::*;
 use queen_broker::cycle::CycleLimits;
 use queen_broker::{
     BrokerOptions, Node, NodeOptions, NodeParts, PageLimits, Readiness, ScrubPace, SpaceLimits,
     StoreScrubPace,
 };
-use queen_front::serve;
+use queen_http::serve;
 use queen_http::{
     App, AppOptions, Gate, HttpStats, KvLimits, ServeOptions, SubscribeDefault, TimerLimits,
 };
@@ -63,7 +63,7 @@ impl Served {
             runtime.block_on(TcpListener::bind(member.unwrap_or("127.0.0.1:0"))).unwrap();
         let address = listener.local_addr().unwrap();
         let gate = Arc::new(Gate::new());
-        gate.open(node.api());
+        gate.open(queen_api::Api::of(node.api()));
         let (stop, stopped) = oneshot::channel();
         let app = Arc::new(App::new(gate, app_options()));
         runtime.spawn(serve(

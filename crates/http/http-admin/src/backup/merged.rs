@@ -30,10 +30,10 @@ impl Read for Pieces {
 }
 
 /// Takes a backup of each group. Each has its own point, and all of them are after the request.
-pub(super) async fn take<A: Api>(groups: &[Arc<A>]) -> Result<Backup, ApiError> {
+pub(super) async fn take(groups: &[Arc<Api>]) -> Result<Backup, ApiError> {
     let (mut inputs, mut first_index) = (Vec::new(), None);
     for (group, api) in groups.iter().enumerate() {
-        let Backup { index, pieces, .. } = api.backup().await?;
+        let Backup { index, pieces, .. } = api.backups.backup().await?;
         first_index.get_or_insert(index);
         inputs.push((layout::prefix(group), Pieces { current: Bytes::new(), rest: pieces }));
     }

@@ -1,7 +1,7 @@
 //! `POST /api/v1/dlq/replay`: replays the dead letters that match the filters of the list.
 
 use hyper::StatusCode;
-use queen_api::{Api, BulkReplay, BulkReplayRequest, DeadLetterQuery, Selection};
+use queen_api::{BulkReplay, BulkReplayRequest, DeadLetterQuery, Selection};
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::routes;
@@ -43,7 +43,7 @@ routes! {
         (status = 409, body = BulkReplayResponse, description = "The replay stopped at a dead letter that cannot be replayed"),
     ),
 )]
-async fn replay<A: Api>(call: &Call<'_, A>) -> Handled {
+async fn replay(call: &Call<'_>) -> Handled {
     if let Some(name) = empty_filter(call) {
         return Err(ApiError::bad_request(format!("{name} must not be empty")));
     }

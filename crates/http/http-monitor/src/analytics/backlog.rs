@@ -1,6 +1,5 @@
 //! `GET /api/v1/analytics/backlog`.
 
-use queen_api::Api;
 use queen_http_core::call::Call;
 use queen_http_core::error::Handled;
 use queen_http_core::routes;
@@ -24,7 +23,7 @@ routes! {
     params(("queue" = Option<String>, Query, description = "Filter by queue")),
     responses((status = 200, body = BacklogResponse, description = "One sample per minute, oldest first")),
 )]
-fn series<A: Api>(call: &Call<'_, A>) -> Handled {
+fn series(call: &Call<'_>) -> Handled {
     let queue = call.query.filled("queue")?;
     let samples = call.options.stats.backlog.series(call.tenant, queue.as_deref());
     let sample =

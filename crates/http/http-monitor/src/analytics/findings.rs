@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Not;
 
-use queen_api::{Api, DeadLetterQuery, ListedLetter};
+use queen_api::{DeadLetterQuery, ListedLetter};
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::routes;
@@ -42,7 +42,7 @@ routes! {
         (status = 400, body = ErrorResponse, description = "A parameter is missing or invalid"),
     ),
 )]
-async fn signatures<A: Api>(call: &Call<'_, A>) -> Handled {
+async fn signatures(call: &Call<'_>) -> Handled {
     let queue = call.query.filled("queue")?;
     let queue = queue.ok_or_else(|| ApiError::bare_bad_request("queue is required"))?.into_owned();
     let limit = call.query.integer("limit")?.unwrap_or(LETTERS);
@@ -215,7 +215,7 @@ fn is_date(text: &str) -> bool {
     ),
     responses((status = 200, body = PartitionLivenessResponse<'static>, description = "Queues, ordered by partition count, highest first")),
 )]
-async fn liveness<A: Api>(call: &Call<'_, A>) -> Handled {
+async fn liveness(call: &Call<'_>) -> Handled {
     let [queue, namespace, task] =
         ["queue", "namespace", "task"].map(|name| call.query.filled(name));
     let (queue, namespace, task) = (queue?, namespace?, task?);

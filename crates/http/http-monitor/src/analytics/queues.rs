@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use queen_api::Api;
 use queen_history::queues::{QueueCount, QueueRow};
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
@@ -16,8 +15,8 @@ use crate::analytics::workload::{GroupBy, Labels};
 use crate::history::{self, Period, QueueStep, QueuesTold, Range, RangeParameters};
 
 /// The steps of all nodes as one, without the queues that are not asked for.
-pub(super) async fn steps<A: Api>(
-    call: &Call<'_, A>,
+pub(super) async fn steps(
+    call: &Call<'_>,
     range: Range,
 ) -> Result<(Vec<QueueStep>, Gaps), ApiError> {
     let (told, gaps) = told(call, range).await?;
@@ -35,10 +34,7 @@ fn merged(told: &[QueuesTold]) -> Vec<QueueStep> {
     all.into_iter().collect()
 }
 
-async fn told<A: Api>(
-    call: &Call<'_, A>,
-    range: Range,
-) -> Result<(Vec<QueuesTold>, Gaps), ApiError> {
+async fn told(call: &Call<'_>, range: Range) -> Result<(Vec<QueuesTold>, Gaps), ApiError> {
     let queue = call.query.filled("queue")?;
     let (mut told, gaps) = history::gather_queues(call, range).await?;
     if let Some(queue) = queue {
@@ -87,7 +83,7 @@ routes! {
     params(RangeParameters, ("queue" = Option<String>, Query, description = "Filter by queue")),
     responses((status = 200, body = QueueOperationsResponse<'static>, description = "One row per queue and interval, oldest first")),
 )]
-async fn operations<A: Api>(call: &Call<'_, A>) -> Handled {
+async fn operations(call: &Call<'_>) -> Handled {
     let range = Range::of(call)?;
     let (told, gaps) = told(call, range).await?;
     let steps = merged(&told);
@@ -183,7 +179,7 @@ pub(crate) struct OperationCounts {
     params(RangeParameters, ("queue" = Option<String>, Query, description = "Filter by queue")),
     responses((status = 200, body = Vec<QueueLagSample<'static>>, description = "One row per queue and interval with deliveries, newest first. A truncated list has the header `Queen-Truncated: true`")),
 )]
-async fn lags<A: Api>(call: &Call<'_, A>) -> Handled {
+async fn lags(call: &Call<'_>) -> Handled {
     let range = Range::of(call)?;
     let (steps, gaps) = steps(call, range).await?;
     let mut series = Vec::new();
@@ -217,7 +213,7 @@ pub(crate) struct QueueLagSample<'a> {
     params(RangeParameters, ("queue" = Option<String>, Query, description = "Filter by queue")),
     responses((status = 200, body = ParkedResponse<'static>, description = "The intervals in which at least one pop was waiting")),
 )]
-async fn parked_by_node<A: Api>(call: &Call<'_, A>) -> Handled {
+async fn parked_by_node(call: &Call<'_>) -> Handled {
     let range = Range::of(call)?;
     let (told, gaps) = told(call, range).await?;
     let mut series = Vec::new();
@@ -282,7 +278,7 @@ pub(crate) struct Replica<'a> {
         (status = 400, body = ErrorResponse, description = "A parameter is missing or invalid"),
     ),
 )]
-async fn retention<A: Api>(call: &Call<'_, A>) -> Handled {
+async fn retention(call: &Call<'_>) -> Handled {
     let range = Range::of(call)?;
     let group_by = GroupBy::asked(call)?;
     let labels = Labels::of(call, false).await?;

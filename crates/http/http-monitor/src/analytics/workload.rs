@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
-use queen_api::{Api, QueueSummary};
+use queen_api::QueueSummary;
 use queen_history::queues::{QueueCount, QueueRow};
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
@@ -27,7 +27,7 @@ pub(super) enum GroupBy {
 
 impl GroupBy {
     /// What the request says, if it does.
-    pub(super) fn asked<A>(call: &Call<'_, A>) -> Result<Option<Self>, ApiError> {
+    pub(super) fn asked(call: &Call<'_>) -> Result<Option<Self>, ApiError> {
         let text = call.query.filled("groupBy")?;
         let Some(text) = text else { return Ok(None) };
         match &*text {
@@ -51,7 +51,7 @@ impl GroupBy {
 pub(super) struct Labels(BTreeMap<String, QueueSummary>, bool);
 
 impl Labels {
-    pub(super) async fn of<A: Api>(call: &Call<'_, A>, counts: bool) -> Result<Self, ApiError> {
+    pub(super) async fn of(call: &Call<'_>, counts: bool) -> Result<Self, ApiError> {
         // Without a value they mean the queues that have none.
         let [namespace, task] = ["namespace", "task"].map(|name| call.query.text(name));
         let (namespace, task, queue) = (namespace?, task?, call.query.filled("queue")?);
@@ -99,7 +99,7 @@ routes! {
         (status = 400, body = ErrorResponse, description = "A parameter is missing or invalid"),
     ),
 )]
-async fn workload<A: Api>(call: &Call<'_, A>) -> Handled {
+async fn workload(call: &Call<'_>) -> Handled {
     let range = Range::of(call)?;
     let group_by = GroupBy::asked(call)?.unwrap_or(GroupBy::Namespace);
     let labels = Labels::of(call, true).await?;

@@ -4,8 +4,8 @@ use std::ops::Not;
 
 use queen_access::Scoped;
 use queen_api::{
-    Api, Attempts, CursorName, DeliveryStatus, GroupReport, JobDeadLetter, JobMatch, JobWait,
-    LagReason, SkipReason,
+    Attempts, CursorName, DeliveryStatus, GroupReport, JobDeadLetter, JobMatch, JobWait, LagReason,
+    SkipReason,
 };
 use queen_http_core::shared::{MessageStatus, shown_status};
 use queen_http_core::wire::{Id, TimeMicros};
@@ -120,8 +120,8 @@ pub(super) fn unpolled(job: &JobMatch) -> impl Iterator<Item = (&str, &str)> {
 }
 
 /// One row for each dead letter, and one for each group with another status.
-pub(super) fn rows<'a, A: Api>(
-    api: Scoped<'_, A>,
+pub(super) fn rows<'a>(
+    api: Scoped<'_>,
     tenant: Tenant,
     job: &'a JobMatch,
     busy: &Busy,

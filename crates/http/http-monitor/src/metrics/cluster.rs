@@ -28,8 +28,8 @@ pub(super) fn add_health(series: &mut Series, health: &Health, uptime: Duration)
 }
 
 /// Adds the series of a cluster member.
-pub(super) fn add_peers(series: &mut Series, api: &impl Api) {
-    if let (Some(stats), Some(members)) = (api.cluster_stats(), api.members()) {
+pub(super) fn add_peers(series: &mut Series, api: &Api) {
+    if let (Some(stats), Some(members)) = (api.monitoring.cluster_stats(), api.cluster.members()) {
         replication(series, &stats);
         peers(series, &stats.peers, &members);
     }

@@ -7,8 +7,8 @@ use queen_api::{Api, QueueCounters};
 
 use super::queues::Series;
 
-pub(super) fn add(series: &mut Series, api: &impl Api) {
-    let mut queues = api.queue_counters();
+pub(super) fn add(series: &mut Series, api: &Api) {
+    let mut queues = api.monitoring.queue_counters();
     // If a family is cut, the busiest queues remain.
     queues.sort_by_key(|queue| Reverse(queue.pushed + queue.flow.delivered));
     let mut family = |name: &str, help: &str, count: fn(&QueueCounters) -> u64| {

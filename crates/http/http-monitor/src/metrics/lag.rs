@@ -13,12 +13,14 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A scrape does not wait longer for a busy node.
 const DEMAND_TIMEOUT: Duration = Duration::from_millis(500);
 
-pub(super) async fn add(series: &mut Series, api: &impl Api) {
-    let report = tokio::time::timeout(REPORT_TIMEOUT, api.lag_report()).await;
+pub(super) async fn add(series: &mut Series, api: &Api) {
+    let report = tokio::time::timeout(REPORT_TIMEOUT, api.groups.lag_report()).await;
     let mut is_complete = false;
     if let Ok(Ok(report)) = report {
         // It has its own timeout, so that a slow count does not cost the scrape its lag series.
-        if let Ok(Ok(demands)) = tokio::time::timeout(DEMAND_TIMEOUT, api.demands()).await {
+        if let Ok(Ok(demands)) =
+            tokio::time::timeout(DEMAND_TIMEOUT, api.monitoring.demands()).await
+        {
             demand(series, &demands);
             unexplained(series, api, &demands);
         }
@@ -103,7 +105,7 @@ fn demand(series: &mut Series, groups: &[GroupDemand]) {
 }
 
 /// A group without a live consumer has no series, so nothing excuses its wait.
-fn unexplained(series: &mut Series, api: &impl Api, groups: &[GroupDemand]) {
+fn unexplained(series: &mut Series, api: &Api, groups: &[GroupDemand]) {
     let has_consumer = |row: &&GroupDemand| {
         let kafka = || Scoped::new(api, None).kafka_group(row.tenant, &row.group);
         row.is_polling || row.demand.leased > 0 || kafka().is_some_and(|it| it.live_members > 0)

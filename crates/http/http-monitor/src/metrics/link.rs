@@ -7,8 +7,8 @@ use queen_record::ids::Tenant;
 
 use super::queues::{One, Series};
 
-pub(super) fn add(series: &mut Series, api: &impl Api) {
-    add_status(series, &api.link_status());
+pub(super) fn add(series: &mut Series, api: &Api) {
+    add_status(series, &api.standby.link_status());
 }
 
 fn add_status(series: &mut Series, status: &LinkStatus) {

@@ -12,8 +12,8 @@ const NAMED_MAX: usize = 100;
 const PAUSES_MAX: usize = 100_000;
 
 /// A partition's name is often a customer's, so a page that needs no token may have to omit it.
-pub(super) fn add(series: &mut Series, api: &impl Api, names_partitions: bool) {
-    let stuck = api.stuck_partitions(None, NAMED_MAX);
+pub(super) fn add(series: &mut Series, api: &Api, names_partitions: bool) {
+    let stuck = api.delivery.stuck_partitions(None, NAMED_MAX);
     series.single(
         "queen_stuck_partitions",
         "Partitions whose leases keep expiring, counted once per group",
@@ -36,7 +36,7 @@ pub(super) fn add(series: &mut Series, api: &impl Api, names_partitions: bool) {
         rows.collect(),
     );
     let mut query = StopQuery::default();
-    let held = api.held_partitions(&query).into_iter().map(|held| {
+    let held = api.delivery.held_partitions(&query).into_iter().map(|held| {
         let labels = vec![("queue", held.queue.to_string()), ("group", held.group.to_string())];
         (held.tenant, labels, held.count)
     });
@@ -46,6 +46,7 @@ pub(super) fn add(series: &mut Series, api: &impl Api, names_partitions: bool) {
         held.collect(),
     );
     let suspended = api
+        .tenants
         .suspended_expiry()
         .into_iter()
         .map(|(tenant, queue)| (tenant, vec![("queue", queue)], 1));
@@ -56,7 +57,7 @@ pub(super) fn add(series: &mut Series, api: &impl Api, names_partitions: bool) {
     );
     query.limit = PAUSES_MAX;
     let mut pauses: BTreeMap<_, usize> = BTreeMap::new();
-    for pause in api.pauses(&query) {
+    for pause in api.delivery.pauses(&query) {
         *pauses.entry((pause.tenant, pause.queue)).or_default() += 1;
     }
     let pauses = pauses

@@ -13,8 +13,8 @@ use super::queues::{Histogram, Series};
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Every node exports what it has done as the leader, so the sum continues through a leader change.
-pub(super) fn add_results(series: &mut Series, api: &impl Api) {
-    let mut groups = api.group_results();
+pub(super) fn add_results(series: &mut Series, api: &Api) {
+    let mut groups = api.monitoring.group_results();
     // If a family is cut, the busiest groups remain.
     groups.sort_by_key(|(.., it)| Reverse(it.total.completed + it.total.failed));
     let rows = || {
@@ -44,8 +44,10 @@ pub(super) fn add_results(series: &mut Series, api: &impl Api) {
 }
 
 /// Only for the leader.
-pub(super) async fn add_state(series: &mut Series, api: &impl Api) {
-    let Ok(Ok(report)) = tokio::time::timeout(TIMEOUT, api.work(WorkQuery::default())).await else {
+pub(super) async fn add_state(series: &mut Series, api: &Api) {
+    let Ok(Ok(report)) =
+        tokio::time::timeout(TIMEOUT, api.monitoring.work(WorkQuery::default())).await
+    else {
         return;
     };
     let of_groups = |value: &dyn Fn(&GroupWork) -> Option<u64>| {

@@ -5,7 +5,7 @@
 use queen_api::usage::{HeldBy, QueueUsage};
 use queen_record::ids::Tenant;
 
-use crate::shell::command_line;
+use queen_shell::command_line;
 
 const DAY_S: i64 = 86_400;
 /// On a full disk, unread messages are not worth deleting below this share of the largest queue.

@@ -1,6 +1,6 @@
 //! Keys for a person who looks through them: namespaces, and pages that show what has expired too.
 
-use queen_api::{Api, KvQuery};
+use queen_api::KvQuery;
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::read::{self, Integer, Lenient, Text};
@@ -32,7 +32,7 @@ routes! {
         (status = 400, body = ErrorResponse, description = "The request has a query string"),
     ),
 )]
-async fn namespaces<A: Api>(call: &Call<'_, A>) -> Handled {
+async fn namespaces(call: &Call<'_>) -> Handled {
     check_query(call)?;
     call.count_keys(false)?;
     let found = call.api()?.kv_namespaces(call.tenant).await?;
@@ -67,7 +67,7 @@ pub(crate) struct KvNamespaceRow<'a> {
         (status = 400, body = ErrorResponse, description = "The namespace is invalid, or the request has a query string"),
     ),
 )]
-async fn list<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
+async fn list(call: &Call<'_>, body: &[u8]) -> Handled {
     check_query(call)?;
     let asked = read::body::<Lenient<KvListRequest<'_>>>(body)?.0;
     let namespace = asked.namespace.map(|text| text.0.into_owned()).unwrap_or_default();
@@ -132,7 +132,7 @@ pub(crate) struct KvListRow<'a> {
     expired: Option<bool>,
 }
 
-fn check_query<A: Api>(call: &Call<'_, A>) -> Result<(), ApiError> {
+fn check_query(call: &Call<'_>) -> Result<(), ApiError> {
     if call.query.is_empty() {
         return Ok(());
     }

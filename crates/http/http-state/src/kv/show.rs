@@ -1,8 +1,6 @@
 //! Results about keys as JSON.
 
-use queen_api::{
-    Api, KV_READ_BYTES_MAX as READ_BYTES_MAX, KvAction, KvOp, KvRead, KvRefused, KvResult,
-};
+use queen_api::{KV_READ_BYTES_MAX as READ_BYTES_MAX, KvAction, KvOp, KvRead, KvRefused, KvResult};
 use queen_http_core::call::Call;
 use queen_http_core::shared::wide;
 use queen_http_core::wire::{Payload, TimeOffset};
@@ -82,8 +80,8 @@ pub struct KvPrecondition<'a> {
 }
 
 /// The fields of one result, behind its index.
-pub fn operation_result<'a, A: Api>(
-    call: &Call<'_, A>,
+pub fn operation_result<'a>(
+    call: &Call<'_>,
     op: &'a str,
     (namespace, key): (&str, &'a str),
     result: &'a KvResult,

@@ -1,6 +1,6 @@
 //! The stream routes that find and lease partitions with open windows, and the list of queries.
 
-use queen_api::{Api, OVERDUE_AFTER_MS, QuietClaim, QuietStatus, StatePartitionsQuery};
+use queen_api::{OVERDUE_AFTER_MS, QuietClaim, QuietStatus, StatePartitionsQuery};
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::read::{self, Integer, Lenient, List, Raw, Text};
@@ -44,7 +44,7 @@ routes! {
         (status = 404, body = ErrorResponse, description = "The query does not exist"),
     ),
 )]
-async fn claim<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
+async fn claim(call: &Call<'_>, body: &[u8]) -> Handled {
     let body = read::body::<Lenient<ClaimRequest<'_>>>(body)?.0;
     let ids = body.partitions.filter(|ids| !ids.is_too_long && !ids.items.is_empty());
     let ids = ids.and_then(|ids| {
@@ -69,7 +69,7 @@ async fn claim<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
     let claimed = call.api()?.claim_quiet(request, call.deadline()).await?.ok_or_else(no_query)?;
     let expires = claimed.now.plus_seconds(lease_seconds);
     let lease = claimed.lease;
-    let receipt = call.receipt(1, move |api| api.give_back(lease));
+    let receipt = call.receipt(1, move |api| api.messages.give_back(lease));
     let response = wire::ok(&ClaimResponse {
         success: true,
         lease_id: Id(claimed.lease),
@@ -133,7 +133,7 @@ pub(crate) enum ClaimStatus {
         (status = 404, body = ErrorResponse, description = "The query does not exist"),
     ),
 )]
-async fn partitions<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
+async fn partitions(call: &Call<'_>, body: &[u8]) -> Handled {
     let body = read::body::<Lenient<StatePartitionsRequest<'_>>>(body)?.0;
     let api = call.api()?;
     let after = body.after.filter(|raw| raw.0 != r#""""#).map_or(Some(PartitionId(0)), |raw| {
@@ -190,7 +190,7 @@ pub(crate) struct StatePartitionRow<'a> {
     get, path = "/streams/v1/queries", tag = "streams", operation_id = "Queries",
     responses((status = 200, body = QueriesResponse<'static>, description = "The queries. Only a state value with a `windowEnd` can be overdue. `exact` is false above 200,000 rows")),
 )]
-async fn queries<A: Api>(call: &Call<'_, A>) -> Handled {
+async fn queries(call: &Call<'_>) -> Handled {
     let queries = call.api()?.stream_queries(call.tenant, window_end).await?;
     wire::ok(&QueriesResponse {
         queries: queries

@@ -11,7 +11,6 @@ use std::time::Duration;
 use hyper::header::{AUTHORIZATION, HeaderName, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{HeaderMap, Method, StatusCode};
-use queen_api::Api;
 use queen_http_core::attempt::{self, Attempt, DELIVERY};
 use queen_http_core::error::{self, Answer, ApiError, Handled};
 use queen_http_core::peers::Peers;
@@ -139,7 +138,7 @@ impl Deliveries {
     }
 }
 
-impl<A: Api> App<A> {
+impl App {
     /// On a follower: names the next send of a request that can lease, and returns its receipt.
     pub(crate) fn forwarded_receipt(
         &self,

@@ -6,7 +6,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use hyper::{Method, Request, Uri};
-use queen_api::Api;
 use queen_http_core::peers::{Peers, Progress, cause};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -31,7 +30,7 @@ async fn probe(peers: &Peers, address: &str) -> Result<(), String> {
         .map_err(|error| format!("{address}: {}", cause(&error)))
 }
 
-impl<A: Api> App<A> {
+impl App {
     /// Probes the leader of each Raft group, and reports the results to its broker. Call it once the gate is open.
     ///
     /// The future completes at once on a single node.
@@ -44,7 +43,7 @@ impl<A: Api> App<A> {
         let (Ok(api), Some(state)) = (self.gate.group(group), self.gate.state(group)) else {
             return;
         };
-        if !api.health().is_clustered {
+        if !api.cluster.health().is_clustered {
             return;
         }
         // A response to a forwarded request proves the path too, so an overloaded leader is not taken for unreachable.
@@ -52,14 +51,14 @@ impl<A: Api> App<A> {
         let mut interval = INTERVAL;
         loop {
             sleep(std::mem::replace(&mut interval, INTERVAL)).await;
-            let Some(address) = &api.leader_address() else { continue };
+            let Some(address) = &api.cluster.leader_address() else { continue };
             let began = Instant::now();
             let probed = if has_forwarded() { Ok(()) } else { probe(&self.peers, address).await };
             let result = probed.or_else(|error| if has_forwarded() { Ok(()) } else { Err(error) });
             if result.is_err() {
                 interval = RETRY_INTERVAL;
             }
-            api.leader_probed(address, began.elapsed(), result);
+            api.cluster.leader_probed(address, began.elapsed(), result);
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use queen_api::{Api, Member, Members};
+use queen_api::{Member, Members};
 use tokio::time::Instant;
 
 use crate::app::App;
@@ -29,13 +29,13 @@ fn successor(members: &Members, group: usize) -> Option<&Member> {
     (is_stable && is_current && preferred != members.node).then_some(member)
 }
 
-impl<A: Api> App<A> {
+impl App {
     /// Hands a group's leadership to its preferred voter whenever this node has it instead.
     pub(super) async fn balance(&self, group: usize) {
         let (Ok(api), Some(state)) = (self.gate.group(group), self.gate.state(group)) else {
             return;
         };
-        if !api.health().is_clustered {
+        if !api.cluster.health().is_clustered {
             return;
         }
         let (mut wait, mut transferred) = (CURRENT_FOR, Instant::now());
@@ -45,12 +45,12 @@ impl<A: Api> App<A> {
             if transferred.elapsed() >= HOLD {
                 wait = CURRENT_FOR;
             }
-            let members = api.members();
+            let members = api.cluster.members();
             let is_held = state.chosen.borrow().is_some_and(|at| at.elapsed() < HOLD);
             let target = members.as_ref().and_then(|members| successor(members, group));
             // A full node would hand the leadership back, and a new leader restarts a snapshot.
             let must_wait = |target: &Member| {
-                api.member_reports().iter().any(|report| {
+                api.monitoring.member_reports().iter().any(|report| {
                     report.node == target.node && report.is_full
                         || report.snapshot.as_ref().is_some_and(|it| it.phase == "transferring")
                 })
@@ -70,7 +70,8 @@ impl<A: Api> App<A> {
                 continue;
             }
             tracing::info!(group, to = target.node, "moving the leadership to the preferred node");
-            if let Err(error) = api.transfer_leadership(target.node, TRANSFER_TIMEOUT).await {
+            if let Err(error) = api.cluster.transfer_leadership(target.node, TRANSFER_TIMEOUT).await
+            {
                 tracing::warn!(group, "cannot move the leadership: {}", error.text);
             }
             (wait, transferred) = ((wait * 2).min(BACKOFF_MAX), Instant::now());

@@ -8,7 +8,6 @@ use futures_util::future::join_all;
 use http_body_util::BodyExt;
 use hyper::StatusCode;
 use hyper::header::{HeaderValue, RETRY_AFTER};
-use queen_api::Api;
 use queen_groups::{Placement, tenant_named};
 use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::query::Query;
@@ -36,7 +35,7 @@ impl Part {
     }
 }
 
-impl<A: Api> App<A> {
+impl App {
     /// Runs a request in every group and combines the responses.
     pub(crate) async fn fan_out(
         &self,

@@ -11,13 +11,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use queen_api::{
-    Api, CallError, CallErrorKind, Expiry, KvAction, KvOp, KvQuery, Members, RequestId,
-};
+use queen_api::{Api, CallError, Expiry, KvAction, KvOp, KvQuery, Members, RequestId};
 use queen_groups::{Placement, RECORD_TENANT, Record};
 use queen_http_core::attempt;
 use queen_model::Quota;
-use queen_record::ids::Tenant;
 use tokio::time::Instant;
 
 use crate::app::App;
@@ -41,22 +38,17 @@ fn encode(record: &Record) -> String {
     record.0.iter().map(Placement::to_string).collect::<serde_json::Value>().to_string()
 }
 
-impl<A: Api> App<A> {
+impl App {
     /// Follows a group's record, and advances it while this node leads, until it equals `placement`.
     ///
     /// After that it cannot change while this process runs, because a change needs this node's announcement.
-    pub(super) async fn settle(
-        &self,
-        placement: &Placement,
-        group: usize,
-        tenants: fn(&A) -> Vec<Tenant>,
-    ) {
+    pub(super) async fn settle(&self, placement: &Placement, group: usize) {
         let (Ok(api), Some(state)) = (self.gate.group(group), self.gate.state(group)) else {
             return;
         };
         // A single node has checked its data at startup, and has nobody to disagree with.
-        if !api.health().is_clustered {
-            if let Err(error) = self.move_quotas(placement, group, tenants).await {
+        if !api.cluster.health().is_clustered {
+            if let Err(error) = self.move_quotas(placement, group).await {
                 tracing::warn!(
                     group,
                     "cannot move a quota to its tenant's group: set it again: {error}"
@@ -76,9 +68,8 @@ impl<A: Api> App<A> {
                 if record.is_some() {
                     pause = INTERVAL;
                 }
-                if let Some(members) = api.members().filter(|members| members.leads) {
-                    let next =
-                        self.next_record(placement, (group, record), &members, tenants).await;
+                if let Some(members) = api.cluster.members().filter(|members| members.leads) {
+                    let next = self.next_record(placement, (group, record), &members).await;
                     let written = match next {
                         Ok(next) => write(api, &next, version).await,
                         Err(obstacle) => Err(obstacle),
@@ -101,23 +92,20 @@ impl<A: Api> App<A> {
     }
 
     /// On a single node, takes over the quotas that other groups hold for this group's tenants.
-    async fn move_quotas(
-        &self,
-        placement: &Placement,
-        group: usize,
-        tenants: fn(&A) -> Vec<Tenant>,
-    ) -> Result<(), CallError> {
+    async fn move_quotas(&self, placement: &Placement, group: usize) -> Result<(), CallError> {
         let own = self.gate.group(group)?;
         let in_use: BTreeSet<_> =
-            tenants(own).into_iter().chain(own.tenants_with_quota()).collect();
+            own.tenants.tenants().into_iter().chain(own.tenants.tenants_with_quota()).collect();
         for (_, other) in self.gate.all()?.iter().enumerate().filter(|(at, _)| *at != group) {
-            let holders = other.tenants_with_quota().into_iter();
+            let holders = other.tenants.tenants_with_quota().into_iter();
             for tenant in holders.filter(|tenant| placement.group_of(*tenant) == group) {
                 // A quota that an earlier release left behind must not begin to refuse pushes.
                 if !in_use.contains(&tenant) {
-                    own.set_quota(tenant, other.quota(tenant).quota, WRITE_TIMEOUT).await?;
+                    own.tenants
+                        .set_quota(tenant, other.tenants.quota(tenant).quota, WRITE_TIMEOUT)
+                        .await?;
                 }
-                other.set_quota(tenant, Quota::default(), WRITE_TIMEOUT).await?;
+                other.tenants.set_quota(tenant, Quota::default(), WRITE_TIMEOUT).await?;
             }
         }
         Ok(())
@@ -130,7 +118,7 @@ impl<A: Api> App<A> {
         count: usize,
     ) -> Result<(Option<Record>, u64), String> {
         let api = self.gate.group(group).map_err(|error| error.to_string())?;
-        if !api.may_read(READ_TIMEOUT).await {
+        if !api.cluster.may_read(READ_TIMEOUT).await {
             return Err(format!("group {group} has no leader"));
         }
         let query = KvQuery {
@@ -142,7 +130,7 @@ impl<A: Api> App<A> {
             keys_only: false,
             include_expired: false,
         };
-        let page = api.kv_page(query).await.map_err(|error| error.to_string())?;
+        let page = api.state.kv_page(query).await.map_err(|error| error.to_string())?;
         Ok(page.rows.first().map_or((None, 0), |row| {
             (row.value.as_ref().and_then(|value| decode(value, count)), row.version)
         }))
@@ -154,7 +142,6 @@ impl<A: Api> App<A> {
         placement: &Placement,
         (group, record): (usize, Option<Record>),
         members: &Members,
-        tenants: fn(&A) -> Vec<Tenant>,
     ) -> Result<Record, String> {
         let count = placement.count();
         let before = record.as_ref().and_then(|record| record.0.first().cloned());
@@ -162,9 +149,9 @@ impl<A: Api> App<A> {
             let apis = self.gate.all().map_err(|error| error.to_string())?;
             let holders = apis.iter().enumerate().flat_map(|(group, api)| {
                 // Only a quota that is in effect counts: earlier releases left others behind.
-                let mut limited = api.tenants_with_quota();
+                let mut limited = api.tenants.tenants_with_quota();
                 limited.retain(|it| before.as_ref().is_some_and(|old| old.group_of(*it) == group));
-                tenants(api).into_iter().chain(limited).map(move |tenant| (tenant, group))
+                api.tenants.tenants().into_iter().chain(limited).map(move |tenant| (tenant, group))
             });
             placement.check_holders(holders).map_err(|error| error.to_string())
         };
@@ -200,7 +187,7 @@ impl<A: Api> App<A> {
 }
 
 /// Replaces the record if its key still has `version`. The caller reads the result back.
-async fn write(api: &impl Api, record: &Record, version: u64) -> Result<(), String> {
+async fn write(api: &Api, record: &Record, version: u64) -> Result<(), String> {
     let action = KvAction::Put {
         key: Record::KEY.to_owned(),
         value: encode(record).into(),
@@ -209,9 +196,9 @@ async fn write(api: &impl Api, record: &Record, version: u64) -> Result<(), Stri
     };
     let op = KvOp { namespace: Record::NAMESPACE.to_owned(), action, is_required: false };
     let request = RequestId { id: attempt::new_id(), asked_before: None };
-    let written = api.kv(RECORD_TENANT, vec![op], request, WRITE_TIMEOUT).await;
+    let written = api.state.kv(RECORD_TENANT, vec![op], request, WRITE_TIMEOUT).await;
     written.map(drop).map_err(|error: CallError| {
-        if error.kind() == CallErrorKind::Standby {
+        if error.is_standby() {
             return "this standby has not received it from its source".to_owned();
         }
         format!("cannot write it: {error}")
@@ -220,6 +207,8 @@ async fn write(api: &impl Api, record: &Record, version: u64) -> Result<(), Stri
 
 #[cfg(test)]
 mod tests {
+    use queen_record::ids::Tenant;
+
     use super::*;
 
     #[test]

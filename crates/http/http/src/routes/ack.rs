@@ -1,7 +1,7 @@
 //! `POST /api/v1/ack` and `POST /api/v1/ack/batch`: both read both shapes, and respond with an array or with counts.
 
 use queen_api::offload::offload;
-use queen_api::{Ack, AckAnswer, AckDone, AckStatus, Acks, Api, escaped_len};
+use queen_api::{Ack, AckAnswer, AckDone, AckStatus, Acks, escaped_len};
 use queen_http_core::ack_status::{self, Report};
 use queen_http_core::call::Call;
 use queen_http_core::error::{self, ApiError, Handled};
@@ -57,16 +57,12 @@ routes! {
     request_body = AckRequest<'static>,
     responses((status = 200, body = AckResponse, description = "The result of each ack in request order, or counts")),
 )]
-async fn ack<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
+async fn ack(call: &Call<'_>, body: &[u8]) -> Handled {
     run(call, body, None).await
 }
 
 /// `pop_group` is the group of the pop that follows in the same request.
-pub(super) async fn run<A: Api>(
-    call: &Call<'_, A>,
-    body: &[u8],
-    pop_group: Option<&str>,
-) -> Handled {
+pub(super) async fn run(call: &Call<'_>, body: &[u8], pop_group: Option<&str>) -> Handled {
     call.count(|stats| &stats.ack_requests, 1);
     let Request { group, items, wants_counts } = offload(body.len(), || request(body))?;
     if items.is_empty() {
@@ -94,7 +90,7 @@ pub(super) async fn run<A: Api>(
 }
 
 /// Refuses a failure that is reported in the query string, where it would be ignored.
-fn check_query<A>(call: &Call<'_, A>) -> Result<(), ApiError> {
+fn check_query(call: &Call<'_>) -> Result<(), ApiError> {
     let is_result = |name: &str| matches!(name, "status" | "success");
     if call.query.pairs().any(|(name, word)| is_result(name) && !ack_status::is_success(word)) {
         let text = "status belongs in the request body, not in the query: nothing was changed";
@@ -104,7 +100,7 @@ fn check_query<A>(call: &Call<'_, A>) -> Result<(), ApiError> {
 }
 
 /// Counts acknowledgments by what they came to.
-pub(super) fn count<A>(call: &Call<'_, A>, answers: &[AckAnswer]) {
+pub(super) fn count(call: &Call<'_>, answers: &[AckAnswer]) {
     let failed = answers.iter().filter(|answer| answer.result.is_err()).count();
     let is_letter =
         |answer: &&AckAnswer| answer.result.as_ref().is_ok_and(|done| done.dead_lettered);

@@ -3,9 +3,7 @@
 use std::borrow::Cow;
 use std::ops::Not;
 
-use queen_api::{
-    Api, BrowseRequest, DamagedMessages, Limited, MessageEntry, MessageQuery, escaped_len,
-};
+use queen_api::{BrowseRequest, DamagedMessages, Limited, MessageEntry, MessageQuery, escaped_len};
 use queen_http_core::call::Call;
 use queen_http_core::error::Handled;
 use queen_http_core::headers::ShownHeaders;
@@ -50,7 +48,7 @@ routes! {
         (status = 404, body = ErrorResponse, description = "`key` is given, and the queue does not exist"),
     ),
 )]
-async fn list<A: Api>(call: &Call<'_, A>) -> Handled {
+async fn list(call: &Call<'_>) -> Handled {
     let query = &call.query;
     let owned = |name| query.filled(name).map(|text| text.map(Cow::into_owned));
     let limit = query.integer("limit")?.map_or(LIMIT_DEFAULT, count);

@@ -1,6 +1,6 @@
 //! `POST /api/v1/partitions/changed`.
 
-use queen_api::{Api, CHANGED_LIMIT_MAX, ChangedError, ChangedPage, ChangedQuery, escaped_len};
+use queen_api::{CHANGED_LIMIT_MAX, ChangedError, ChangedPage, ChangedQuery, escaped_len};
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::read::{self, Integer, Lenient, Text};
@@ -28,7 +28,7 @@ routes! {
     request_body = ChangedRequest<'static>,
     responses((status = 200, body = ChangedResponse<'static>, description = "One page for each entry in the request")),
 )]
-async fn changed<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
+async fn changed(call: &Call<'_>, body: &[u8]) -> Handled {
     let body = read::body::<Lenient<ChangedRequest<'_>>>(body)?.0;
     let entries = entries(body.entries)?;
     let queries =

@@ -7,8 +7,8 @@ use std::time::Duration;
 use hyper::header::USER_AGENT;
 use queen_api::offload::offload;
 use queen_api::{
-    Api, FETCH_ENTRY_BYTES_MAX, FETCH_WAIT_MAX, FetchEntry, FetchError, FetchRequest,
-    FetchedMessages, OffsetFound, OffsetQuery, escaped_len,
+    FETCH_ENTRY_BYTES_MAX, FETCH_WAIT_MAX, FetchEntry, FetchError, FetchRequest, FetchedMessages,
+    OffsetFound, OffsetQuery, escaped_len,
 };
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
@@ -49,7 +49,7 @@ routes! {
     request_body = FetchBody<'static>,
     responses((status = 200, body = FetchResponse<'static>, description = "One result for each entry in the request")),
 )]
-async fn fetch<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
+async fn fetch(call: &Call<'_>, body: &[u8]) -> Handled {
     let mut request = request(call.tenant, body)?;
     if !call.may_wait {
         request.wait = Duration::ZERO;
@@ -176,7 +176,7 @@ const LATEST: Micros = Micros(i64::MAX - 1);
     request_body = OffsetsRequest<'static>,
     responses((status = 200, body = OffsetsResponse<'static>, description = "One result for each entry in the request")),
 )]
-async fn offsets<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
+async fn offsets(call: &Call<'_>, body: &[u8]) -> Handled {
     let body = read::body::<Lenient<OffsetsRequest<'_>>>(body)?.0;
     let entries = entries(body.entries)?;
     let queries =

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use queen_api::{Api, LeaseExtension, LeaseRelease, Renewed};
+use queen_api::{LeaseExtension, LeaseRelease, Renewed};
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::read::{self, Lenient};
@@ -31,7 +31,7 @@ routes! {
     request_body = Option<ExtendRequest>,
     responses((status = 200, body = ExtendResponse, description = "The new expiry time. `success` is false if the lease is expired, fully acknowledged or unknown")),
 )]
-async fn extend<A: Api>(call: &Call<'_, A>, lease: String, body: &[u8]) -> Handled {
+async fn extend(call: &Call<'_>, lease: String, body: &[u8]) -> Handled {
     let seconds = if read::is_empty(body) {
         SECONDS_DEFAULT
     } else {
@@ -115,7 +115,7 @@ pub(crate) struct ExtendRequest {
     post, path = "/api/v1/lease/{lease}/release", tag = "messages", operation_id = "Release",
     responses((status = 200, body = ReleaseResponse, description = "`released` is 0 if the lease is expired, fully acknowledged or unknown")),
 )]
-async fn release<A: Api>(call: &Call<'_, A>, lease: String) -> Handled {
+async fn release(call: &Call<'_>, lease: String) -> Handled {
     release_selected(call, &lease, None).await
 }
 
@@ -133,7 +133,7 @@ async fn release<A: Api>(call: &Call<'_, A>, lease: String) -> Handled {
         (status = 400, body = ErrorResponse, description = "Invalid request"),
     ),
 )]
-async fn release_partitions<A: Api>(call: &Call<'_, A>, lease: String, body: &[u8]) -> Handled {
+async fn release_partitions(call: &Call<'_>, lease: String, body: &[u8]) -> Handled {
     let ReleasePartitionsRequest { partition_ids } = read::body(body)?;
     let parse = |id: &String| id.parse().map(PartitionId).ok();
     let partitions = partition_ids.iter().map(parse).collect::<Option<_>>().ok_or_else(|| {
@@ -150,8 +150,8 @@ pub(crate) struct ReleasePartitionsRequest {
     partition_ids: Vec<String>,
 }
 
-async fn release_selected<A: Api>(
-    call: &Call<'_, A>,
+async fn release_selected(
+    call: &Call<'_>,
     lease: &str,
     partitions: Option<BTreeSet<PartitionId>>,
 ) -> Handled {

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use queen_api::{Api, ConsumeMode, CursorName, GroupReport, MessageReport, QUEUE_MODE, SkipReason};
+use queen_api::{ConsumeMode, CursorName, GroupReport, MessageReport, QUEUE_MODE, SkipReason};
 use queen_http_core::blocker::Blocker;
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
@@ -34,7 +34,7 @@ routes! {
         (status = 404, body = ErrorResponse, description = "The message does not exist"),
     ),
 )]
-async fn detail<A: Api>(call: &Call<'_, A>, partition: &str, transaction_id: String) -> Handled {
+async fn detail(call: &Call<'_>, partition: &str, transaction_id: String) -> Handled {
     let missing = || ApiError::not_found("Message not found");
     let partition = partition_ref(partition).ok_or_else(missing)?;
     let api = call.api()?;

@@ -8,7 +8,7 @@ use std::pin::pin;
 use bytes::Bytes;
 use futures_util::future::maybe_done;
 use http_body_util::BodyExt;
-use queen_api::{Api, PopRequest, PopTarget, QUEUE_MODE, together};
+use queen_api::{PopRequest, PopTarget, QUEUE_MODE, together};
 use queen_http_core::call::Call;
 use queen_http_core::error::{self, Answer, ApiError, Handled};
 use queen_http_core::json::Json;
@@ -126,7 +126,7 @@ routes! {
         (status = 400, body = ErrorResponse, description = "Invalid ack or parameter"),
     ),
 )]
-async fn ack_and_pop<A: Api>(call: &Call<'_, A>, queue: String, body: &[u8]) -> Handled {
+async fn ack_and_pop(call: &Call<'_>, queue: String, body: &[u8]) -> Handled {
     let request = request(call, queue)?;
     let group = request.group.clone();
     then_pop(call, ack::run(call, body, Some(&group)), request).await
@@ -153,7 +153,7 @@ async fn ack_and_pop<A: Api>(call: &Call<'_, A>, queue: String, body: &[u8]) -> 
         (status = 409, body = ErrorResponse, description = "`idempotency_key_reused`: the key was used with a different body"),
     ),
 )]
-async fn transaction_and_pop<A: Api>(call: &Call<'_, A>, queue: String, body: &Bytes) -> Handled {
+async fn transaction_and_pop(call: &Call<'_>, queue: String, body: &Bytes) -> Handled {
     let request = request(call, queue)?;
     let group = request.group.clone();
     then_pop(call, transaction::run(call, body, Some(&group)), request)
@@ -176,17 +176,13 @@ async fn transaction_and_pop<A: Api>(call: &Call<'_, A>, queue: String, body: &B
         (status = 400, body = ErrorResponse, description = "Invalid body or parameter"),
     ),
 )]
-async fn transaction_batch_and_pop<A: Api>(
-    call: &Call<'_, A>,
-    queue: String,
-    body: &Bytes,
-) -> Handled {
+async fn transaction_batch_and_pop(call: &Call<'_>, queue: String, body: &Bytes) -> Handled {
     let request = request(call, queue)?;
     let group = request.group.clone();
     then_pop(call, batch::run(call, body, Some(&group)), request).await
 }
 
-fn request<A>(call: &Call<'_, A>, queue: String) -> Result<PopRequest, ApiError> {
+fn request(call: &Call<'_>, queue: String) -> Result<PopRequest, ApiError> {
     let partition = call.query.filled("partition").map_err(|error| ApiError::bad_pop(error.0))?;
     let target = match partition {
         Some(partition) => PopTarget::Partition { queue, partition: partition.into_owned() },
@@ -227,8 +223,8 @@ pub(super) fn check_group<'a>(
     )))
 }
 
-async fn then_pop<A: Api>(
-    call: &Call<'_, A>,
+async fn then_pop(
+    call: &Call<'_>,
     write: impl Future<Output = Handled>,
     request: PopRequest,
 ) -> Handled {
@@ -279,7 +275,7 @@ async fn then_pop<A: Api>(
 }
 
 /// Pops, unless that would create the queue or subscribe the group: here, a new name is a mistake.
-async fn pop_as_consumer<A: Api>(call: &Call<'_, A>, request: PopRequest) -> Handled {
+async fn pop_as_consumer(call: &Call<'_>, request: PopRequest) -> Handled {
     if call.api()?.is_consumer(&request)? {
         return pop_keys::deliver(call, request, true).await;
     }

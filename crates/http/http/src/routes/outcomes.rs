@@ -1,7 +1,7 @@
 //! `POST /api/v1/outcomes`: which messages a group will not complete.
 
 use queen_api::offload::offload;
-use queen_api::{Api, OutcomeQuery, Uncompleted, escaped_len};
+use queen_api::{OutcomeQuery, Uncompleted, escaped_len};
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::read::{self, Lenient, List};
@@ -33,7 +33,7 @@ routes! {
     request_body = OutcomesRequest,
     responses((status = 200, body = OutcomesResponse, description = "One outcome for each entry, in order")),
 )]
-async fn outcomes<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
+async fn outcomes(call: &Call<'_>, body: &[u8]) -> Handled {
     let OutcomesRequest { entries } = read::body::<Lenient<_>>(body)?.0;
     if entries.is_too_long {
         return Err(ApiError::bad_request(format!(

@@ -32,7 +32,7 @@ routes! {
         (status = 404, body = ErrorResponse, description = "The file does not exist"),
     ),
 )]
-fn file<A>(call: &Call<'_, A>, file: Option<&str>) -> Handled {
+fn file(call: &Call<'_>, file: Option<&str>) -> Handled {
     let path = &file.map_or_else(|| "/".to_owned(), |file| format!("/assets/{file}"));
     let file = queen_dash::file(path).ok_or_else(|| ApiError::no_such_route(path))?;
     let mut answer = if is_known(call.headers, &file.etag) {
@@ -66,7 +66,7 @@ fn is_known(headers: &HeaderMap, etag: &str) -> bool {
     responses((status = 200, body = serde_json::Value, description = "An OpenAPI 3.1 document")),
 )]
 #[expect(clippy::unnecessary_wraps, reason = "all handlers have this result")]
-fn openapi<A>(_: &Call<'_, A>) -> Handled {
+fn openapi(_: &Call<'_>) -> Handled {
     Ok(error::answer(StatusCode::OK, error::JSON, crate::openapi::text()))
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use hyper::header::{HeaderName, HeaderValue};
 use hyper::http::request::Parts;
-use queen_api::{Api, PopRequest, PopTarget};
+use queen_api::{PopRequest, PopTarget};
 use queen_http_core::call::Call;
 use queen_http_core::error::{self, Answer, ApiError, Handled};
 use queen_http_core::query::Query;
@@ -60,7 +60,7 @@ pub(crate) struct EndPollRequest {
         (status = 400, body = ErrorResponse, description = "Invalid request"),
     ),
 )]
-fn end<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
+fn end(call: &Call<'_>, body: &[u8]) -> Handled {
     let EndPollRequest { poll_id, queue, partition, consumer_group } = read::body(body)?;
     let pop = allowed_pop(call, queue, partition, consumer_group.as_deref())?;
     let name = Name::of(Kind::PollId, &pop, poll_id.as_bytes()).map_err(ApiError::bad_request)?;
@@ -69,8 +69,8 @@ fn end<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
 }
 
 /// The pop that a body names, if the caller may send it.
-pub(super) fn allowed_pop<A: Api>(
-    call: &Call<'_, A>,
+pub(super) fn allowed_pop(
+    call: &Call<'_>,
     queue: String,
     partition: Option<String>,
     group: Option<&str>,
@@ -86,7 +86,7 @@ pub(super) fn allowed_pop<A: Api>(
 }
 
 /// Runs a pop until it has a response or is ended.
-pub(super) async fn deliver<A: Api>(call: &Call<'_, A>, pop: PopRequest, id: &[u8]) -> Handled {
+pub(super) async fn deliver(call: &Call<'_>, pop: PopRequest, id: &[u8]) -> Handled {
     let name = Name::of(Kind::PollId, &pop, id).map_err(ApiError::bad_pop)?;
     let Some(waiting) = call.guard.polls.begin(call.tenant, name) else {
         check_grants(call, &pop)?;
@@ -99,7 +99,7 @@ pub(super) async fn deliver<A: Api>(call: &Call<'_, A>, pop: PopRequest, id: &[u
     }
 }
 
-pub(super) fn check_grants<A: Api>(call: &Call<'_, A>, pop: &PopRequest) -> Result<(), ApiError> {
+pub(super) fn check_grants(call: &Call<'_>, pop: &PopRequest) -> Result<(), ApiError> {
     call.api()?.is_consumer(pop)?;
     Ok(())
 }

@@ -1,14 +1,12 @@
 //! `GET /api/v1/pop/queue/:queue`, `…/partition/:partition`, and `GET /api/v1/pop` by labels.
 
 use std::ops::Range;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use hyper::header::{HeaderName, HeaderValue};
 use queen_api::offload::offload;
 use queen_api::{
-    Api, BATCH_MAX, CallError, Chosen, ClaimedMessages, FramedClaim, MESSAGE_JSON_MAX, PopAnswer,
+    BATCH_MAX, CallError, Chosen, ClaimedMessages, FramedClaim, MESSAGE_JSON_MAX, PopAnswer,
     PopRequest, PopTarget, QUEUE_MODE, SecondRun, Subscribe, WantedFilter, escaped_len,
 };
 use queen_http_core::call::Call;
@@ -107,11 +105,7 @@ routes! {
         (status = 409, body = ErrorResponse, description = "`pop_outcome_unknown`: the `Queen-Pop-Key` may have a lease. Release it, and pop with a new key"),
     ),
 )]
-async fn pop_queue<A: Api>(
-    call: &Call<'_, A>,
-    queue: String,
-    partition: Option<String>,
-) -> Handled {
+async fn pop_queue(call: &Call<'_>, queue: String, partition: Option<String>) -> Handled {
     let target = match partition {
         Some(partition) => PopTarget::Partition { queue, partition },
         None => PopTarget::Queue(queue),
@@ -119,7 +113,7 @@ async fn pop_queue<A: Api>(
     pop(call, target).await
 }
 
-async fn pop<A: Api>(call: &Call<'_, A>, target: PopTarget) -> Handled {
+async fn pop(call: &Call<'_>, target: PopTarget) -> Handled {
     let request = request(call, target).map_err(|error| {
         call.count(|stats| &stats.pop_requests, 1);
         ApiError::bad_pop(error.0)
@@ -131,8 +125,8 @@ async fn pop<A: Api>(call: &Call<'_, A>, target: PopTarget) -> Handled {
 }
 
 /// The `where` of a pop. An empty one is invalid, because it would create a group without a filter.
-pub(super) fn filter<A>(
-    call: &Call<'_, A>,
+pub(super) fn filter(
+    call: &Call<'_>,
     request: &PopRequest,
 ) -> Result<Option<WantedFilter>, ApiError> {
     let source = call.query.text("where").map_err(|error| group_filter::invalid(error.0))?;
@@ -155,7 +149,7 @@ pub(super) struct Abilities {
     checks_group: bool,
 }
 
-pub(super) fn abilities<A>(call: &Call<'_, A>) -> Result<Abilities, ApiError> {
+pub(super) fn abilities(call: &Call<'_>) -> Result<Abilities, ApiError> {
     let is_set = |name: &HeaderName| match call.headers.get(name).map(HeaderValue::as_bytes) {
         None | Some(b"false") => Ok(false),
         Some(b"true") => Ok(true),
@@ -181,8 +175,8 @@ pub(super) fn ended(query: &Query<'_>) -> Answer {
     error::ok(json)
 }
 
-pub(super) async fn deliver<A: Api>(
-    call: &Call<'_, A>,
+pub(super) async fn deliver(
+    call: &Call<'_>,
     mut request: PopRequest,
     follows_write: bool,
     lease: Option<Uuid>,
@@ -201,9 +195,8 @@ pub(super) async fn deliver<A: Api>(
     (request.follows_write, request.lease) = (follows_write, lease);
     let Abilities { shares_partitions, takes_spares, may_wait, checks_group } = abilities(call)?;
     request.checks_group = checks_group;
-    let allows_spares = takes_spares.then(Arc::<AtomicBool>::default);
     (request.shares_partitions, request.may_wait) = (shares_partitions, may_wait && follows_write);
-    request.allows_spares.clone_from(&allows_spares);
+    request.takes_spares = takes_spares;
     (request.holder, request.holder_name_bytes) =
         (holder::describe(call), holder::name_bytes(call));
     (request.group_filter, request.per_partition) = (wanted, per_partition);
@@ -212,7 +205,8 @@ pub(super) async fn deliver<A: Api>(
         return Err(pop_keys::outcome_unknown());
     }
     let answer = answer.map_err(|error| group_filter::refused(error, ApiError::of_pop))?;
-    let receipt = answer.lease.and_then(|lease| call.receipt(1, move |api| api.give_back(lease)));
+    let receipt =
+        answer.lease.and_then(|lease| call.receipt(1, move |api| api.messages.give_back(lease)));
     drop(waiting);
     for run in &answer.second_runs {
         warn_of_second_run(&group, run);
@@ -220,8 +214,7 @@ pub(super) async fn deliver<A: Api>(
     if answer.records.is_empty() && answer.claims.is_empty() && !queue.is_empty() {
         queues.found_nothing(call.tenant, &queue);
     }
-    let allows_spares = allows_spares.is_some_and(|it| it.load(Ordering::Relaxed));
-    let policy = Policy::of(asked, &answer, allows_spares && answer.lease.is_some());
+    let policy = Policy::of(asked, &answer);
     if !answer.records.is_empty() {
         let taken = answer.records.iter().filter_map(|claim: &FramedClaim| {
             // The oldest speaks for all.
@@ -339,7 +332,7 @@ fn own_keys<'j>(json: &'j mut Json, answer: &PopAnswer, policy: Policy) -> &'j m
         (status = 400, body = ErrorResponse, description = "Invalid parameter"),
     ),
 )]
-async fn pop_labels<A: Api>(call: &Call<'_, A>) -> Handled {
+async fn pop_labels(call: &Call<'_>) -> Handled {
     let label = |name| {
         let text = call.query.filled(name).map_err(|error| ApiError::bad_pop(error.0))?;
         Ok::<_, ApiError>(text.map(std::borrow::Cow::into_owned))
@@ -364,13 +357,14 @@ struct Policy {
 }
 
 impl Policy {
-    fn of(asked: Option<bool>, answer: &PopAnswer, allows_spares: bool) -> Self {
+    fn of(asked: Option<bool>, answer: &PopAnswer) -> Self {
+        let allows_spares = answer.allows_spares;
         let conflates = answer.conflates;
         Self { conflates, conflicts: asked.is_some_and(|asked| asked != conflates), allows_spares }
     }
 }
 
-pub(super) fn request<A>(call: &Call<'_, A>, target: PopTarget) -> Result<PopRequest, BadQuery> {
+pub(super) fn request(call: &Call<'_>, target: PopTarget) -> Result<PopRequest, BadQuery> {
     let query = &call.query;
     let clamped = |name, value: i64, max: i64| {
         u32::try_from(warning::clamp(name, value, 1, max)).unwrap_or(u32::MAX)

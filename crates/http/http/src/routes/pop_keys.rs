@@ -5,7 +5,7 @@
 use std::pin::pin;
 
 use hyper::header::HeaderName;
-use queen_api::{Api, LeaseRelease, PopRequest};
+use queen_api::{LeaseRelease, PopRequest};
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::wire::{self, ErrorResponse};
@@ -53,7 +53,7 @@ pub(crate) struct ReleasePopRequest {
         (status = 400, body = ErrorResponse, description = "Invalid request"),
     ),
 )]
-async fn release_pop<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
+async fn release_pop(call: &Call<'_>, body: &[u8]) -> Handled {
     let ReleasePopRequest { pop_key, queue, partition, consumer_group } = read::body(body)?;
     let pop = polls::allowed_pop(call, queue, partition, consumer_group.as_deref())?;
     let name = Name::of(Kind::PopKey, &pop, pop_key.as_bytes()).map_err(ApiError::bad_request)?;
@@ -65,10 +65,7 @@ async fn release_pop<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
 }
 
 /// The key of a request that pops, if it has one.
-pub(super) fn of<'a, A>(
-    call: &Call<'a, A>,
-    pop: &'a PopRequest,
-) -> Result<Option<Name<'a>>, ApiError> {
+pub(super) fn of<'a>(call: &Call<'a>, pop: &'a PopRequest) -> Result<Option<Name<'a>>, ApiError> {
     let key = call.headers.get(&POP_KEY);
     key.map(|key| Name::of(Kind::PopKey, pop, key.as_bytes()))
         .transpose()
@@ -76,11 +73,7 @@ pub(super) fn of<'a, A>(
 }
 
 /// Runs a pop until it has a response, or its key is released.
-pub(super) async fn deliver<A: Api>(
-    call: &Call<'_, A>,
-    pop: PopRequest,
-    follows_write: bool,
-) -> Handled {
+pub(super) async fn deliver(call: &Call<'_>, pop: PopRequest, follows_write: bool) -> Handled {
     let (mut lease, mut waiting) = (None, None);
     if let Some(name) = of(call, &pop)? {
         lease = Some(lease_id(&pop, &name));

@@ -1,7 +1,7 @@
 //! `POST /api/v1/consumer-groups/positions`: where a group reads next.
 
 use queen_api::offload::offload;
-use queen_api::{Api, Position, escaped_len};
+use queen_api::{Position, escaped_len};
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::read::{self, Lenient, List, Raw, Text};
@@ -27,7 +27,7 @@ routes! {
     request_body = PositionsRequest<'static>,
     responses((status = 200, body = PositionsResponse<'static>, description = "One position for each entry in the request, or all positions if `entries` is omitted")),
 )]
-async fn positions<A: Api>(call: &Call<'_, A>, body: &[u8]) -> Handled {
+async fn positions(call: &Call<'_>, body: &[u8]) -> Handled {
     let body = if read::is_empty(body) {
         PositionsRequest::default()
     } else {

@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use hyper::StatusCode;
 use queen_api::offload::offload;
-use queen_api::{Api, NewMessage, PushAnswer, PushStatus, Pushes, escaped_len};
+use queen_api::{NewMessage, PushAnswer, PushStatus, Pushes, escaped_len};
 use queen_history::queues::QueueCount;
 use queen_http_core::budget::Room;
 use queen_http_core::call::Call;
@@ -61,7 +61,7 @@ routes! {
         (status = 429, body = PushCapped, description = "`backlog_full` or `quota_exceeded`"),
     ),
 )]
-async fn push<A: Api>(call: &Call<'_, A>, body: &Bytes) -> Handled {
+async fn push(call: &Call<'_>, body: &Bytes) -> Handled {
     call.count(|stats| &stats.push_requests, 1);
     if BinaryPush::is(body) {
         return binary(call, body).await;
@@ -71,7 +71,7 @@ async fn push<A: Api>(call: &Call<'_, A>, body: &Bytes) -> Handled {
 }
 
 /// Stores messages that came in a binary form.
-async fn binary<A: Api>(call: &Call<'_, A>, body: &Bytes) -> Handled {
+async fn binary(call: &Call<'_>, body: &Bytes) -> Handled {
     let mut limits = crate::binary::GroupReader::new(call.options.body_bytes_max, call.bodies)
         .with_header_limits(call.header_limits);
     let push = BinaryPush::open(body, &mut limits)?;
@@ -102,11 +102,7 @@ async fn binary<A: Api>(call: &Call<'_, A>, body: &Bytes) -> Handled {
     }
 }
 
-async fn store<A: Api>(
-    call: &Call<'_, A>,
-    mut items: Vec<NewMessage<'_>>,
-    counts: bool,
-) -> Handled {
+async fn store(call: &Call<'_>, mut items: Vec<NewMessage<'_>>, counts: bool) -> Handled {
     queen_http_core::headers::check_items(call.header_limits, &items)?;
     for item in &mut items {
         item.producer_sub = call.sub;
@@ -126,17 +122,13 @@ async fn store<A: Api>(
 }
 
 /// Yields before a large response is rendered. A round completes many pushes at once, which would delay small responses.
-fn wait_to_render<A>(
-    call: &Call<'_, A>,
-    messages: usize,
-    counts: bool,
-) -> impl Future<Output = ()> {
+fn wait_to_render(call: &Call<'_>, messages: usize, counts: bool) -> impl Future<Output = ()> {
     call.guard.turns.wait(if counts { 0 } else { messages * ELEMENT_BYTES })
 }
 
 /// The answer to messages named by queue and transactionId.
-fn answer<'a, A>(
-    call: &Call<'_, A>,
+fn answer<'a>(
+    call: &Call<'_>,
     named: impl Iterator<Item = (&'a str, Option<&'a str>)> + Clone,
     answers: &[PushAnswer],
     room: Option<Room>,

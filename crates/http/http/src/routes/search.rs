@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use queen_api::{Api, SearchCursor, SearchQuery, SearchRequest};
+use queen_api::{SearchCursor, SearchQuery, SearchRequest};
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::headers::ShownHeaders;
@@ -47,7 +47,7 @@ routes! {
         (status = 404, body = ErrorResponse, description = "The queue does not exist"),
     ),
 )]
-async fn search<A: Api>(call: &Call<'_, A>) -> Handled {
+async fn search(call: &Call<'_>) -> Handled {
     let owned = |name| call.query.filled(name).map(|text| text.map(Cow::into_owned));
     let limit = call.query.integer("limit")?.map_or(LIMIT_DEFAULT, count);
     let query = SearchQuery {

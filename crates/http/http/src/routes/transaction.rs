@@ -10,9 +10,9 @@ use bytes::Bytes;
 use hyper::StatusCode;
 use queen_api::offload::offload;
 use queen_api::{
-    AckDone, Api, GroupAck, KvOp, KvRefused, KvResult, Link, NewMessage, PushAnswer, PushStatus,
-    Pushes, RequestMember, Rollback, RollbackReason, TimerAction, TimerChange, TimerResult,
-    Transaction, TransactionAnswer, escaped_len,
+    AckDone, GroupAck, KvOp, KvRefused, KvResult, Link, NewMessage, PushAnswer, PushStatus, Pushes,
+    RefusalKind, RequestMember, Rollback, TimerAction, TimerChange, TimerResult, Transaction,
+    TransactionAnswer, escaped_len,
 };
 use queen_history::queues::QueueCount;
 use queen_http_core::ack_status;
@@ -78,22 +78,18 @@ routes! {
         (status = 409, body = ErrorResponse, description = "`idempotency_key_reused`: the key was used with a different body"),
     ),
 )]
-async fn transaction<A: Api>(call: &Call<'_, A>, body: &Bytes) -> Handled {
+async fn transaction(call: &Call<'_>, body: &Bytes) -> Handled {
     run(call, body, None).await.map_err(ApiError::with_reason_as_code)
 }
 
 /// `pop_group` is the group of the pop that follows in the same request.
-pub(super) async fn run<A: Api>(
-    call: &Call<'_, A>,
-    body: &Bytes,
-    pop_group: Option<&str>,
-) -> Handled {
+pub(super) async fn run(call: &Call<'_>, body: &Bytes, pop_group: Option<&str>) -> Handled {
     run_as(call, body, pop_group, None).await
 }
 
 /// `member` is its place in a batch.
-async fn run_as<A: Api>(
-    call: &Call<'_, A>,
+async fn run_as(
+    call: &Call<'_>,
     body: &Bytes,
     pop_group: Option<&str>,
     member: Option<RequestMember>,
@@ -112,14 +108,14 @@ async fn run_as<A: Api>(
     let Shape { acks, ack_ids, items, links, positions, order } = match bundle.shape(has_riders) {
         Ok(shape) => shape,
         Err(error) => {
-            let rollback = Rollback { reason: RollbackReason::BadRequest, error };
+            let rollback = Rollback { reason: RefusalKind::BadRequest, error };
             return Ok(rolled_back(&id, &rollback));
         }
     };
     next::check_group(pop_group, acks.iter().map(|ack| &*ack.group))?;
     if let Err(error) = ack_status::check(call.api()?, call.tenant, acks.iter().map(|it| &it.item))
     {
-        return Ok(rolled_back(&id, &Rollback { reason: RollbackReason::BadRequest, error }));
+        return Ok(rolled_back(&id, &Rollback { reason: RefusalKind::BadRequest, error }));
     }
     let links = resolve(call, &links)?;
     let items = checked(call, items, &links)?;
@@ -168,16 +164,16 @@ async fn run_as<A: Api>(
     })
 }
 
-fn resolve<A: Api>(
-    call: &Call<'_, A>,
+fn resolve(
+    call: &Call<'_>,
     links: &[(usize, &LinkSource<'_>)],
 ) -> Result<Vec<(usize, Link)>, ApiError> {
     links.iter().map(|(at, source)| Ok((*at, source.resolve(call, None)?))).collect()
 }
 
 /// The items with their links and their producer.
-fn checked<'a, A>(
-    call: &'a Call<'_, A>,
+fn checked<'a>(
+    call: &'a Call<'_>,
     mut items: Vec<NewMessage<'a>>,
     links: &'a [(usize, Link)],
 ) -> Result<Vec<NewMessage<'a>>, ApiError> {
@@ -222,8 +218,8 @@ fn timers_json_max(timers: &TimerOps) -> u64 {
 }
 
 /// Room for an answer that has become longer than was expected when nothing was done yet.
-async fn outgrown<A>(
-    call: &Call<'_, A>,
+async fn outgrown(
+    call: &Call<'_>,
     (room, bytes): (Option<Room>, u64),
     json: &Json,
 ) -> Option<Room> {
@@ -337,7 +333,7 @@ impl Results {
         json.raw("}");
     }
 
-    fn keys<A: Api>(&mut self, call: &Call<'_, A>, riders: &Riders, results: &[KvResult]) {
+    fn keys(&mut self, call: &Call<'_>, riders: &Riders, results: &[KvResult]) {
         for (at, ((name, namespace, key), result)) in riders.0.iter().zip(results).enumerate() {
             self.json.next().raw("{").field("index").u64(wide(self.index));
             self.index += 1;

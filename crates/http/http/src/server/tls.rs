@@ -7,7 +7,6 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use queen_api::Api;
 use queen_tls::{Handshake, PeerMode, PeerTls, ServerStream, ServerTls};
 use tokio::io::{AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
@@ -38,7 +37,7 @@ pub struct HttpTls {
     pub peers: Option<Arc<PeerTls>>,
 }
 
-impl<A: Api> App<A> {
+impl App {
     /// Applies TLS to the listener that serves this app, and to requests to other nodes.
     #[must_use]
     pub fn with_tls(mut self, tls: HttpTls) -> Self {

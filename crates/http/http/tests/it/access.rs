@@ -9,7 +9,6 @@ use serde_json::{Value, json};
 use tokio::sync::oneshot;
 
 use crate::auth::{auth_options, signed};
-use crate::fake::Fake;
 use crate::node::{Reply, app_options, listen, send};
 
 type Server = (SocketAddr, oneshot::Sender<()>);
@@ -35,8 +34,7 @@ fn routes() -> Vec<(String, String)> {
 async fn app(auth: Option<AuthOptions>) -> Server {
     let auth = auth.map(|options| Arc::new(Authenticator::new(options).unwrap().0));
     let options = AppOptions { auth, ..app_options() };
-    let (address, stop, _) =
-        listen(Arc::new(Gate::<Fake>::new()), options, ServeOptions::default()).await;
+    let (address, stop, _) = listen(Arc::new(Gate::new()), options, ServeOptions::default()).await;
     (address, stop)
 }
 

@@ -1,8 +1,8 @@
 //! Transactions, dead letters and groups: what is read from a request and what is answered.
 
 use queen_api::{
-    AckStatus, LetterRef, LetterSelect, PartitionRef, PushAnswer, PushStatus, Replay, ReplayEnd,
-    Rollback, RollbackReason, Seek, SeekTo, Subscribe, TransactionAnswer,
+    AckStatus, LetterRef, LetterSelect, PartitionRef, PushAnswer, PushStatus, RefusalKind, Replay,
+    ReplayEnd, Rollback, Seek, SeekTo, Subscribe, TransactionAnswer,
 };
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant, Uuid};
 use serde_json::json;
@@ -138,7 +138,7 @@ async fn what_is_no_transaction_is_refused_and_what_lacks_a_part_is_rolled_back(
 async fn a_rollback_is_answered_with_its_reason() {
     let node = Node::start().await;
     let error = "transaction rolled back: 1 of 1 acks refused: invalid or expired lease".to_owned();
-    let rollback = Rollback { reason: RollbackReason::RejectedAck, error: error.clone() };
+    let rollback = Rollback { reason: RefusalKind::RejectedAck, error: error.clone() };
     node.fake.ends.lock().unwrap().push_back(Ok(TransactionAnswer::RolledBack(rollback)));
     let body = r#"{"operations":[{"type":"ack","transactionId":"t","partitionId":"1"}]}"#;
     let reply = node.post("/api/v1/transaction", body).await;
@@ -166,7 +166,7 @@ async fn replays() {
     let node = Node::start().await;
     let path = format!("/api/v1/dlq/{ID_TEXT}/replay");
     let answer = |status| PushAnswer { message_id: ID, status };
-    let rollback = Rollback { reason: RollbackReason::NameTooLong, error: "too long".into() };
+    let rollback = Rollback { reason: RefusalKind::NameTooLong, error: "too long".into() };
     node.fake.replayed.lock().unwrap().extend([
         replay(ReplayEnd::Moved(answer(PushStatus::Queued(Offset(18))))),
         replay(ReplayEnd::Duplicate(answer(PushStatus::Duplicate(Offset(3))))),

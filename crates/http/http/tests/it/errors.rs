@@ -16,7 +16,7 @@ async fn failures_of_the_broker() {
     let node = Node::start().await;
     let rows = [
         (CallError::Timeout(Duration::from_secs(30)), 503, "timeout", Some("1")),
-        (CallError::NotServing("stopping".into()), 503, "retry", Some("1")),
+        (CallError::not_serving("stopping"), 503, "retry", Some("1")),
         (CallError::Overloaded { retry_after_s: 3 }, 429, "overloaded", Some("3")),
         (CallError::StorageFull, 507, "storage_full", None),
         (CallError::Internal("broken".into()), 500, "internal", None),

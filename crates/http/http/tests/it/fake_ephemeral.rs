@@ -42,6 +42,7 @@ pub(crate) const OPTIONS: EphemeralOptions = EphemeralOptions {
     window: None,
 };
 
+#[queen_api::async_trait]
 impl EphemeralQueues for Fake {
     fn ephemeral_give_back(&self, _: &Pop, _: &[Delivered]) {}
 

@@ -3,7 +3,8 @@
 use std::sync::Mutex;
 use std::time::Duration;
 
-use queen_api::{CallError, Switches};
+use queen_api::CallError;
+use queen_api::subjects::Switches;
 use queen_model::{Flag, Flags};
 
 use crate::fake::Fake;
@@ -15,6 +16,7 @@ pub(crate) struct FakeSwitches {
     pub(crate) calls: Mutex<Vec<Vec<(Flag, bool)>>>,
 }
 
+#[queen_api::async_trait]
 impl Switches for Fake {
     async fn set_flags(&self, set: Vec<(Flag, bool)>, _: Duration) -> Result<Flags, CallError> {
         let mut flags = self.switches.flags.lock().unwrap();

@@ -153,7 +153,7 @@ async fn failures_are_told_in_the_words_of_keys() {
     for (failure, status, error, reason) in [
         (CallError::Timeout(Duration::from_secs(1)), 503, "kv_unavailable", "kv_timeout"),
         (CallError::NoLeader, 503, "kv_unavailable", "kv_no_leader"),
-        (CallError::NotServing("loading".into()), 503, "kv_unavailable", "kv_retry"),
+        (CallError::not_serving("loading"), 503, "kv_unavailable", "kv_retry"),
         (CallError::StorageFull, 507, "storage_full", "storage_full"),
         (CallError::Overloaded { retry_after_s: 1 }, 429, "overloaded", "overloaded"),
     ] {

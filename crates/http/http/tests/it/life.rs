@@ -134,7 +134,7 @@ async fn a_connection_beyond_the_limit_serves_one_request() {
 
 #[tokio::test]
 async fn a_closed_gate_says_that_the_node_is_loading() {
-    let gate = Arc::new(Gate::<Fake>::new());
+    let gate = Arc::new(Gate::new());
     let (address, _stop, _served) =
         listen(Arc::clone(&gate), app_options(), ServeOptions::default()).await;
     let reply = send(address, "GET", "/health", "", "").await;
@@ -143,7 +143,7 @@ async fn a_closed_gate_says_that_the_node_is_loading() {
     let reply = send(address, "GET", "/api/v1/pop/queue/q?wait=true", "", "").await;
     reply.assert_code(503, "retry");
     assert!(reply.body.contains("timeout"), "{reply:?}");
-    gate.open(Arc::new(Fake::default()));
+    gate.open(Arc::new(Fake::default()).api());
     assert_eq!(send(address, "GET", "/health", "", "").await.status, 200);
     assert_eq!(send(address, "GET", "/api/v1/pop/queue/q", "", "").await.status, 204);
 }

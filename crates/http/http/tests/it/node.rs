@@ -4,7 +4,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use queen_api::Api;
 use queen_http::{
     App, AppOptions, Gate, HttpStats, KvLimits, ServeOptions, SubscribeDefault, TimerLimits, serve,
 };
@@ -57,7 +56,7 @@ impl Node {
     pub(crate) async fn start_with(app: AppOptions, serving: ServeOptions) -> Self {
         let fake = Arc::new(Fake::default());
         let gate = Arc::new(Gate::new());
-        gate.open(Arc::clone(&fake));
+        gate.open(fake.api());
         let (address, stop, served) = listen(gate, app, serving).await;
         Self { fake, address, stop: Some(stop), served }
     }
@@ -92,8 +91,8 @@ impl Node {
 }
 
 /// Serves what is behind `gate` on a free port.
-pub(crate) async fn listen<A: Api>(
-    gate: Arc<Gate<A>>,
+pub(crate) async fn listen(
+    gate: Arc<Gate>,
     app: AppOptions,
     serving: ServeOptions,
 ) -> (SocketAddr, oneshot::Sender<()>, JoinHandle<()>) {

@@ -2,8 +2,7 @@
 
 use bytes::Bytes;
 use queen_api::{
-    BatchSettle, BatchStep, CycleAnswer, QueryStateRow, Registered, Rollback, RollbackReason,
-    StateOp,
+    BatchSettle, BatchStep, CycleAnswer, QueryStateRow, RefusalKind, Registered, Rollback, StateOp,
 };
 use queen_record::ids::{Micros, PartitionId, Uuid};
 use serde_json::json;
@@ -96,7 +95,7 @@ async fn a_cycle_is_one_call_with_one_end() {
     let reply = node.post(path, &flush).await;
     assert_eq!((reply.status, &reply.json()["ack_result"]), (200, &json!(null)));
     let error = "cycle rolled back: invalid or expired lease".to_owned();
-    let refused = CycleAnswer::RolledBack(Rollback { reason: RollbackReason::RejectedAck, error });
+    let refused = CycleAnswer::RolledBack(Rollback { reason: RefusalKind::RejectedAck, error });
     for (end, status) in
         [(refused, 200), (CycleAnswer::NoQuery, 404), (CycleAnswer::NoPartition, 404)]
     {

@@ -2,9 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use queen_api::{
-    Api, BatchAction, CallError, CallErrorKind, NewMessage, PushStatus, Pushes, TransactionStep,
-};
+use queen_api::{BatchAction, CallError, NewMessage, PushStatus, Pushes, TransactionStep};
 use queen_model::Refusal;
 
 use super::{Accepted, Outcome};
@@ -64,12 +62,13 @@ async fn push(call: &Call<'_>, accepted: &[Accepted]) -> Vec<Outcome> {
     let items = items_of(call, accepted.iter().map(|batch| &batch.records));
     let pushed = async {
         let batch = Pushes::Items(&items);
-        let _admitted = call.api.admit(call.tenant, batch.bytes()).await?;
+        let _admitted = call.api.messages.admit(call.tenant, batch.bytes()).await?;
         if let Some(id) = accepted.first().and_then(|batch| batch.transaction) {
             return call.rows().step((id, TransactionStep::Add), batch, Vec::new(), None).await;
         }
         Ok(call
             .api
+            .messages
             .push(call.tenant, batch, rows::request_id(), call.server.options.write_timeout)
             .await?)
     };
@@ -139,14 +138,12 @@ pub(super) async fn push_each(
     let items = items_of(call, batches.iter().copied());
     let answers = async {
         let (pushes, timeout) = (Pushes::Items(&items), call.server.options.write_timeout);
-        let _admitted = call.api.admit(call.tenant, pushes.bytes()).await?;
-        call.api.push_batches(call.tenant, pushes, action, timeout).await
+        let _admitted = call.api.messages.admit(call.tenant, pushes.bytes()).await?;
+        call.api.topics.push_batches(call.tenant, pushes, action, timeout).await
     };
     let answers = answers.await;
     let topics = || batches.chunk_by(|one, next| one.topic == next.topic);
-    if answers.as_ref().is_err_and(|it| it.kind() == CallErrorKind::CannotEncrypt)
-        && topics().count() > 1
-    {
+    if answers.as_ref().is_err_and(CallError::cannot_encrypt) && topics().count() > 1 {
         // Only the encrypted topics are to be refused.
         let mut outcomes = Vec::with_capacity(batches.len());
         for topic in topics() {
@@ -156,15 +153,15 @@ pub(super) async fn push_each(
     }
     let answers = answers.map_err(|error| match (error, action) {
         // The transaction has ended. The retry finds the reason in its row.
-        (CallError::Refused(Refusal::BadRequest(text)), BatchAction::AddTo(_)) => {
-            Failure::new(Code::RequestTimedOut, text)
+        (CallError::Refused(refusal), BatchAction::AddTo(_)) if !refusal.is_about_size() => {
+            Failure::new(Code::RequestTimedOut, refusal.to_string())
         }
         (error, _) => error.into(),
     });
     let outcome = |at: usize| match answers.as_ref().map_err(Failure::clone)?.get(at) {
         Some(Ok(offset)) => Ok(offset.map_or(-1, |offset| signed(offset.0))),
         // Its transaction fills the cap. Clients must abort it after this code, and can go on.
-        Some(Err(refusal @ Refusal::BadRequest(_))) if !refusal.kind().is_cap() => {
+        Some(Err(refusal)) if !refusal.is_about_size() && !refusal.kind().is_cap() => {
             Err(Failure { code: Code::PolicyViolation, ..Failure::of_cap(refusal) })
         }
         Some(Err(refusal)) => Err(CallError::from(Refusal::clone(refusal)).into()),

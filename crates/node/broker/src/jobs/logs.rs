@@ -45,7 +45,7 @@ impl Job for LogUpkeep {
             }
             Err(fault) => {
                 tracing::error!("raft log writer poisoned: {fault}");
-                self.lifecycle.fail_of_storage(&fault.to_string());
+                self.lifecycle.fail_of_storage(&queen_raft::Fatal::of(&fault));
                 None
             }
         }

@@ -151,6 +151,7 @@ impl Assembly {
         let damage = Arc::new(DamageReporter {
             met: DamageMet::new(options.damage_accepted.clone()),
             failures: metrics.checksum_failures.clone(),
+            has_reported: false.into(),
         });
         let (backups, requests) =
             Backups::new(lifecycle.clone(), damage.clone(), driver.has_threads);
@@ -196,6 +197,7 @@ impl Assembly {
             metrics: Arc::new(metrics),
             progress: Arc::new(progress),
             health: HealthSigns {
+                advises_shared_logs: false.into(),
                 readiness: options.readiness,
                 moved: Moved::default(),
                 round: RoundTimer::default(),
@@ -321,8 +323,9 @@ impl Assembly {
             // An inbox that is closed belongs to a node that has stopped.
             let wake = move || drop(inbox.send_now(Command::Progress));
             let lifecycle = Arc::downgrade(&shared.node.lifecycle);
-            let fail =
-                move |reason: &str| lifecycle.upgrade().iter().for_each(|it| it.fail(reason));
+            let fail = move |reason: &str| {
+                lifecycle.upgrade().iter().for_each(|it| it.fail(&reason.to_owned().into()));
+            };
             let standby = Standby::new(options.link.clone(), state.clone(), wake, fail);
             shared.node.lifecycle.standby.get_or_init(|| standby.clone()).start(cluster);
             machine = machine.with_mirror(Mirror::new(standby));
@@ -414,7 +417,7 @@ fn open_vault(options: &NodeOptions, state: &State, metrics: &BrokerMetrics) -> 
         vault.set_in_use();
     }
     let lacks_key = |queue: &&Queue| queue.options.encryption_enabled && !vault.has_key();
-    if let Some(queue) = state.all_queues().find(lacks_key) {
+    if let Some(queue) = state.catalog().all_queues().find(lacks_key) {
         tracing::error!(
             queue = &*queue.name,
             "writes to encrypted queues are refused (503), because QUEEN_ENCRYPTION_KEY is not set"

@@ -41,12 +41,13 @@ impl Broker {
     }
 }
 
+#[queen_api::async_trait]
 impl EphemeralQueues for Broker {
     fn ephemeral_push(&self, push: EphemeralPush<'_>) -> Result<(), EphemeralError> {
         self.shared.check_flag(Flag::Ephemeral)?;
         // Only a consumer frees this memory, so these pushes stop one level before the durable ones.
         if self.shared.node.memory.pressure() != queen_api::MemoryPressure::None {
-            return Err(CallError::memory_pressure().into());
+            return Err(CallError::from(queen_api::Unserved::MemoryPressure).into());
         }
         let EphemeralPush { tenant, queue, partition, payloads } = push;
         let bytes: usize = payloads.iter().map(|payload| payload.len()).sum();

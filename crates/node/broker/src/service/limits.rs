@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use queen_api::{CallError, CallErrorKind, GroupDemand};
+use queen_api::{CallError, GroupDemand};
 use queen_cycle::Command;
 use queen_planner::consume::WorkerUsage;
 use queen_record::ids::Tenant;
@@ -65,7 +65,7 @@ impl Shared {
             let step = std::mem::take(&mut scan);
             match service.call(DEADLINE, |reply| Command::ScanLimits(step, reply)).await {
                 Ok(next) => scan = next,
-                Err(error) if error.kind() == CallErrorKind::Standby => {}
+                Err(error) if error.is_standby() => {}
                 Err(error) => result = Err(error),
             }
         }

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use compact_str::CompactString;
 use queen_api::offload::offload;
+use queen_api::prelude::*;
 use queen_api::{
-    Api, CallError, PopAnswer, PopRequest, PopTarget, QUEUE_MODE, QuietClaim, QuietClaimed,
-    SecondRun,
+    CallError, PopAnswer, PopRequest, PopTarget, QUEUE_MODE, QuietClaim, QuietClaimed, SecondRun,
 };
 use queen_cycle::Command;
 use queen_record::ids::{Tenant, Uuid};
@@ -85,7 +85,7 @@ impl Broker {
             PopTarget::Queue(name) | PopTarget::Partition { queue: name, .. } => state
                 .queue(pop.tenant, name)
                 .is_some_and(|queue| !has_group(queue) && queue.groups().next().is_some()),
-            PopTarget::Labels { .. } => !state.queues(pop.tenant).any(has_group),
+            PopTarget::Labels { .. } => !state.catalog().queues(pop.tenant).any(has_group),
         };
         if is_new { Err(refusal) } else { Ok(()) }
     }
@@ -138,6 +138,7 @@ impl Broker {
             }
             _ => false,
         });
+        let allows_spares = granted.as_ref().is_ok_and(|granted| granted.allows_spares);
         let mut unordered = Vec::new();
         for claim in granted.as_ref().map_or(&[][..], |granted| &granted.claims) {
             let partition = (claim.partition, &*claim.name);
@@ -168,6 +169,7 @@ impl Broker {
             }
         }?;
         (consumed.is_filtered, consumed.is_suspect) = (filtered.is_some(), is_suspect);
+        consumed.allows_spares = allows_spares;
         for new_group in new {
             new_group.report_once(&self.shared.data.views, &group, &mut second_runs);
         }

@@ -8,8 +8,7 @@ use queen_views::trace_queue::QUEUE;
 use super::Broker;
 
 impl Broker {
-    /// The tenants that have durable data here.
-    pub fn tenants(&self) -> Vec<Tenant> {
+    pub(super) fn tenants_with_data(&self) -> Vec<Tenant> {
         let state = self.shared.data.state.read();
         let is_internal =
             |tenant| keeps_traces(&state, tenant) || keeps_idempotency_keys(&state, tenant);
@@ -27,7 +26,7 @@ impl Broker {
 fn keeps_traces(state: &State, tenant: Tenant) -> bool {
     let is_lane =
         |name: &str| matches!(name.as_bytes(), [b'e' | b'm' | b'n', b'0'..=b'9', b'0'..=b'9']);
-    let mut queues = state.queues(tenant);
+    let mut queues = state.catalog().queues(tenant);
     let (Some(queue), None) = (queues.next(), queues.next()) else { return false };
     let mut partitions = queue.partitions().filter_map(|id| state.partition(id));
     &*queue.name == QUEUE

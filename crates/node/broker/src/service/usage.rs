@@ -3,8 +3,9 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use queen_api::CallError;
+use queen_api::prelude::*;
 use queen_api::usage::{HeldBy, Usage, UsagePart};
-use queen_api::{Api, CallError};
 use queen_cycle::{Command, KvCommand};
 use queen_model::INTERNAL_TENANT;
 use queen_ops::kv::{KvAction, KvOp};

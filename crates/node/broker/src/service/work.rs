@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use queen_api::{
-    CallError, CallErrorKind, GroupResults, LeaseExtension, LeasedPartitions, Renewed, ResultLog,
-    WorkQuery, WorkReport, WorkerReport,
+    CallError, GroupResults, LeaseExtension, LeasedPartitions, Renewed, ResultLog, WorkQuery,
+    WorkReport, WorkerReport,
 };
 use queen_cycle::Command;
 use queen_record::ids::{Micros, Tenant, Uuid};
@@ -36,7 +36,7 @@ impl Broker {
             return Ok(LeasedPartitions::new());
         }
         match self.shared.service.call(DEADLINE, |reply| Command::ListLeases(tenant, reply)).await {
-            Err(error) if error.kind() == CallErrorKind::Standby => Ok(LeasedPartitions::new()),
+            Err(error) if error.is_standby() => Ok(LeasedPartitions::new()),
             leased => leased,
         }
     }
@@ -70,7 +70,10 @@ impl Broker {
     pub(super) fn all_group_results(&self) -> Vec<(Tenant, String, String, GroupResults)> {
         let _fatal = queen_api::panic::fatal();
         let state = self.shared.data.state.read();
-        let groups = state.all_queues().flat_map(|queue| queue.groups().map(move |it| (queue, it)));
+        let groups = state
+            .catalog()
+            .all_queues()
+            .flat_map(|queue| queue.groups().map(move |it| (queue, it)));
         let rows = groups.filter_map(|(queue, group)| {
             let results = self.shared.tallies.of_group(queue.number, &group.name, Micros(0));
             let names = || (queue.name.to_string(), group.name.to_string());

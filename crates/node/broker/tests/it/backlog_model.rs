@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use queen_broker::RetentionOptions;
+use queen_broker::api::prelude::*;
 use queen_broker::api::{
-    AckStatus, Api, DeadLetterQuery, DeliveryStatus, LAGGING_DEFAULT, Label, LetterRef,
-    MessageQuery, PopAnswer, PopRequest, PopTarget, QUEUE_MODE, Reads, ReplayRequest, ReplayTo,
-    Seek, SeekTo, Subscribe,
+    AckStatus, DeadLetterQuery, DeliveryStatus, LAGGING_DEFAULT, Label, LetterRef, MessageQuery,
+    PopAnswer, PopRequest, PopTarget, QUEUE_MODE, ReplayRequest, ReplayTo, Seek, SeekTo, Subscribe,
 };
 use queen_model::OptionChanges;
 use queen_record::ids::Micros;

@@ -3,7 +3,8 @@
 use std::path::Path;
 
 use queen_archive::{Manifest, Place, Progress, read_archive};
-use queen_broker::api::{Api, Backup, CallError};
+use queen_broker::api::prelude::*;
+use queen_broker::api::{Backup, CallError};
 use queen_broker::backup::STAGING;
 use queen_io::sim::Choice;
 use queen_io::{Disk, SimDisk};

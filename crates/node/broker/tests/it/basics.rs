@@ -1,8 +1,9 @@
 //! Push, pop, ack, and what a restart keeps of them.
 
+use queen_broker::api::prelude::*;
 use queen_broker::api::{
-    AckDone, AckStatus, Api, DeadLetterQuery, DeliveryStatus, PartitionRef, PopRequest, QUEUE_MODE,
-    QueueChange, Reads,
+    AckDone, AckStatus, DeadLetterQuery, DeliveryStatus, PartitionRef, PopRequest, QUEUE_MODE,
+    QueueChange,
 };
 use queen_model::OptionChanges;
 

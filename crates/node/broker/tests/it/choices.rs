@@ -1,7 +1,8 @@
 //! Pops that choose: by labels, only the newest message, sizes by the autopilot.
 
+use queen_broker::api::prelude::*;
 use queen_broker::api::{
-    AckStatus, Api, Chosen, LeaseExtension, PopRequest, PopTarget, PushStatus, Subscribe,
+    AckStatus, Chosen, LeaseExtension, PopRequest, PopTarget, PushStatus, Subscribe,
 };
 use queen_model::OptionChanges;
 

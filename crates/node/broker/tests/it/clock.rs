@@ -2,7 +2,8 @@
 
 mod doubted;
 
-use queen_broker::api::{Api, Expiry, KvAction, KvOp, KvOutcome, KvResult, PopRequest};
+use queen_broker::api::prelude::*;
+use queen_broker::api::{Expiry, KvAction, KvOp, KvOutcome, KvResult, PopRequest};
 use queen_io::Clock;
 use queen_model::{LOCK_NAMESPACE, TimerSchedule};
 use queen_record::ids::Uuid;

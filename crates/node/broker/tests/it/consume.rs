@@ -1,6 +1,7 @@
 //! Groups, waiting, delays, subscriptions.
 
-use queen_broker::api::{AckStatus, Api, LeaseExtension, PopRequest, QUEUE_MODE, Subscribe};
+use queen_broker::api::prelude::*;
+use queen_broker::api::{AckStatus, LeaseExtension, PopRequest, QUEUE_MODE, Subscribe};
 use queen_model::OptionChanges;
 
 use crate::support::{DEADLINE, Rig, T, ids, pinned, pop};

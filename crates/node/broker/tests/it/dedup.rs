@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use queen_broker::api::prelude::*;
 use queen_broker::api::usage::HeldBy;
-use queen_broker::api::{AckStatus, Api, QUEUE_MODE};
+use queen_broker::api::{AckStatus, QUEUE_MODE};
 use queen_model::OptionChanges;
 
 use crate::support::{DEADLINE, Rig, ids, statuses};

@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use queen_broker::api::prelude::*;
 use queen_broker::api::{
-    AckStatus, Api, CallError, CycleAnswer, DeadLetterQuery, DescribedMessage, FetchEntry,
-    FramedGroup, LetterRef, MessageQuery, NewMessage, PartitionRef, PopAnswer, PopRequest, Pushes,
-    QUEUE_MODE, QueryCycle, Reads, Registered, Registration, ReplayEnd, ReplayRequest, ReplayTo,
-    Transaction, TransactionAnswer,
+    AckStatus, CallError, CycleAnswer, DeadLetterQuery, DescribedMessage, FetchEntry, FramedGroup,
+    LetterRef, MessageQuery, NewMessage, PartitionRef, PopAnswer, PopRequest, Pushes, QUEUE_MODE,
+    QueryCycle, Registered, Registration, ReplayEnd, ReplayRequest, ReplayTo, Transaction,
+    TransactionAnswer,
 };
 use queen_broker::cipher::EncryptionKey;
 use queen_io::SimDisk;

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use queen_broker::api::{Api, PurgeRequest, Selection};
+use queen_broker::api::prelude::*;
+use queen_broker::api::{PurgeRequest, Selection};
 use queen_broker::backup::STAGING;
 use queen_io::Disk;
 use queen_io::sim::Choice;

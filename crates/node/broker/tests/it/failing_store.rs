@@ -9,7 +9,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use metrics::NoopRecorder;
-use queen_broker::api::{Api, CallError, Pushes};
+use queen_broker::api::prelude::*;
+use queen_broker::api::{CallError, Pushes};
 use queen_broker::{Node, NodeOptions, NodeParts, SpaceLimits};
 use queen_io::{RealDisk, SystemClock};
 use queen_record::layout::Shards;

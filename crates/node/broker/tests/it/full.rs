@@ -3,7 +3,8 @@
 mod consuming;
 mod events;
 
-use queen_broker::api::{Api, CallError, Pushes, Reads};
+use queen_broker::api::prelude::*;
+use queen_broker::api::{CallError, Pushes};
 use queen_io::Space;
 
 use crate::support::{DEADLINE, REQUEST, Rig, T, ids, item, pop, timer};

@@ -80,5 +80,5 @@ fn their_messages_are_read_a_few_partitions_at_a_time() {
     assert_eq!(read, 40);
     let done = done.try_recv().unwrap().unwrap();
     assert!(done.iter().all(|item| item.as_ref().is_ok_and(|done| done.dead_lettered)), "{done:?}");
-    assert_eq!(node.state.queue(T, "q").unwrap().dead_letter_count(), PARTITIONS);
+    assert_eq!(node.state.queue(T, "q").unwrap().letters().count(), PARTITIONS);
 }

@@ -1,6 +1,7 @@
 //! A node that has grown large, or short of memory, goes on serving what it has.
 
-use queen_broker::api::{AckStatus, Api, MemoryPressure, Reads};
+use queen_broker::api::prelude::*;
+use queen_broker::api::{AckStatus, MemoryPressure};
 
 use crate::support::{Rig, ids, pop};
 

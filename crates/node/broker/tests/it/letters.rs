@@ -1,9 +1,9 @@
 //! Dead letters that are replayed or deleted, and cursors that are moved by hand.
 
+use queen_broker::api::prelude::*;
 use queen_broker::api::{
-    Ack, AckStatus, Api, DeadLetterQuery, GroupAck, LetterRef, LetterSelect, PartitionRef,
-    PopRequest, Pushes, Reads, ReplayEnd, ReplayRequest, ReplayTo, SeekTo, Subscribe, Transaction,
-    TransactionAnswer,
+    Ack, AckStatus, DeadLetterQuery, GroupAck, LetterRef, LetterSelect, PartitionRef, PopRequest,
+    Pushes, ReplayEnd, ReplayRequest, ReplayTo, SeekTo, Subscribe, Transaction, TransactionAnswer,
 };
 use queen_model::OptionChanges;
 use queen_record::ids::{Micros, PartitionId, Uuid};

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use queen_broker::api::prelude::*;
 use queen_broker::api::usage::HeldBy;
-use queen_broker::api::{Api, CallError, LimitScope, MemoryPressure, Pushes, QueueChange};
+use queen_broker::api::{CallError, LimitScope, MemoryPressure, Pushes, QueueChange};
 use queen_broker::cycle::{Command, DeleteQueueCommand};
 use queen_model::{
     DeliveryLimits, Effect, INTERNAL_TENANT, KeyLimits, Limit, LimitField, LimitsPatch,

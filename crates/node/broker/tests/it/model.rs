@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
-use queen_broker::api::{AckStatus, Api, LeaseExtension, PopAnswer, Reads};
+use queen_broker::api::prelude::*;
+use queen_broker::api::{AckStatus, LeaseExtension, PopAnswer};
 use queen_model::OptionChanges;
 use queen_record::ids::{PartitionId, Uuid};
 

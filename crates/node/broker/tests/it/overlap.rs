@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit};
 use parking_lot::{Condvar, Mutex};
-use queen_broker::api::{Api, CallError, PopRequest, Pushes};
+use queen_broker::api::prelude::*;
+use queen_broker::api::{CallError, PopRequest, Pushes};
 use queen_broker::{Node, NodeParts};
 use queen_io::sim::Choice;
 use queen_io::{DirEntry, Disk, DiskFile, OpenMode, SimDisk};

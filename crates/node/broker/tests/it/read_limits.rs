@@ -1,8 +1,9 @@
 //! Ceilings of reads, large queues, damage.
 
+use queen_broker::api::prelude::*;
 use queen_broker::api::{
-    AckStatus, Api, CallError, ChangedQuery, FetchEntry, FetchError, Label, MESSAGES_DEPTH_MAX,
-    MessageQuery, NewMessage, PopRequest, Pushes, Reads,
+    AckStatus, CallError, ChangedQuery, FetchEntry, FetchError, Label, MESSAGES_DEPTH_MAX,
+    MessageQuery, NewMessage, PopRequest, Pushes,
 };
 use queen_model::Refusal;
 use std::time::Duration;

@@ -2,8 +2,9 @@
 
 use std::time::{Duration, Instant};
 
+use queen_broker::api::prelude::*;
 use queen_broker::api::{
-    Changed, ChangedQuery, FetchEntry, FetchError, FetchRequest, FetchedMessages, Reads,
+    Changed, ChangedQuery, FetchEntry, FetchError, FetchRequest, FetchedMessages,
 };
 use queen_model::OptionChanges;
 use queen_record::ids::Micros;

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 use queen_broker::PageLimits;
+use queen_broker::api::prelude::*;
 use queen_broker::api::{
     AckStatus, ChangedQuery, DeliveryStatus, FetchEntry, FetchError, FetchRequest, LAGGING_DEFAULT,
-    MessageQuery, OffsetQuery, PartitionRef, QUEUE_MODE, Reads,
+    MessageQuery, OffsetQuery, PartitionRef, QUEUE_MODE,
 };
 use queen_model::OptionChanges;
 use queen_record::ids::{Micros, PartitionId};

@@ -1,6 +1,7 @@
 //! What an acknowledgment means after a restart: the same as without one.
 
-use queen_broker::api::{AckStatus, DeadLetterQuery, PopRequest, Reads};
+use queen_broker::api::prelude::*;
+use queen_broker::api::{AckStatus, DeadLetterQuery, PopRequest};
 use queen_model::OptionChanges;
 
 use crate::support::{Rig, T, ids, pop};

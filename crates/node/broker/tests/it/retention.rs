@@ -2,8 +2,9 @@
 
 use std::time::{Duration, Instant};
 
+use queen_broker::api::prelude::*;
 use queen_broker::api::{
-    AckAnswer, AckStatus, Api, FetchError, FetchedMessages, PopRequest, QUEUE_MODE, Reads, SeekTo,
+    AckAnswer, AckStatus, FetchError, FetchedMessages, PopRequest, QUEUE_MODE, SeekTo,
 };
 use queen_broker::cycle::CycleLimits;
 use queen_model::OptionChanges;

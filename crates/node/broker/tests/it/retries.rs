@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::convert::identity;
 
-use queen_broker::api::{AckStatus, Api, PopAnswer, PopRequest, Reads, SeekTo};
+use queen_broker::api::prelude::*;
+use queen_broker::api::{AckStatus, PopAnswer, PopRequest, SeekTo};
 use queen_model::OptionChanges;
 use queen_record::ids::Micros;
 

@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use metrics::NoopRecorder;
+use queen_broker::api::prelude::*;
 use queen_broker::api::{
-    Ack, AckAnswer, AckStatus, Acks, Api, CallError, FetchEntry, FetchRequest, FramedGroup,
-    NewMessage, PopAnswer, PopRequest, PopTarget, PushAnswer, PushStatus, Pushes, QueueChange,
-    QueueDetail, Reads, RequestId, Seek, SeekTo, TimerAction, TimerChange, TimerOp,
+    Ack, AckAnswer, AckStatus, Acks, CallError, FetchEntry, FetchRequest, FramedGroup, NewMessage,
+    PopAnswer, PopRequest, PopTarget, PushAnswer, PushStatus, Pushes, QueueChange, QueueDetail,
+    RequestId, Seek, SeekTo, TimerAction, TimerChange, TimerOp,
 };
 use queen_broker::cipher::EncryptionKey;
 use queen_broker::cycle::CycleLimits;

@@ -1,6 +1,7 @@
 //! Messages of timers among others.
 
-use queen_broker::api::{Api, PopRequest, QUEUE_MODE, Reads};
+use queen_broker::api::prelude::*;
+use queen_broker::api::{PopRequest, QUEUE_MODE};
 use queen_broker::cipher::EncryptionKey;
 use queen_model::OptionChanges;
 use queen_record::ids::Uuid;

@@ -1,8 +1,8 @@
 //! Calls that meet in one round, and callers that wait while the world changes.
 
+use queen_broker::api::prelude::*;
 use queen_broker::api::{
-    Ack, AckStatus, Acks, Api, CallError, DeadLetterQuery, PopRequest, Pushes, QUEUE_MODE, Reads,
-    Subscribe,
+    Ack, AckStatus, Acks, CallError, DeadLetterQuery, PopRequest, Pushes, QUEUE_MODE, Subscribe,
 };
 use queen_model::OptionChanges;
 

@@ -1,9 +1,10 @@
 //! Transactions: all of it or nothing, whatever guard fails.
 
+use queen_broker::api::prelude::*;
 use queen_broker::api::{
-    Ack, AckStatus, Api, Expiry, GroupAck, KvAction, KvLost, KvOp, KvOutcome, KvResult, NewMessage,
-    Number, PopAnswer, PositionSet, PushStatus, Pushes, QUEUE_MODE, Reads, RollbackReason,
-    Transaction, TransactionAnswer,
+    Ack, AckStatus, Expiry, GroupAck, KvAction, KvLost, KvOp, KvOutcome, KvResult, NewMessage,
+    Number, PopAnswer, PositionSet, PushStatus, Pushes, QUEUE_MODE, RefusalKind, Transaction,
+    TransactionAnswer,
 };
 use queen_model::OptionChanges;
 use queen_record::ids::Offset;
@@ -71,7 +72,7 @@ impl Parts {
     }
 }
 
-fn refused(answer: &TransactionAnswer) -> RollbackReason {
+fn refused(answer: &TransactionAnswer) -> RefusalKind {
     match answer {
         TransactionAnswer::RolledBack(rollback) => {
             assert!(rollback.error.contains("rolled back"), "{rollback:?}");
@@ -126,14 +127,14 @@ async fn a_refused_ack_leaves_nothing_and_the_leases_run_on() {
     };
     let mut stale = bundle();
     stale.acks[2].item.lease = a.lease.map(|lease| lease.to_string());
-    assert_eq!(refused(&stale.run(&rig).await), RollbackReason::RejectedAck);
+    assert_eq!(refused(&stale.run(&rig).await), RefusalKind::RejectedAck);
     let mut unknown = bundle();
     unknown.acks[2].item.transaction_id = "never".to_owned();
-    assert_eq!(refused(&unknown.run(&rig).await), RollbackReason::RejectedAck);
+    assert_eq!(refused(&unknown.run(&rig).await), RefusalKind::RejectedAck);
     assert!(ids(&rig.pop("out", QUEUE_MODE, 1).await).is_empty());
     assert_eq!(statuses(&bundle().run(&rig).await), [PushStatus::Queued(Offset(0))]);
     // Sent again it is another transaction, and its leases are gone.
-    assert_eq!(refused(&bundle().run(&rig).await), RollbackReason::RejectedAck);
+    assert_eq!(refused(&bundle().run(&rig).await), RefusalKind::RejectedAck);
 }
 
 #[tokio::test]
@@ -144,7 +145,7 @@ async fn a_stored_id_rolls_back_also_when_only_the_log_knows_it() {
     rig.restart();
     let taken = rig.pop("in", "g", 1).await;
     let bundle = Parts::default().ack("g", &taken, 1, AckStatus::Completed).push("out", "x", "o1");
-    assert_eq!(refused(&bundle.run(&rig).await), RollbackReason::Duplicate);
+    assert_eq!(refused(&bundle.run(&rig).await), RefusalKind::Duplicate);
     let only_acks = Parts::default().ack("g", &taken, 1, AckStatus::Completed);
     assert!(statuses(&only_acks.run(&rig).await).is_empty());
 }
@@ -159,7 +160,7 @@ async fn what_is_wrong_with_an_ack_is_said_before_what_is_wrong_with_a_push() {
     let mut bundle = Parts::default().ack("g", &taken, 2, AckStatus::DeadLetter);
     bundle.acks[1].item.transaction_id = "unknown".to_owned();
     let answer = bundle.push("out", "p", "stored").run(&rig).await;
-    assert_eq!(refused(&answer), RollbackReason::RejectedAck, "{answer:?}");
+    assert_eq!(refused(&answer), RefusalKind::RejectedAck, "{answer:?}");
 }
 
 #[tokio::test]
@@ -206,19 +207,19 @@ async fn positions_move_forget_and_are_refused() {
     let rig = Rig::new();
     rig.push("q", "a", &["1", "2", "3"]).await;
     let bundle = Parts::default().position("none", "a", Some(0));
-    assert_eq!(refused(&bundle.run(&rig).await), RollbackReason::QueueNotFound);
+    assert_eq!(refused(&bundle.run(&rig).await), RefusalKind::QueueNotFound);
     let bundle = Parts::default().position("q", "a", Some(4)).push("q", "a", "x");
     let TransactionAnswer::Committed { .. } = bundle.run(&rig).await else { panic!() };
     assert!(ids(&rig.pop("q", "g", 9).await).is_empty());
     let bundle = Parts::default().position("q", "a", Some(9));
-    assert_eq!(refused(&bundle.run(&rig).await), RollbackReason::BadRequest);
+    assert_eq!(refused(&bundle.run(&rig).await), RefusalKind::BadRequest);
     assert!(statuses(&Parts::default().position("q", "a", Some(1)).run(&rig).await).is_empty());
     let taken = rig.pop("q", "g", 9).await;
     assert_eq!(ids(&taken), ["2", "3", "x"]);
     // A position ends the lease that is there.
     assert!(statuses(&Parts::default().position("q", "a", Some(2)).run(&rig).await).is_empty());
     let stale = Parts::default().ack("g", &taken, 1, AckStatus::Completed);
-    assert_eq!(refused(&stale.run(&rig).await), RollbackReason::RejectedAck);
+    assert_eq!(refused(&stale.run(&rig).await), RefusalKind::RejectedAck);
     assert!(statuses(&Parts::default().position("q", "a", None).run(&rig).await).is_empty());
     assert_eq!(ids(&rig.pop("q", "g", 9).await), ["1", "2", "3", "x"]);
     // One in a partition that nobody wrote to makes it.
@@ -279,7 +280,7 @@ async fn keys_share_the_fate_of_everything_else() {
     let mut stale = step().ack("g", &taken, 1, AckStatus::Completed);
     stale.acks[0].item.lease = None;
     stale.acks[0].item.transaction_id = "never".to_owned();
-    assert_eq!(refused(&stale.run(&rig).await), RollbackReason::RejectedAck);
+    assert_eq!(refused(&stale.run(&rig).await), RefusalKind::RejectedAck);
     let first = step().ack("g", &taken, 1, AckStatus::Completed).run(&rig).await;
     let TransactionAnswer::Committed { kv, .. } = first else { panic!("{first:?}") };
     assert!(

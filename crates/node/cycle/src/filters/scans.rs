@@ -95,8 +95,8 @@ pub(crate) struct Scans {
 impl Scans {
     pub(crate) fn new(state: &State) -> Self {
         let mut scans = Self::default();
-        for queue in state.all_queues().take_while(|_| state.has_filters()) {
-            for group in state.filtered_groups(queue) {
+        for queue in state.catalog().all_queues().take_while(|_| state.catalog().has_filters()) {
+            for group in state.catalog().filtered_groups(queue) {
                 scans.restart((queue.tenant, &queue.name), &group.name, 0);
             }
         }
@@ -171,7 +171,7 @@ impl Scans {
 
     /// Notes what an applied entry leaves unevaluated.
     pub(crate) fn applied(&mut self, state: &State, entry: &Entry) {
-        if !state.has_filters() {
+        if !state.catalog().has_filters() {
             return;
         }
         for effect in &entry.effects {
@@ -183,7 +183,7 @@ impl Scans {
             };
             let Some(row) = state.partition(id) else { continue };
             let Some(queue) = state.queue_by_number(row.queue) else { continue };
-            let groups = state.filtered_groups(queue);
+            let groups = state.catalog().filtered_groups(queue);
             for group in groups.filter(|it| group.is_none_or(|name| *it.name == **name)) {
                 let first = from.or_else(|| state.cursor(id, group.number).map(Cursor::wanted));
                 let rest = first.unwrap_or(Offset(0)).max(row.log_start())..row.next_offset();
@@ -235,7 +235,7 @@ fn verify(state: &State, id: PartitionId, result: &mut ScannedRange) -> Option<L
         result.error = Some(LookupError::Missing { partition: id, offset });
     }
     let (error, at) = (result.error.take()?, result.offsets.end);
-    result.offsets.end = state.skip_gap(id, at.max(state.partition(id)?.log_start()));
+    result.offsets.end = state.removals().skip_gap(id, at.max(state.partition(id)?.log_start()));
     (result.offsets.end == at).then_some(error)
 }
 

@@ -116,7 +116,7 @@ pub(super) fn select_positions(
 /// Whether a name without cursors is that of a group whose partitions were deleted. The other such
 /// names come from dead letters, which an import may have brought.
 fn has_lost_its_partitions((queue, group): (&Queue, &Group)) -> bool {
-    queue.dead_letters().rev().all(|letter| letter.group != group.number)
+    queue.letters().all().rev().all(|letter| letter.group != group.number)
 }
 
 /// The effect that must follow the step's dead letters if they would create the group of queue

@@ -27,7 +27,7 @@ pub(super) fn check(state: &State, step: &ImportStep) -> Result<(), Refusal> {
     for ((part, group), runs) in runs(step) {
         let name = step.parts.get(part as usize).map_or("", |part| &part.partition);
         let stored = state.queue(step.tenant, &step.queue).and_then(|queue| {
-            state.spans(state.partition_named(queue, name)?, queue.group(&group)?.number)
+            state.progress().spans(state.partition_named(queue, name)?, queue.group(&group)?.number)
         });
         let problem = if spread_prefix(name).is_none() {
             "is ordered, so its messages cannot have settledBy".to_owned()

@@ -1,7 +1,5 @@
 //! What a pop takes: claim partitions, read them, and turn what was read into leases.
 
-use std::sync::atomic::Ordering;
-
 use queen_api::{
     BATCH_DEFAULT, CallError, Chosen, MESSAGE_JSON_MAX, PARTITIONS_DEFAULT, PopRequest, PopTarget,
     escaped_len,
@@ -358,7 +356,7 @@ impl Pops {
             self.forget_pop(cx, token);
             return Attempt::Taken;
         }
-        let granted = self.grant_claims(cx, state, draft, token, claims);
+        let mut granted = self.grant_claims(cx, state, draft, token, claims);
         cx.lookups.note_damage(damaged.clone().or(ahead));
         if granted.claims.is_empty() {
             let Some(damaged) = damaged else { return Attempt::Nothing };
@@ -369,10 +367,10 @@ impl Pops {
             return Attempt::Taken;
         }
         if let Some(pop) = self.forget_pop(cx, token) {
-            if let Some(allows) = &pop.request.allows_spares {
-                let is_allowed = |group: &EngineGroup| cx.engine.allows_spare_leases(state, *group);
-                allows.store(pop.groups.iter().all(is_allowed), Ordering::Relaxed);
-            }
+            let is_allowed = |group: &EngineGroup| cx.engine.allows_spare_leases(state, *group);
+            granted.allows_spares = pop.request.takes_spares
+                && granted.lease.is_some()
+                && pop.groups.iter().all(is_allowed);
             cx.plans.after_this(Ready::Pop(token, Box::new(granted), pop.reply));
         }
         Attempt::Taken
@@ -449,7 +447,8 @@ fn read_or_ask(
         cx.engine.offsets_claimed_by((claim.partition, *group), token)
     };
     // The records of a filtered group hold other messages too, so its matches are always copied out of them.
-    let is_filtered = state.has_filters() && claims.iter().any(|it| offsets_of(it).is_some());
+    let is_filtered =
+        state.catalog().has_filters() && claims.iter().any(|it| offsets_of(it).is_some());
     let offsets = if is_filtered { claims.iter().map(offsets_of).collect() } else { Vec::new() };
     // As `PopGranted::can_be_framed` will have it.
     let is_newest = |claim: &Claim| matches!(claim.from, ClaimFrom::Newest { .. });

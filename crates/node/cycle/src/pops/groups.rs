@@ -84,6 +84,6 @@ fn labelled(
     let live = |queue: &&queen_state::Queue| {
         cx.overlay.queue(state, tenant, &queue.name).is_some_and(|view| !view.in_flight)
     };
-    let queues = state.queues(tenant).filter(matches).filter(live);
+    let queues = state.catalog().queues(tenant).filter(matches).filter(live);
     queues.map(|queue| queue.name.to_string()).collect()
 }

@@ -4,7 +4,7 @@ mod links;
 
 use std::collections::BTreeSet;
 
-use queen_api::{Rollback, RollbackReason};
+use queen_api::Rollback;
 use queen_lookup::{Known, Lookup};
 use queen_model::{Refusal, RefusalKind};
 use queen_planner::consume::Passes;
@@ -38,7 +38,7 @@ impl Rejection {
         let TransactionOutcome::RolledBack(rollback) = &self.outcome else {
             return None;
         };
-        Some(rollback.kind()).filter(|kind| kind.is_cap())
+        Some(rollback.reason).filter(|kind| kind.is_cap())
     }
 }
 
@@ -179,5 +179,5 @@ fn duplicate(part: &PushPart, original: Original) -> TransactionOutcome {
         "transaction rolled back: a pushed transactionId is already in queue {:?}, partition {:?}, at offset {}",
         part.queue, part.partition, original.offset
     );
-    TransactionOutcome::Duplicate(Rollback { reason: RollbackReason::Duplicate, error }, original)
+    TransactionOutcome::Duplicate(Rollback { reason: RefusalKind::Duplicate, error }, original)
 }

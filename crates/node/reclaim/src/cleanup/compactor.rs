@@ -160,7 +160,7 @@ impl Compactor {
         }
         let backlog = Cell::new(self.backlogs.1);
         let has_work = |queue: &Queue, id, row: &Partition| {
-            let clean = state.compaction(id).clean.max(row.log_start());
+            let clean = state.removals().compaction(id).clean.max(row.log_start());
             let is_open = self.segments.get(&id).is_some_and(|(start, began)| {
                 let tail = Segments::of(&state, queue).map(|it| Tail::new(it, &state, (id, row)));
                 tail.is_some_and(|tail| *start == clean && !tail.has_closed(*began, now))
@@ -170,7 +170,7 @@ impl Compactor {
             }
             !is_open && clean < state.stable_end(id, row)
                 || expired(&state, queue, id, now).is_some()
-                || state.gap_count(id, unreleased(&state, id)) > 0
+                || state.removals().gap_count(id, unreleased(&state, id)) > 0
         };
         let due = self.walk.next(&state, (now, 1), |options| options.compaction, has_work);
         self.backlogs.1 = backlog.get();
@@ -181,11 +181,12 @@ impl Compactor {
         let mut step = CompactionStep::default();
         (step.partition, step.now, step.from) = (id, now, row.log_start());
         step.options = queue.options.clone();
-        (step.seen, step.marks) = (state.compaction(id), state.compaction(id));
+        (step.seen, step.marks) =
+            (state.removals().compaction(id), state.removals().compaction(id));
         let lag_s = held_seconds(queue).max(queue.options.cleanup.compaction_lag_seconds.into());
         let mut dirty = step.seen.clean.max(step.from)..state.stable_end(id, row);
         let (expired, mut gaps) = (expired(&state, queue, id, now), unreleased(&state, id));
-        let has_gaps = state.gap_count(id, gaps.clone()) > 0;
+        let has_gaps = state.removals().gap_count(id, gaps.clone()) > 0;
         let tail = Segments::of(&state, queue).map(|it| Tail::new(it, &state, (id, row)));
         let recorded = state.recorded_time(now);
         let cutoff = state.timestamp_at(Cutoffs::of(&step.options, recorded, &self.terms).rows);
@@ -199,7 +200,7 @@ impl Compactor {
         }
         if has_gaps {
             gaps.end = source.end_before(id, cutoff, gaps.end)?.max(gaps.start);
-            if source.state.read().gap_count(id, gaps.clone()) > 0 {
+            if source.state.read().removals().gap_count(id, gaps.clone()) > 0 {
                 step.marks.released = gaps.end;
             }
         }
@@ -221,7 +222,7 @@ impl Compactor {
     fn is_rested(&self, state: &State, id: PartitionId, all: Range<Offset>, now: Micros) -> bool {
         let Some(rest) = self.rests.get(&id) else { return true };
         let seen = all.start..rest.end.max(all.start);
-        let old = seen.end.0 - seen.start.0 - state.gap_count(id, seen.clone());
+        let old = seen.end.0 - seen.start.0 - state.removals().gap_count(id, seen.clone());
         let rest_us = old.cast_signed().saturating_mul(REST_PER_MESSAGE_US).max(rest.backoff_us);
         all.end.0.saturating_sub(seen.end.0) >= old.max(1) || now.0 - rest.ended.0 >= rest_us
     }
@@ -231,7 +232,7 @@ impl Compactor {
 fn expired(state: &State, queue: &Queue, id: PartitionId, now: Micros) -> Option<(Offset, Micros)> {
     let kept_s = held_seconds(queue).max(queue.options.cleanup.tombstone_retention_seconds.into());
     let cutoff = || state.timestamp_at(state.recorded_time(now).plus_seconds(-kept_s));
-    state.compaction(id).tombstones.filter(|(_, since)| *since <= cutoff())
+    state.removals().compaction(id).tombstones.filter(|(_, since)| *since <= cutoff())
 }
 
 /// The offsets whose gaps can be released next.
@@ -239,6 +240,6 @@ fn expired(state: &State, queue: &Queue, id: PartitionId, now: Micros) -> Option
 /// The last counted message stays in the logs. Every log therefore still ends where its partition does, and no record that
 /// reclaim has split starts at the `counted` mark, where it would be taken for an append.
 fn unreleased(state: &State, id: PartitionId) -> Range<Offset> {
-    let marks = state.compaction(id);
+    let marks = state.removals().compaction(id);
     marks.released..Offset(marks.counted.0.saturating_sub(1)).max(marks.released)
 }

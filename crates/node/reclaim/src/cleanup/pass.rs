@@ -76,7 +76,7 @@ impl Pass {
             let Some(row) = state.partition(self.id) else { return Ok(ControlFlow::Break(())) };
             let is_same =
                 state.queue_by_number(row.queue).is_some_and(|queue| queue.options == self.options);
-            step.seen = state.compaction(self.id);
+            step.seen = state.removals().compaction(self.id);
             let is_expired = self.expired.is_none() || self.expired == step.seen.tombstones;
             if !is_same || !is_expired || now < self.began {
                 return Ok(ControlFlow::Break(()));

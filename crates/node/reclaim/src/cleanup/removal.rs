@@ -19,7 +19,7 @@ fn counts_below(state: &State, id: PartitionId, end: Offset) -> Option<Removed> 
     let row = state.partition(id)?;
     let queue = state.queue_by_number(row.queue)?;
     let stored = |from: Offset, to: Offset| {
-        to.0.saturating_sub(from.0) - state.gap_count(id, from..to.max(from))
+        to.0.saturating_sub(from.0) - state.removals().gap_count(id, from..to.max(from))
     };
     let mut counts = Removed::default();
     (counts.partitions, counts.messages) = (1, stored(row.log_start(), end));
@@ -78,7 +78,8 @@ impl Source<'_> {
             let row = state.partition(id).ok_or(CleanupError::Overtaken)?;
             let queue = state.queue_by_number(row.queue).ok_or(CleanupError::Overtaken)?;
             step.options = queue.options.clone();
-            (step.partition, step.seen, step.is_erasure) = (id, state.compaction(id), true);
+            (step.partition, step.seen, step.is_erasure) =
+                (id, state.removals().compaction(id), true);
             step.from = from.max(row.log_start());
             row.next_offset()
         };

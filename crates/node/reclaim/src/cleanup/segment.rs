@@ -28,12 +28,13 @@ impl Tail {
         (id, row): (PartitionId, &Partition),
     ) -> Self {
         let (first, end) = (row.log_start(), row.next_offset());
-        let records = row.retained_count().saturating_sub(state.gap_count(id, first..end));
+        let records =
+            row.retained_count().saturating_sub(state.removals().gap_count(id, first..end));
         let average = row.retained_bytes.unsigned_abs().checked_div(records).unwrap_or(0).max(1);
         let full = (configs.bytes.unsigned_abs() / average).max(1);
         Self {
             configs,
-            start: state.compaction(id).clean.max(first),
+            start: state.removals().compaction(id).clean.max(first),
             end,
             newest: row.last_created,
             full,

@@ -93,8 +93,8 @@ impl<'a> Source<'a> {
         let (log, end) = (self.log_of(id)?, offsets.end);
         let (counted, mut next) = {
             let state = self.state.read();
-            let counted = state.compaction(id).counted;
-            (counted, state.skip_gap(id, offsets.start).min(counted).max(offsets.start))
+            let counted = state.removals().compaction(id).counted;
+            (counted, state.removals().skip_gap(id, offsets.start).min(counted).max(offsets.start))
         };
         if next >= end {
             return Ok(end);
@@ -111,9 +111,9 @@ impl<'a> Source<'a> {
                 .partition(id)
                 .filter(|row| row.log_start() <= next)
                 .ok_or(CleanupError::Overtaken)?;
-            let addressed = state.addressed_from(id, next).map(|(offset, _)| offset);
+            let addressed = state.progress().addressed_from(id, next).map(|(offset, _)| offset);
             let addressed: Vec<_> = addressed.take_while(|offset| *offset < read_end).collect();
-            (state.gaps_in(id, next..read_end).collect::<Vec<_>>(), addressed)
+            (state.removals().gaps_in(id, next..read_end).collect::<Vec<_>>(), addressed)
         };
         let broken = |offset, reason: &str| CleanupError::Message(id, offset, reason.to_owned());
         let (records, mut gaps) = (records?, gaps.into_iter().peekable());
@@ -172,7 +172,7 @@ impl<'a> Source<'a> {
         Range { start, end }: Range<Offset>,
     ) -> Result<u64, CleanupError> {
         let log = self.log_of(id)?;
-        let mut first = self.state.read().compaction(id).counted.max(start).min(end);
+        let mut first = self.state.read().removals().compaction(id).counted.max(start).min(end);
         if let Some(place) = self.qlog.place_of(log, id, first)?.filter(|it| it.base < first) {
             first = place.end.min(end);
         }
@@ -200,7 +200,7 @@ impl<'a> Source<'a> {
         if expiry.boundaries.is_empty() {
             return Ok(());
         }
-        if from >= self.state.read().compaction(id).counted {
+        if from >= self.state.read().removals().compaction(id).counted {
             let first = self.qlog.appends(self.log_of(id)?, id, from, Micros(i64::MIN), 0)?;
             if first.first().is_none_or(|place| place.base >= from) {
                 return Ok(());

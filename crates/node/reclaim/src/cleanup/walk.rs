@@ -54,7 +54,8 @@ impl Walk {
         is_due: impl Fn(&Queue, PartitionId, &Partition) -> bool,
     ) -> Vec<PartitionId> {
         if self.is_between_rounds() && self.next_due() <= now {
-            let queues = state.all_queues().filter(|queue| applies(&queue.options.cleanup));
+            let queues =
+                state.catalog().all_queues().filter(|queue| applies(&queue.options.cleanup));
             self.queues = queues.map(|queue| queue.number).collect();
             self.round_began = now;
         }

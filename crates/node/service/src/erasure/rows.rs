@@ -115,7 +115,7 @@ async fn remove_partitions(
         let Some(queue) = state.queue(tenant, name) else { return Some(None) };
         let (mut found, next) = state.partitions_in((queue, partitions), ids.start, ROWS_PER_STEP);
         found.retain(|id| ids.contains(id));
-        let letters = found.iter().flat_map(|id| queue.dead_letters_at(*id, i64::MIN..=i64::MAX));
+        let letters = found.iter().flat_map(|id| queue.letters().at(*id, i64::MIN..=i64::MAX));
         let letters: Vec<_> = letters.take(ROWS_PER_STEP).map(|row| row.letter.id).collect();
         (found, next, letters)
     };

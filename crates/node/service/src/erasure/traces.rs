@@ -69,14 +69,14 @@ async fn remove_some(
     let step = step.map_err(|error| service.data.cleanup_failed(error)).ok()?;
     let next = step.marks.clean;
     let unreleased =
-        service.data.state.read().gap_count(id, step.seen.released..step.marks.released);
+        service.data.state.read().removals().gap_count(id, step.seen.released..step.marks.released);
     if !step.removals.is_empty() || unreleased > 0 {
         remove_names(service, (keeper, id), names).await?;
         service.ask(|reply| Command::Compact(Box::new(step), reply)).await??;
     }
     // The last message of a partition is never released.
     let last = Offset(next.0.saturating_sub(1));
-    if next < end || service.data.state.read().is_gap(id, last) {
+    if next < end || service.data.state.read().removals().is_gap(id, last) {
         let needs_filler = service.data.state.read().partition(id)?.next_offset() == next;
         if needs_filler {
             push_filler(service, keeper, &lane).await?;
@@ -102,7 +102,10 @@ async fn remove_names(
         let found = service.data.reader.find(log, id, tx_hash(&name), retained.clone());
         let (found, state) =
             (found.map_err(|error| service.data.damaged(&error)).ok()?, service.data.state.read());
-        if found.iter().all(|offset| erased.contains(offset) || state.is_gap(id, *offset)) {
+        if found
+            .iter()
+            .all(|offset| erased.contains(offset) || state.removals().is_gap(id, *offset))
+        {
             ops.push(rows::delete((QUEUE, name)));
         }
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use queen_api::admission::Admissions;
 use queen_api::{
-    Admission, CallError, FetchEntry, FetchRequest, Link, NewMessage, Rollback, RollbackReason,
+    Admission, CallError, FetchEntry, FetchRequest, Link, NewMessage, RefusalKind, Rollback,
     StoredMessage,
 };
 use queen_record::ids::Tenant;
@@ -101,7 +101,7 @@ impl LinkRoom {
             if bytes > max {
                 let error =
                     format!("transaction rolled back: its links copy more than {max} bytes");
-                let rollback = Rollback { reason: RollbackReason::TooLarge, error };
+                let rollback = Rollback { reason: RefusalKind::TooLarge, error };
                 return Ok(Attempt::Read(Err(rollback)));
             }
             if wanted.contains_key(&first) {

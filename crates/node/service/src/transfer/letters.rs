@@ -62,12 +62,13 @@ fn search(
                 let state = state.read();
                 let Some(queue) = state.queue(queue.0, queue.1) else { return (found, visited) };
                 let began = import_began(&state, queue.id, export).unwrap_or(Micros(i64::MAX));
-                if queue.dead_letters().next().is_none_or(|oldest| oldest.letter.failed > began) {
+                if queue.letters().all().next().is_none_or(|oldest| oldest.letter.failed > began) {
                     return (found, visited);
                 }
                 let Some(id) = state.partition_named(queue, partition) else { break };
                 let first = Bound::Included((id, offsets.start, Micros(i64::MIN), Uuid([0; 16])));
-                let stored = queue.letter_entries_from(after.take().map_or(first, Bound::Excluded));
+                let stored =
+                    queue.letters().entries_from(after.take().map_or(first, Bound::Excluded));
                 for entry in stored.take(PER_HOLD) {
                     let letter = entry.header();
                     if wanted.is_empty() || letter.partition != id || letter.offset >= offsets.end {

@@ -31,7 +31,7 @@ pub(super) fn of_message(
             );
         }
     }
-    let has_dead_letter = queue.dead_letters_at(id, position..=position).next().is_some();
+    let has_dead_letter = queue.letters().at(id, position..=position).next().is_some();
     (tally.status(state.is_cancelled(id, offset), has_dead_letter), tally)
 }
 
@@ -61,7 +61,7 @@ pub(super) fn candidates(
         let is_named = |group: &&Group| &*group.name != QUEUE_MODE;
         let named = queue.groups().filter(is_named).filter_map(|group| backlogs.done(group)).min();
         let floor = named.or_else(|| done_by(QUEUE_MODE)).unwrap_or(-1);
-        state.addressed_from(id, Offset(0)).fold(
+        state.progress().addressed_from(id, Offset(0)).fold(
             (floor + 1, floor),
             |(open, closed), (offset, group)| {
                 let position = offset.0.cast_signed();
@@ -75,8 +75,9 @@ pub(super) fn candidates(
     };
     let passed = |reason| {
         let ranges = state.groups_with_cursor(queue, id).flat_map(|group| {
-            let ahead = state.ahead(id, group.number).into_iter().flat_map(|it| &it.settled);
-            state.passed(id, group.number).iter().chain(ahead)
+            let ahead =
+                state.progress().ahead(id, group.number).into_iter().flat_map(|it| &it.settled);
+            state.progress().passed(id, group.number).iter().chain(ahead)
         });
         let spans = ranges
             .filter(|range| range.reason == reason)
@@ -86,7 +87,7 @@ pub(super) fn candidates(
     let (from, to) = match status {
         None => (first, last),
         Some(DeliveryStatus::DeadLetter) => {
-            queue.dead_letters_at(id, first..=last).next().map(|_| (first, last))?
+            queue.letters().at(id, first..=last).next().map(|_| (first, last))?
         }
         Some(DeliveryStatus::Cancelled) => (
             state.cancelled_in(id, row.log_start()..row.next_offset()).next()?.0.cast_signed(),

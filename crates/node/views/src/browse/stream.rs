@@ -183,7 +183,7 @@ impl Stream {
     /// Lowers the end below the gaps and uncommitted messages that precede it.
     fn skip_hidden(&mut self, state: &State) {
         while self.end > self.from {
-            let end = state.skip_gap_back(self.id, Offset(self.end));
+            let end = state.removals().skip_gap_back(self.id, Offset(self.end));
             let last = Offset(end.0.saturating_sub(1))..end;
             let run = state.uncommitted_in(self.id, last).next();
             self.end = run.as_ref().map_or(end, |(run, _)| run.start).0.max(self.from);
@@ -223,7 +223,7 @@ impl Stream {
         let signed = |offset: u64| i64::try_from(offset).unwrap_or(i64::MAX);
         let state = views.state.read();
         let Some(queue) = target.queue(&state) else { return BTreeSet::new() };
-        let letters = queue.dead_letters_at(self.id, signed(first)..=signed(last)).rev();
+        let letters = queue.letters().at(self.id, signed(first)..=signed(last)).rev();
         let mut offsets = BTreeSet::new();
         for letter in letters {
             offsets.extend(u64::try_from(letter.letter.offset));

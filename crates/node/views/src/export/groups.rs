@@ -32,7 +32,7 @@ pub(super) fn pinned_in<'s>(
 /// The frontier of each group that has spans in a partition.
 pub(super) fn frontiers(state: &State, queue: &Queue, id: PartitionId) -> BTreeMap<String, u64> {
     let of = |group: &Group| {
-        let spans = state.spans(id, group.number)?;
+        let spans = state.progress().spans(id, group.number)?;
         Some((group.name.to_string(), spans.frontier().0))
     };
     state.groups_with_cursor(queue, id).filter_map(of).collect()
@@ -66,7 +66,7 @@ pub(super) fn pinned_in_empty_partitions(
         let ids;
         (ids, next) = state.partitions_in((queue, &selection.partitions), from, PER_HOLD);
         for (id, row) in ids.into_iter().filter_map(|id| Some((id, state.partition(id)?))) {
-            if state.skip_gap(id, row.log_start()) < state.stable_end(id, row) {
+            if state.removals().skip_gap(id, row.log_start()) < state.stable_end(id, row) {
                 continue;
             }
             for group in pinned_in(&state, queue, id) {
@@ -124,10 +124,15 @@ impl FilterExceptions {
             let state = views.state.read();
             let Some(selection) = state.selection(id, &group) else { continue };
             for offset in pending.map(Offset) {
-                let is_skipped = conflates && state.is_superseded_copy(id, offset);
+                let is_skipped = conflates && state.progress().is_superseded_copy(id, offset);
                 let matches = |runs: &[Range<Offset>]| !is_skipped && contains(runs, offset);
-                let is_addressed =
-                    || state.addressed_from(id, offset).next().is_some_and(|(at, _)| at == offset);
+                let is_addressed = || {
+                    state
+                        .progress()
+                        .addressed_from(id, offset)
+                        .next()
+                        .is_some_and(|(at, _)| at == offset)
+                };
                 if !matches(&now)
                     && selection.result(offset).unwrap_or_else(|| matches(&then))
                     && !is_addressed()

@@ -28,7 +28,7 @@ pub(super) fn after(
     (offset, failed, letter): LetterKey,
 ) -> impl Iterator<Item = &LetterEntry> {
     let from = Bound::Excluded((id, offset, Micros(failed), Uuid(letter)));
-    queue_of(state, id).into_iter().flat_map(move |queue| queue.letter_entries_from(from))
+    queue_of(state, id).into_iter().flat_map(move |queue| queue.letters().entries_from(from))
 }
 
 pub(super) struct ReadAhead<'a> {

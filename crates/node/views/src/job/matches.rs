@@ -54,10 +54,11 @@ impl Step<'_> {
             let letters = self.letters_at(backlogs.at, position);
             let is_stored = |offset: &Offset| {
                 *offset >= row.log_start()
-                    && (!state.is_gap(id, *offset) || state.is_cancelled(id, *offset))
+                    && (!state.removals().is_gap(id, *offset) || state.is_cancelled(id, *offset))
             };
             if let Some((offset, created)) = offset.filter(is_stored).zip(created) {
-                let replay = state.addressed_from(id, offset).next().filter(|it| it.0 == offset);
+                let replay =
+                    state.progress().addressed_from(id, offset).next().filter(|it| it.0 == offset);
                 if let Some((_, group)) = replay {
                     if !self.selects_group(&found.queue, &found.partition, group) {
                         return;
@@ -136,7 +137,8 @@ impl Step<'_> {
     fn letters_at(&self, at: At<'_>, position: i64) -> Vec<LetterEntry> {
         let from = (at.id, position, Micros(i64::MIN), Uuid([0; 16]));
         at.queue
-            .letter_entries_from(Bound::Included(from))
+            .letters()
+            .entries_from(Bound::Included(from))
             .take_while(|it| it.header().partition == at.id && it.header().offset == position)
             .filter(|it| it.transaction() == self.hash)
             .filter(|it| self.selects_group(&at.queue.name, at.name(), it.group()))

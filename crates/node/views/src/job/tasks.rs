@@ -96,7 +96,7 @@ impl Step<'_> {
         let mut from = Bound::Included((id, positions.start, Micros(i64::MIN), Uuid([0; 16])));
         loop {
             let next = |at: At<'_>| -> Vec<LetterEntry> {
-                let entries = at.queue.letter_entries_from(from).take_while(|it| {
+                let entries = at.queue.letters().entries_from(from).take_while(|it| {
                     it.header().partition == id && it.header().offset < positions.end
                 });
                 entries.take(LETTERS_PER_READ).cloned().collect()

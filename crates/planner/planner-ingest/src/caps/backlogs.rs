@@ -84,12 +84,12 @@ struct Cap {
 }
 
 impl Cap {
-    /// Checks that so many more messages fit. `owner` names the queue or the key in a refusal.
+    /// Checks that so many more messages fit. `key` is `None` for the cap of the whole queue.
     fn check(
         self,
         messages: u64,
         mut earlier: Option<&mut Earlier>,
-        owner: impl FnOnce() -> String,
+        key: Option<&str>,
     ) -> Result<(), Refusal> {
         let Self { counter, backlog, max } = self;
         // All that the transaction adds so far, and what it acknowledges.
@@ -114,11 +114,14 @@ impl Cap {
                     "the transaction would have {} records in {}, which has a maxBacklog of \
                      {max}: abort it, and use smaller transactions or raise the cap",
                     own + adding,
-                    owner()
+                    Refusal::capped(key)
                 )));
             }
         }
-        Err(Refusal::backlog_full(&owner(), (backlog, max), adding))
+        Err(Refusal::BacklogFull {
+            key: key.map(Box::from),
+            excess: queen_model::Excess { used: backlog, max, adding }.into(),
+        })
     }
 }
 
@@ -206,12 +209,12 @@ impl Backlogs {
             if let Some(max) = own.copied().or(limits.per_key.max_backlog) {
                 let backlog = capped.keys.get(&key).copied().unwrap_or(0);
                 let cap = Cap { counter: (id, Some(key)), backlog, max };
-                cap.check(addition.messages, earlier.as_deref_mut(), || format!("key {name:?}"))?;
+                cap.check(addition.messages, earlier.as_deref_mut(), Some(name))?;
             }
         }
         let Some(max) = limits.total.max_backlog else { return Ok(()) };
         let cap = Cap { counter: (id, None), backlog: capped.total, max };
-        cap.check(addition.messages, earlier, || "the queue".to_owned())
+        cap.check(addition.messages, earlier, None)
     }
 
     pub(super) fn limits_of(&self, queue: &Queue) -> Option<&DeliveryLimits> {
@@ -242,13 +245,13 @@ impl Backlogs {
 
     pub(super) fn load_all(&mut self, state: &State) {
         if state.kv_namespaces(INTERNAL_TENANT).any(|(name, _)| name == LIMITS_NAMESPACE) {
-            state.all_queues().for_each(|queue| self.load(state, queue));
+            state.catalog().all_queues().for_each(|queue| self.load(state, queue));
         }
     }
 
     /// Limits of the queue with this ID have changed, or the queue is deleted.
     pub(super) fn reload(&mut self, state: &State, id: Uuid) {
-        match state.all_queues().find(|queue| queue.id == id) {
+        match state.catalog().all_queues().find(|queue| queue.id == id) {
             Some(queue) => self.load(state, queue),
             None => drop(self.queues.remove(&id)),
         }

@@ -65,7 +65,10 @@ impl Quotas {
             let margin = |max: u64| if has_margin { max.div_ceil(MARGIN) } else { 0 };
             let max =
                 max.filter(|max| adding > 0 && used + adding > max.saturating_add(margin(*max)))?;
-            Some(Refusal::quota_exceeded(name, (used, max), adding))
+            Some(Refusal::QuotaExceeded {
+                name,
+                excess: queen_model::Excess { used, max, adding }.into(),
+            })
         };
         let refusal = exceeded("maxBytes", quota.max_bytes, used.0, adding.0)
             .or_else(|| exceeded("maxPartitions", quota.max_partitions, used.1, adding.1));

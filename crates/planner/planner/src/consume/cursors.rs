@@ -128,7 +128,7 @@ impl Cursors {
         let queue = state.queue_by_number(row.queue)?;
         let group = queue.group(group).filter(|_| !self.is_deleted(key));
         let mut parts = CursorParts::new(Part::load(state, key.0, row, queue.route, group, start));
-        if let Some(spans) = group.and_then(|group| state.spans(key.0, group.number)) {
+        if let Some(spans) = group.and_then(|group| state.progress().spans(key.0, group.number)) {
             parts.load_spans(spans);
         }
         Some(parts)

@@ -292,7 +292,7 @@ pub(super) fn has_read_up_to(view: &View<'_>, part: &Part, next: Offset) -> bool
     let selection = state.selection(id, &group.name);
     let is_evaluated = selection.is_none_or(|it| it.unevaluated(first..next).is_empty());
     // Without any range, a lookup would take such messages for ones that the start has skipped.
-    let may_precede_start = state.passed(id, group.number).is_empty()
+    let may_precede_start = state.progress().passed(id, group.number).is_empty()
         && group.start_time().is_some_and(|start| !row.is_all_since(start));
     next <= row.next_offset() && is_evaluated && !may_precede_start
 }
@@ -335,7 +335,7 @@ impl Standing {
 fn was_skipped(view: &View<'_>, at: Offset) -> bool {
     use PassReason::{BeforeStart, Conflated, Seek};
     let group = view.queue().and_then(|queue| queue.group(&view.group));
-    group.into_iter().flat_map(|it| view.state.passed(view.key.0, it.number)).any(|it| {
+    group.into_iter().flat_map(|it| view.state.progress().passed(view.key.0, it.number)).any(|it| {
         (it.first..=it.last).contains(&at) && matches!(it.reason, BeforeStart | Seek | Conflated)
     })
 }

@@ -137,13 +137,13 @@ impl<'s> View<'s> {
         &self,
         offsets: std::ops::Range<Offset>,
     ) -> impl Iterator<Item = Offset> {
-        let applied = self.state.cancellations_in(self.key.0, offsets.clone());
+        let applied = self.state.removals().cancellations_in(self.key.0, offsets.clone());
         applied.chain(self.cancelling.iter().copied().filter(move |it| offsets.contains(it)))
     }
 
     /// The first message of a range whose cancellation is applied, whether or not it is retained.
     pub(super) fn first_cancelled(&self, offsets: std::ops::Range<Offset>) -> Option<Offset> {
-        self.state.cancellations_in(self.key.0, offsets).next()
+        self.state.removals().cancellations_in(self.key.0, offsets).next()
     }
 
     pub(super) fn queue(&self) -> Option<&'s Queue> {
@@ -155,7 +155,7 @@ impl<'s> View<'s> {
         let at = i64::try_from(offset.0).unwrap_or(i64::MAX);
         self.queue().is_some_and(|queue| {
             let group = queue.group(&self.group).map(|group| group.number);
-            queue.dead_letters_at(self.key.0, at..=at).any(|row| Some(row.group) == group)
+            queue.letters().at(self.key.0, at..=at).any(|row| Some(row.group) == group)
         })
     }
 
@@ -192,7 +192,7 @@ impl<'s> View<'s> {
     /// Whether the messages of the partition cannot be read as one run.
     pub(super) fn is_interrupted(&self) -> bool {
         let (state, id) = (self.state, self.key.0);
-        state.addressed_from(id, Offset(0)).next().is_some()
+        state.progress().addressed_from(id, Offset(0)).next().is_some()
             || state.hidden_in(id, Offset(0)..Offset(u64::MAX)).next().is_some()
     }
 }

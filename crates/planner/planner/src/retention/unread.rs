@@ -55,7 +55,7 @@ fn receives_all(state: &State, group: &Group, id: PartitionId) -> bool {
         Some(time) => state.partition(id).is_some_and(|row| row.is_all_since(time)),
         None if group.subscription.is_some() || &*group.name == QUEUE_MODE => true,
         None => {
-            let mut passed = state.passed(id, group.number).iter();
+            let mut passed = state.progress().passed(id, group.number).iter();
             state.cursor(id, group.number).is_some()
                 && passed.all(|range| range.reason != PassReason::BeforeStart)
         }

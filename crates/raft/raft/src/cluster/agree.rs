@@ -89,7 +89,7 @@ pub(crate) struct Comparer {
     pub(crate) caller: Caller,
     pub(crate) digests: Arc<Digests>,
     /// Told when this member's state is wrong.
-    pub(crate) failed: Arc<dyn Fn(String) + Send + Sync>,
+    pub(crate) failed: Arc<dyn Fn(crate::Fatal) + Send + Sync>,
 }
 
 impl Comparer {
@@ -109,7 +109,7 @@ impl Comparer {
             if let Some(own) = own
                 && let Some(reason) = self.compare(&own, &made).await
             {
-                (self.failed)(reason);
+                (self.failed)(reason.into());
                 return;
             }
         }

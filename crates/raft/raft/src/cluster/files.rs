@@ -52,6 +52,7 @@ pub enum FilesError {
         /// What was done.
         operation: &'static str,
         /// The system's error.
+        #[source]
         error: std::io::Error,
     },
     /// A file is not what it should be.

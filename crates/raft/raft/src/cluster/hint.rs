@@ -19,7 +19,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(100);
 pub(crate) async fn keep(
     hint: Hint,
     store: Arc<Shared>,
-    failed: Arc<dyn Fn(String) + Send + Sync>,
+    failed: Arc<dyn Fn(crate::Fatal) + Send + Sync>,
 ) {
     let hint = Arc::new(hint);
     let (mut committed, stopped) = (store.committed.subscribe(), store.stopped.subscribe());
@@ -34,7 +34,7 @@ pub(crate) async fn keep(
         let (Some(id), hint) = (*committed.borrow_and_update(), hint.clone()) else { continue };
         // `blocking` itself fails only while the runtime shuts down.
         if let Ok(Err(error)) = blocking(move || hint.write(id)).await {
-            return failed(error.to_string());
+            return failed(crate::Fatal::of(&error));
         }
         tokio::time::sleep(pause).await;
         pause = if committed.borrow().has_changed() { PAUSE_MAX.min(pause + PAUSE) } else { PAUSE };

@@ -108,7 +108,7 @@ pub struct ClusterParts {
     /// Wakes the core thread.
     pub wake: Arc<dyn Fn() + Send + Sync>,
     /// Told once when the node must stop.
-    pub failed: Arc<dyn Fn(String) + Send + Sync>,
+    pub failed: Arc<dyn Fn(crate::Fatal) + Send + Sync>,
     /// Told when the process must end and start again, for example to load a snapshot.
     pub restart: Arc<dyn Fn(String) + Send + Sync>,
     /// Draws a number that nobody else draws: a directory's name, and that of a start.
@@ -232,7 +232,7 @@ struct Opened<'a> {
     core: Core,
     received: Receiver<Event>,
     durable: Option<LogId>,
-    failed: Arc<dyn Fn(String) + Send + Sync>,
+    failed: Arc<dyn Fn(crate::Fatal) + Send + Sync>,
     files: Files,
     /// What an operator has asked for.
     alone: Option<Alone>,
@@ -438,7 +438,7 @@ struct Running<'a> {
     raft: Raft,
     caller: Caller,
     store: Arc<Shared>,
-    failed: Arc<dyn Fn(String) + Send + Sync>,
+    failed: Arc<dyn Fn(crate::Fatal) + Send + Sync>,
     intake: Arc<Intake>,
     errands: Arc<dyn Errands>,
     binder: Binder,
@@ -629,7 +629,7 @@ impl Founder {
 
 /// Who learns that the library has ended by itself.
 struct Failed {
-    told: Arc<dyn Fn(String) + Send + Sync>,
+    told: Arc<dyn Fn(crate::Fatal) + Send + Sync>,
     store: Arc<Shared>,
 }
 
@@ -637,7 +637,7 @@ impl Failed {
     fn tell(&self, reason: String) {
         // With a snapshot that waits, the log takes nothing more, and the process ends for that.
         if !self.store.is_staged.load(Ordering::Acquire) {
-            (self.told)(reason);
+            (self.told)(crate::Fatal { reason, io: self.store.io_failure.get().copied() });
         }
     }
 }

@@ -102,6 +102,8 @@ pub(crate) struct Shared {
     pub(crate) stopped: Stop,
     /// Whether a snapshot waits for the next start: this process writes no log any more.
     pub(crate) is_staged: AtomicBool,
+    /// The kind of the first I/O error that openraft was given, which keeps only its text.
+    pub(crate) io_failure: std::sync::OnceLock<io::ErrorKind>,
     /// Whether a snapshot is being received.
     pub(crate) is_receiving: AtomicBool,
     pub(crate) transfers: Transfers,
@@ -158,10 +160,16 @@ pub(crate) struct StoreParts {
     /// Draws a number that nobody else draws.
     pub(crate) draw: Arc<dyn Fn() -> u128 + Send + Sync>,
     /// Told once when nothing can be written any more.
-    pub(crate) failed: Box<dyn Fn(String) + Send + Sync>,
+    pub(crate) failed: Box<dyn Fn(crate::Fatal) + Send + Sync>,
 }
 
 impl Shared {
+    pub(crate) fn note_failure(&self, error: &(dyn std::error::Error + 'static)) {
+        if let Some(kind) = crate::Fatal::of(error).io {
+            self.io_failure.get_or_init(|| kind);
+        }
+    }
+
     /// The newest catalogue of effects that all members but this one read; 0 while one of them has not said.
     pub(crate) fn others_read(&self, own: u64) -> u32 {
         let memberships = self.memberships.lock();
@@ -328,6 +336,7 @@ impl Store {
             heard: Mutex::new(None),
             stopped: Stop::default(),
             is_staged: AtomicBool::new(false),
+            io_failure: std::sync::OnceLock::new(),
             is_receiving: AtomicBool::new(false),
             transfers: Transfers::default(),
             memberships: Mutex::new(vec![files.membership()?]),
@@ -519,6 +528,7 @@ impl Reader {
         });
         let (reader, found) = read.await?;
         self.files = Some(reader);
+        let found = found.inspect_err(|error| self.shared.note_failure(error));
         found.map_err(io::Error::other)?.into_iter().map(log_entry).collect()
     }
 }

@@ -135,7 +135,8 @@ impl Wire for Command {
 
     fn read(from: &mut Bytes) -> Result<Self> {
         let bytes = blob_of(from)?;
-        let entry = crate::too_new::decode(&bytes).map_err(WireError::Entry)?;
+        let entry =
+            crate::too_new::decode(&bytes).map_err(|it| WireError::Entry(it.to_string()))?;
         let with = |_: usize| Ok((bool_of(from)?, blob_of(from)?));
         Ok(Self(Arc::new(with_payloads(entry, with)?)))
     }

@@ -94,7 +94,7 @@ pub(crate) struct Writer {
     routes: Routes,
     orders: Receiver<Order>,
     told: Arc<Notify>,
-    failed: Box<dyn Fn(String) + Send + Sync>,
+    failed: Box<dyn Fn(crate::Fatal) + Send + Sync>,
 }
 
 impl Writer {
@@ -104,7 +104,7 @@ impl Writer {
         state: State,
         routes: Routes,
         (orders, told): (Receiver<Order>, Arc<Notify>),
-        failed: Box<dyn Fn(String) + Send + Sync>,
+        failed: Box<dyn Fn(crate::Fatal) + Send + Sync>,
     ) -> Self {
         let qlog = shared.qlog.clone();
         Self { shared, qlog, files, state, routes, orders, told, failed }
@@ -171,7 +171,7 @@ impl Writer {
         };
         self.shared.disk_watch.set_busy(false);
         if let Err(failure) = &done {
-            (self.failed)(failure.to_string());
+            (self.failed)(crate::Fatal::of(failure));
         }
         done.is_ok()
     }
@@ -262,6 +262,7 @@ impl Writer {
                 Ok(())
             }
             Err(failure) => {
+                self.shared.note_failure(&failure);
                 for flushed in waiting {
                     flushed.io_completed(Err(std::io::Error::other(failure.to_string())));
                 }

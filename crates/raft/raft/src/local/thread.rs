@@ -82,7 +82,7 @@ impl LogThread {
 }
 
 fn ended() -> Fault {
-    Fault::Poisoned { cause: "the log thread has ended".to_owned() }
+    Fault::Poisoned { cause: "the log thread has ended".to_owned(), source: None }
 }
 
 impl Drop for LogThread {

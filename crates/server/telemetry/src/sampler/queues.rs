@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use queen_api::{Api, QueueTally};
+use queen_api::QueueTally;
 use queen_groups::Gate;
 use queen_history::queues::{QueueCount, QueueHistory, QueueRow, QueueRows};
 use queen_record::ids::Tenant;
@@ -11,17 +11,17 @@ use queen_traffic::HttpStats;
 use tracing::warn;
 
 /// What the rows are made of.
-pub struct QueueSampler<A> {
+pub struct QueueSampler {
     history: Arc<QueueHistory>,
-    gate: Arc<Gate<A>>,
+    gate: Arc<Gate>,
     stats: Arc<HttpStats>,
     /// Counts as they were at the last row.
     before: BTreeMap<(Tenant, Arc<str>), QueueTally>,
 }
 
-impl<A: Api> QueueSampler<A> {
+impl QueueSampler {
     /// A sampler that has taken no sample yet.
-    pub fn new(history: Arc<QueueHistory>, gate: Arc<Gate<A>>, stats: Arc<HttpStats>) -> Self {
+    pub fn new(history: Arc<QueueHistory>, gate: Arc<Gate>, stats: Arc<HttpStats>) -> Self {
         Self { history, gate, stats, before: BTreeMap::new() }
     }
 
@@ -31,7 +31,7 @@ impl<A: Api> QueueSampler<A> {
         let mut tallies = Vec::new();
         for api in groups {
             // A node that stops has nothing to say any more.
-            let Ok(more) = api.queue_tallies().await else { return };
+            let Ok(more) = api.monitoring.queue_tallies().await else { return };
             tallies.extend(more);
         }
         let rows = self.rows(tallies);
@@ -50,7 +50,7 @@ impl<A: Api> QueueSampler<A> {
         let Ok(groups) = self.gate.all() else { return };
         let mut queues = Vec::new();
         for api in groups {
-            match api.lag_report().await {
+            match api.groups.lag_report().await {
                 Ok(report) => queues.extend(report.queues),
                 Err(error) => return warn!("cannot sample the backlog: {error}"),
             }

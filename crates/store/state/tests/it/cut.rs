@@ -343,18 +343,16 @@ fn check_lookups(state: &State) {
     for (tenant, queue, options) in state.ephemerals() {
         assert_eq!(state.ephemeral(tenant, queue), Some(options));
     }
-    for queue in state.all_queues() {
-        let mut walked: Vec<_> = queue.dead_letters().map(|row| &row.letter).collect();
+    for queue in state.catalog().all_queues() {
+        let mut walked: Vec<_> = queue.letters().all().map(|row| &row.letter).collect();
         walked.sort_by_key(|letter| (letter.partition, letter.offset, letter.failed, letter.id));
-        let of = |id| queue.dead_letters_at(id, i64::MIN..=i64::MAX).map(|row| &row.letter);
+        let of = |id| queue.letters().at(id, i64::MIN..=i64::MAX).map(|row| &row.letter);
         let found: Vec<_> = queue.partitions().flat_map(of).collect();
         assert_eq!(found, walked);
         for letter in walked {
             let at = letter.offset;
-            assert!(
-                queue.dead_letters_at(letter.partition, at..=at).any(|row| row.letter == *letter)
-            );
-            let beside = queue.dead_letters_at(letter.partition, at + 1..=at);
+            assert!(queue.letters().at(letter.partition, at..=at).any(|row| row.letter == *letter));
+            let beside = queue.letters().at(letter.partition, at + 1..=at);
             assert_eq!(beside.count(), 0, "an empty range");
         }
         for (rank, id) in (0..).zip(queue.partitions()) {

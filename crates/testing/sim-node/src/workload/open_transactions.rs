@@ -35,8 +35,8 @@ impl Script {
                 .queue(Tenant::DEFAULT, QUEUE)
                 .into_iter()
                 .flat_map(queen_state::Queue::partitions);
-            let counts =
-                partitions.filter_map(|id| Some(state.message_count(id, state.partition(id)?)));
+            let counts = partitions
+                .filter_map(|id| Some(state.removals().message_count(id, state.partition(id)?)));
             (state.open_transactions().len(), counts.sum::<u64>())
         });
         if left != (0, 4) {

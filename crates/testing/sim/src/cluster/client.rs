@@ -21,9 +21,10 @@ pub(super) mod volumes;
 
 use std::time::Duration;
 
+use queen_broker::api::prelude::*;
 use queen_broker::api::{
-    Ack, AckStatus, Api, GroupAck, KvOutcome, KvResult, NewMessage, PopAnswer, PopRequest,
-    PushAnswer, PushStatus, Pushes, Transaction, TransactionAnswer,
+    Ack, AckStatus, GroupAck, KvOutcome, KvResult, NewMessage, PopAnswer, PopRequest, PushAnswer,
+    PushStatus, Pushes, Transaction, TransactionAnswer,
 };
 use queen_record::ids::{PartitionId, Tenant, Uuid};
 use queen_sim_judge::{Delivery, Judge, output_of};

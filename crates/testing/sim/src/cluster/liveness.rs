@@ -4,7 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use queen_broker::api::{Api, KvOp, KvOutcome, RequestId};
+use queen_broker::api::prelude::*;
+use queen_broker::api::{KvOp, KvOutcome, RequestId};
 use queen_raft::CutOff;
 use queen_record::ids::Tenant;
 use tokio::time::{Instant, sleep, timeout};

@@ -13,7 +13,7 @@ use std::task::{Wake, Waker};
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
-use queen_broker::api::Api;
+use queen_broker::api::prelude::*;
 use queen_broker::standby::{ClusterRole, Standby};
 use queen_broker::stepped::{SteppedCore, SteppedJob, SteppedNode};
 use queen_broker::{Broker, NodeParts};
@@ -379,7 +379,7 @@ impl Driver {
             }
             if checks_left > 0 {
                 checks_left -= 1;
-                if let Err(fault) = self.core.machine().check_engine() {
+                if let Err(fault) = self.core.machine().check() {
                     self.watchers.judge.violated(format!("node {}: {fault}", self.node));
                 }
             }

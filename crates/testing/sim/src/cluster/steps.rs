@@ -7,7 +7,8 @@ use std::task::{Context, Waker};
 use std::time::Duration;
 
 use queen_broker::NodeParts;
-use queen_broker::api::{Api, Pushes, RequestId};
+use queen_broker::api::prelude::*;
+use queen_broker::api::{Pushes, RequestId};
 use queen_broker::stepped::SteppedNode;
 use queen_io::Disk;
 use queen_record::ids::{Tenant, Uuid};

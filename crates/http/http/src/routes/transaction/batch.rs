@@ -4,7 +4,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use hyper::body::Body;
 use queen_api::offload::offload;
-use queen_api::{Api, RequestId, RequestMember};
+use queen_api::{RequestId, RequestMember};
 use queen_http_core::answer::AnswerBody;
 use queen_http_core::budget::FREE_BYTES;
 use queen_http_core::call::Call;
@@ -78,16 +78,12 @@ routes! {
         (status = 400, body = ErrorResponse, description = "`transactions` is missing or is not an array"),
     ),
 )]
-async fn transaction_batch<A: Api>(call: &Call<'_, A>, body: &Bytes) -> Handled {
+async fn transaction_batch(call: &Call<'_>, body: &Bytes) -> Handled {
     run(call, body, None).await
 }
 
 /// `pop_group` is the group of the pop that follows in the same request.
-pub(crate) async fn run<A: Api>(
-    call: &Call<'_, A>,
-    body: &Bytes,
-    pop_group: Option<&str>,
-) -> Handled {
+pub(crate) async fn run(call: &Call<'_>, body: &Bytes, pop_group: Option<&str>) -> Handled {
     let batch = offload(body.len(), || read::body::<Object<TransactionBatch<'_>>>(body))?.0;
     if batch.key.is_some() {
         return Err(ApiError::bad_request("give each transaction an idempotencyKey of its own"));
@@ -142,8 +138,8 @@ fn has_committed(response: &Answer) -> bool {
 }
 
 /// Transactions can be refused for the response budget that others of their batch hold. They follow when those have ended.
-async fn commit_all<A: Api>(
-    call: &Call<'_, A>,
+async fn commit_all(
+    call: &Call<'_>,
     (bodies, members): (&[Bytes], &[RequestMember]),
     pop_group: Option<&str>,
 ) -> Vec<Handled> {
@@ -175,8 +171,8 @@ fn numbered(mut request: RequestId, index: usize) -> RequestId {
     request
 }
 
-async fn commit<A: Api>(
-    call: &Call<'_, A>,
+async fn commit(
+    call: &Call<'_>,
     (body, member): (&Bytes, RequestMember),
     pop_group: Option<&str>,
 ) -> Handled {

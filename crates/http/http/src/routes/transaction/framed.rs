@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use queen_api::{
-    Api, FramedGroup, NewMessage, Pushes, Rollback, RollbackReason, Transaction, TransactionAnswer,
+    FramedGroup, NewMessage, Pushes, RefusalKind, Rollback, Transaction, TransactionAnswer,
 };
 use queen_history::queues::QueueCount;
 use queen_http_core::ack_status;
@@ -22,11 +22,7 @@ use crate::binary::BinaryTransaction;
 use crate::routes::next;
 
 /// Carries a binary transaction out.
-pub(super) async fn transaction<A: Api>(
-    call: &Call<'_, A>,
-    body: &Bytes,
-    pop_group: Option<&str>,
-) -> Handled {
+pub(super) async fn transaction(call: &Call<'_>, body: &Bytes, pop_group: Option<&str>) -> Handled {
     let mut limits = crate::binary::GroupReader::new(call.options.body_bytes_max, call.bodies)
         .with_header_limits(call.header_limits);
     let BinaryTransaction { head, groups, wants_counts } =
@@ -41,14 +37,14 @@ pub(super) async fn transaction<A: Api>(
         match shape(&bundle, &groups, has_riders)? {
             Ok(shape) => shape,
             Err(error) => {
-                let rollback = Rollback { reason: RollbackReason::BadRequest, error };
+                let rollback = Rollback { reason: RefusalKind::BadRequest, error };
                 return Ok(rolled_back(&id, &rollback));
             }
         };
     next::check_group(pop_group, acks.iter().map(|ack| &*ack.group))?;
     if let Err(error) = ack_status::check(call.api()?, call.tenant, acks.iter().map(|it| &it.item))
     {
-        return Ok(rolled_back(&id, &Rollback { reason: RollbackReason::BadRequest, error }));
+        return Ok(rolled_back(&id, &Rollback { reason: RefusalKind::BadRequest, error }));
     }
     let links = resolve(call, &links)?;
     let mut items = checked(call, items, &links)?;

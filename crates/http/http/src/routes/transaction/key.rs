@@ -6,7 +6,7 @@ use queen_api::{CallError, IdempotencyKey};
 use queen_http_core::call::Call;
 use queen_http_core::error::ApiError;
 use queen_http_core::read::Text;
-use queen_model::RefusalKind;
+use queen_model::Refusal;
 use queen_record::ids::Uuid;
 use serde_json::value::RawValue;
 use sha2::{Digest, Sha256};
@@ -27,7 +27,7 @@ pub(super) fn read(raw: Option<&RawValue>) -> Result<Option<Text<'_>>, ApiError>
 }
 
 /// A token with grants has keys of its own, so that it can neither read nor use up those of another caller.
-pub(super) fn of_request<A>(call: &Call<'_, A>, key: &str, body: &[u8]) -> IdempotencyKey {
+pub(super) fn of_request(call: &Call<'_>, key: &str, body: &[u8]) -> IdempotencyKey {
     let grants = call.grants.map(|grants| grants.identity()).unwrap_or_default();
     let subject = call.grants.and(call.sub).unwrap_or_default();
     let owner = digest(&[&call.tenant.0.0, subject.as_bytes(), grants.as_bytes()]);
@@ -45,7 +45,7 @@ pub(super) fn transaction_id(key: Option<IdempotencyKey>) -> Uuid {
 /// The response to a transaction that failed.
 pub(super) fn error(error: Error) -> ApiError {
     match error {
-        Error::Broker(CallError::Refused(it)) if it.kind() == RefusalKind::IdempotencyKeyReused => {
+        Error::Broker(CallError::Refused(it @ Refusal::IdempotencyKeyReused)) => {
             ApiError::conflict(it.kind().code(), it.to_string())
         }
         error => ApiError::of_transaction(error),

@@ -2,7 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use queen_broker::api::{Ack, AckStatus, Acks, Api, PopRequest, Reads, SeekTo, Subscribe};
+use queen_broker::api::prelude::*;
+use queen_broker::api::{Ack, AckStatus, Acks, PopRequest, SeekTo, Subscribe};
 use queen_broker::cycle::CycleLimits;
 use queen_model::OptionChanges;
 

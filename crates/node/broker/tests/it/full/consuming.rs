@@ -1,8 +1,9 @@
 //! Failures, dead letters, commits and locks while pushes are refused.
 
+use queen_broker::api::prelude::*;
 use queen_broker::api::{
-    Ack, AckStatus, Api, CallError, CursorName, Expiry, GroupAck, KvAction, KvOp, KvOutcome,
-    KvResult, PopAnswer, Pushes, Reads, Transaction, TransactionAnswer, kafka,
+    Ack, AckStatus, CallError, CursorName, Expiry, GroupAck, KvAction, KvOp, KvOutcome, KvResult,
+    PopAnswer, Pushes, Transaction, TransactionAnswer, kafka,
 };
 use queen_io::Space;
 use queen_model::{Failure, LOCK_NAMESPACE, OptionChanges};

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use queen_broker::api::prelude::*;
 use queen_broker::api::usage::HeldBy;
-use queen_broker::api::{AckStatus, Api, Pushes, QueueChange, Transaction};
+use queen_broker::api::{AckStatus, Pushes, QueueChange, Transaction};
 use queen_io::Space;
 use queen_model::OptionChanges;
 use queen_record::ids::{Tenant, Uuid};

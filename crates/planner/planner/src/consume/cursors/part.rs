@@ -113,12 +113,13 @@ impl Part {
             }
             return Self::new(route, cursor);
         };
-        let wanted = state.spans(id, stored.group).map_or(stored.wanted(), Spans::frontier);
+        let wanted =
+            state.progress().spans(id, stored.group).map_or(stored.wanted(), Spans::frontier);
         Self::stored(
             id,
             route,
             stored,
-            Cursor::stored(wanted, state.ahead(id, stored.group).cloned()),
+            Cursor::stored(wanted, state.progress().ahead(id, stored.group).cloned()),
         )
     }
 

@@ -270,7 +270,8 @@ impl CursorParts {
         if given_up.any(|(offset, _)| *offset == job) || view.is_dead_letter(job) {
             return Some(PassReason::DeadLettered);
         }
-        let passed = view.state.passed(view.key.0, view.queue()?.group(&view.group)?.number);
+        let passed =
+            view.state.progress().passed(view.key.0, view.queue()?.group(&view.group)?.number);
         let mut ranges = passed.iter().chain(self.head.cursor().settled());
         let range = ranges.find(|range| (range.first..=range.last).contains(&job))?;
         Some(range.reason).filter(|reason| *reason != PassReason::Unknown)

@@ -33,9 +33,10 @@ impl Cursors {
     ) -> impl Iterator<Item = PartKey> + use<'s> {
         let find = || {
             let group = queue_of(state, key.0)?.group(group)?;
-            state.spans(key.0, group.number).filter(|_| !self.is_deleted(key))
+            state.progress().spans(key.0, group.number).filter(|_| !self.is_deleted(key))
         };
-        let open = state.has_spans().then(find).flatten().map_or(&[][..], |spans| spans.open());
+        let open =
+            state.progress().has_spans().then(find).flatten().map_or(&[][..], |spans| spans.open());
         open.iter().map(move |(end, _)| (key.0, key.1, *end))
     }
 

@@ -60,11 +60,11 @@ impl Engine {
 
     /// Retention removed messages of a partition: a wait for one of them must not delay the rest.
     pub fn messages_removed(&mut self, state: &State, id: PartitionId) {
-        if state.has_filters() || state.open_transactions().len() > 0 {
+        if state.catalog().has_filters() || state.open_transactions().len() > 0 {
             // The message that a group waited for may have been uncommitted, or not evaluated.
             self.appended(state, id);
         }
-        let may_wait = self.readiness.has_waits() || state.has_spans();
+        let may_wait = self.readiness.has_waits() || state.progress().has_spans();
         let Some(queue) = queue_of(state, id).filter(|_| may_wait) else { return };
         for key in self.groups.on(queue).map(|group| (id, group)) {
             if self.readiness.end_wait(head(key)) {

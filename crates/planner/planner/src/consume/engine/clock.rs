@@ -30,7 +30,7 @@ impl Engine {
             let group = self.group(queue.tenant, &queue.name, name);
             self.cursors.reload_retry_time((id, group), stored);
         }
-        for queue in state.all_queues() {
+        for queue in state.catalog().all_queues() {
             for stored in queue.groups() {
                 for (key, until) in state.key_delays(queue, &stored.name) {
                     let group = self.group(queue.tenant, &queue.name, &stored.name);

@@ -132,7 +132,9 @@ impl Engine {
             let Some(part) = self.cursors.get(key) else { continue };
             let Some(lease) = part.live_lease(now) else { continue };
             let open = part.wanted()..Offset(lease.batch_end.0 + 1);
-            found.extend(state.cancellations_in(key.0, open).map(|offset| (key.0, offset)));
+            found.extend(
+                state.removals().cancellations_in(key.0, open).map(|offset| (key.0, offset)),
+            );
         }
         found
     }

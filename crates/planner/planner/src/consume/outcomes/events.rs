@@ -241,7 +241,7 @@ impl Events {
             || part.retry.redeliver_until.is_some()
             || part.retry.delays > 0
             || !self.followed.is_empty()
-            || view.state.addressed_from(view.key.0, part.wanted()).next().is_some()
+            || view.state.progress().addressed_from(view.key.0, part.wanted()).next().is_some()
     }
 
     /// Call it before the cursor moves.
@@ -366,7 +366,8 @@ impl Events {
             let newest = part.lease.filter(|it| it.conflated).map(|_| part.retry.redeliver_until);
             found.extend(newest.unwrap_or(part.attempt_offset));
         }
-        let copies = view.state.addressed_from(partition, offsets.start).map(|(copy, _)| copy);
+        let copies =
+            view.state.progress().addressed_from(partition, offsets.start).map(|(copy, _)| copy);
         found.extend(copies.take_while(|copy| *copy < offsets.end));
         for offset in found.into_iter().filter(|offset| offsets.contains(offset)) {
             self.followed.remove(&key(offset));

@@ -41,7 +41,7 @@ enum OnExhausted {
 
 impl FailureRules {
     pub(crate) fn new(view: &View<'_>, room: LetterRoom, letter_bytes_max: usize) -> Self {
-        let is_large = view.state.failure_bytes() > ALL_BYTES_MAX;
+        let is_large = view.state.progress().failure_bytes() > ALL_BYTES_MAX;
         let error_bytes_max = if is_large { SHORT_ERROR_BYTES_MAX } else { ERROR_BYTES_MAX };
         let on_exhausted =
             if view.holds_exhausted() { OnExhausted::Hold } else { OnExhausted::GiveUp };

@@ -150,7 +150,7 @@ impl World {
         words.end();
         let live = self.overlay.queue(&self.state, TENANT, &queue).filter(|view| !view.in_flight);
         let row = live.and_then(|_| self.state.queue(TENANT, &queue));
-        let is_there = row.is_some_and(|row| row.dead_letter(id).is_some());
+        let is_there = row.is_some_and(|row| row.letters().get(id).is_some());
         if !is_there || self.overlay.is_letter_gone(id) {
             return says.push("no such dead letter".to_owned());
         }

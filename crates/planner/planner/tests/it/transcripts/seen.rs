@@ -104,7 +104,7 @@ kinds! {
     refusal(Refusal) {
         Refusal::NameTooLong { .. } => "refusal: name too long",
         Refusal::TooLarge { .. } => "refusal: too large",
-        Refusal::BadRequest(_) => "refusal: bad request",
+        _ => "refusal: bad request",
     }
     mode(SubscriptionMode) {
         SubscriptionMode::All => "subscription: all",

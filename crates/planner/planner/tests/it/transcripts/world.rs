@@ -135,6 +135,7 @@ impl World {
             self.apply(&entry);
         }
         self.tell_woken(last);
+        self.state.check().and_then(|()| self.engine.check(&self.state, &self.overlay)).unwrap();
         said
     }
 

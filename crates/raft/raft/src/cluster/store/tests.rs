@@ -97,7 +97,7 @@ fn open(dir: &std::path::Path) -> Store {
 pub(crate) fn open_on(
     disk: Arc<dyn Disk>,
     dir: &std::path::Path,
-    failed: impl Fn(String) + Send + Sync + 'static,
+    failed: impl Fn(crate::Fatal) + Send + Sync + 'static,
 ) -> Store {
     let options = Options { fsync_threads: 0, ..Options::new(dir.join("qlog")) };
     let (qlog, recovery) = Qlog::open(disk.clone(), options, &DurablePoint::default()).unwrap();
@@ -211,7 +211,7 @@ async fn what_was_carried_out_is_never_removed() {
         tokio::task::yield_now().await;
     }
     let told = told.lock().clone();
-    assert!(told.len() == 1 && told[0].contains("entries after 2 conflict"), "{told:?}");
+    assert!(told.len() == 1 && told[0].reason.contains("entries after 2 conflict"), "{told:?}");
     drop(store);
     let mut store = open(dir.path());
     let state = store.get_log_state().await.unwrap();

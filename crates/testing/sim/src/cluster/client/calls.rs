@@ -6,9 +6,10 @@ use std::task::Poll;
 use std::time::Duration;
 
 use queen_broker::Broker;
+use queen_broker::api::prelude::*;
 use queen_broker::api::{
-    Ack, AckDone, AckStatus, Acks, Api, CallError, DeadLetterQuery, KvOp, KvOutcome, ListedLetter,
-    PopAnswer, PopRequest, QueueChange, Reads, RequestId, Transaction, TransactionAnswer,
+    Ack, AckDone, AckStatus, Acks, CallError, DeadLetterQuery, KvOp, KvOutcome, ListedLetter,
+    PopAnswer, PopRequest, QueueChange, RequestId, Transaction, TransactionAnswer,
 };
 use queen_model::OptionChanges;
 use queen_record::ids::{Tenant, Uuid};

@@ -94,10 +94,11 @@ impl Client {
         if (0..end).any(|offset| !found.contains_key(&offset)) {
             self.judge().count("compacted logs read");
         }
-        if (0..end).any(|offset| state.is_gap(id, Offset(offset))) {
+        if (0..end).any(|offset| state.removals().is_gap(id, Offset(offset))) {
             self.judge().count("compactions");
         }
-        let messages = ledger.range(..end).map(|(at, it)| (&**it, state.is_gap(id, Offset(*at))));
+        let messages =
+            ledger.range(..end).map(|(at, it)| (&**it, state.removals().is_gap(id, Offset(*at))));
         // A client that starts on an old log cannot know the messages that are gone.
         let is_known = ledger.range(..end).count() as u64 == end;
         self.require(

@@ -9,9 +9,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use queen_broker::api::{
-    AckStatus, Api, CursorName, PauseChange, Selection, Unblock, UnblockAction,
-};
+use queen_broker::api::prelude::*;
+use queen_broker::api::{AckStatus, CursorName, PauseChange, Selection, Unblock, UnblockAction};
 use queen_model::{OnRetriesExhausted, OptionChanges, Partitions, PauseScope};
 use queen_record::ids::{Offset, PartitionId, Tenant};
 use queen_state::State;

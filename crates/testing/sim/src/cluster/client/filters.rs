@@ -7,9 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use queen_broker::api::{
-    AckStatus, Api, Filter, FilterChange, FilterLimits, Subscribe, WantedFilter,
-};
+use queen_broker::api::prelude::*;
+use queen_broker::api::{AckStatus, Filter, FilterChange, FilterLimits, Subscribe, WantedFilter};
 use queen_record::ids::Tenant;
 use queen_state::State;
 use tokio::time::{Instant, sleep};

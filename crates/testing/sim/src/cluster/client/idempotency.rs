@@ -7,7 +7,8 @@
 
 use std::time::Duration;
 
-use queen_broker::api::{Api, IdempotencyKey, KvResult, Pushes, Transaction, TransactionAnswer};
+use queen_broker::api::prelude::*;
+use queen_broker::api::{IdempotencyKey, KvResult, Pushes, Transaction, TransactionAnswer};
 use queen_record::ids::{Micros, Tenant};
 use tokio::time::sleep;
 

@@ -8,7 +8,8 @@
 
 use std::time::Duration;
 
-use queen_broker::api::{Api, KvOp, KvOutcome, KvResult, PushStatus, TimerAction};
+use queen_broker::api::prelude::*;
+use queen_broker::api::{KvOp, KvOutcome, KvResult, PushStatus, TimerAction};
 use queen_model::OptionChanges;
 use queen_record::ids::Tenant;
 use tokio::time::{Instant, sleep};

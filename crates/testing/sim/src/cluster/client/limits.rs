@@ -8,7 +8,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use queen_broker::api::{AckStatus, Api, LimitScope};
+use queen_broker::api::prelude::*;
+use queen_broker::api::{AckStatus, LimitScope};
 use queen_model::{DeliveryLimits, KeyLimits, Limit};
 use queen_record::ids::{Micros, Tenant};
 use queen_state::State;

@@ -8,7 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use queen_broker::Broker;
-use queen_broker::api::{Api, LeaseExtension, LeaseRelease, PopAnswer};
+use queen_broker::api::prelude::*;
+use queen_broker::api::{LeaseExtension, LeaseRelease, PopAnswer};
 use queen_record::ids::{Tenant, Uuid};
 use tokio::time::{Instant, sleep};
 

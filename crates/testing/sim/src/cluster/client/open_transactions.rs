@@ -9,9 +9,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use queen_broker::api::{
-    Api, PositionSet, Pushes, Transaction, TransactionAnswer, TransactionStep,
-};
+use queen_broker::api::prelude::*;
+use queen_broker::api::{PositionSet, Pushes, Transaction, TransactionAnswer, TransactionStep};
 use queen_model::OpenTransactionId;
 use queen_record::ids::{Offset, Tenant};
 use queen_state::State;
@@ -59,7 +58,9 @@ fn is_drained(state: &State) -> bool {
         queue.partitions().all(|id| {
             let cursor = queue.group(GROUP).and_then(|group| state.cursor(id, group.number));
             let wanted = cursor.map_or(Offset(0), queen_state::Cursor::wanted);
-            state.partition(id).is_none_or(|row| state.skip_gap(id, wanted) == row.next_offset())
+            state
+                .partition(id)
+                .is_none_or(|row| state.removals().skip_gap(id, wanted) == row.next_offset())
         })
     });
     is_read && state.open_transactions().len() == 0

@@ -17,11 +17,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use queen_broker::Broker;
+use queen_broker::api::prelude::*;
 use queen_broker::api::{
-    AckStatus, Api, BulkReplay, CallError, CancelRequest, DeadLetterQuery, ExportRequest,
-    FetchEntry, FetchRequest, FetchedMessages, IdempotencyKey, ImportBatch, ImportStart, Imported,
-    NewMessage, PopTarget, PurgeRequest, Pushes, Reads, RequestId, Selection, TimerChange,
-    Transaction, TransactionAnswer,
+    AckStatus, BulkReplay, CallError, CancelRequest, DeadLetterQuery, ExportRequest, FetchEntry,
+    FetchRequest, FetchedMessages, IdempotencyKey, ImportBatch, ImportStart, Imported, NewMessage,
+    PopTarget, PurgeRequest, Pushes, RequestId, Selection, TimerChange, Transaction,
+    TransactionAnswer,
 };
 use queen_model::{OptionChanges, Partitions};
 use queen_record::ids::{Tenant, Uuid};

@@ -12,7 +12,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use queen_broker::api::{Ack, AckStatus, Api, LetterRef, ReplayEnd, ReplayRequest, ReplayTo};
+use queen_broker::api::prelude::*;
+use queen_broker::api::{Ack, AckStatus, LetterRef, ReplayEnd, ReplayRequest, ReplayTo};
 use queen_model::OptionChanges;
 use queen_record::ids::{Micros, PartitionId, Tenant, Uuid};
 use queen_state::State;
@@ -207,7 +208,7 @@ impl Client {
 
     async fn replay_dead_letter(&self, ledger: &mut Ledger) {
         let has_any =
-            |state: &State| state.queue(TENANT, QUEUE).is_some_and(|it| it.dead_letter_count() > 0);
+            |state: &State| state.queue(TENANT, QUEUE).is_some_and(|it| it.letters().count() > 0);
         if self.on_leader(has_any) != Some(true) {
             return;
         }
@@ -270,6 +271,6 @@ fn is_drained(state: &State) -> bool {
         let cursor = queue.group(group).and_then(|group| state.cursor(id, group.number));
         cursor.map(|cursor| cursor.committed) == state.partition(id).map(|row| row.last_offset)
     };
-    queue.letter_entries_before(None).all(|letter| letter.group() != WORKER)
+    queue.letters().entries_before(None).all(|letter| letter.group() != WORKER)
         && queue.partitions().all(|id| is_done(id, WORKER) && is_done(id, AUDIT))
 }

@@ -10,8 +10,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use queen_broker::api::prelude::*;
 use queen_broker::api::{
-    Api, LimitScope, Pushes, TimerAction, TimerChange, TimerResult, Transaction, TransactionAnswer,
+    LimitScope, Pushes, TimerAction, TimerChange, TimerResult, Transaction, TransactionAnswer,
 };
 use queen_model::{DeliveryLimits, TimerSchedule};
 use queen_qlog::ReadLimit;

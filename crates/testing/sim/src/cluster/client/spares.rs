@@ -7,12 +7,11 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::pin::pin;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 
-use queen_broker::api::{Acks, Api, LeaseRelease, PopAnswer, together};
+use queen_broker::api::prelude::*;
+use queen_broker::api::{Acks, LeaseRelease, PopAnswer, together};
 use queen_record::ids::Tenant;
 use tokio::time::{Instant, sleep};
 
@@ -104,10 +103,9 @@ impl Client {
     async fn poll_for_spares(&self) -> Option<PopAnswer> {
         let mut request = leased_pop(QUEUE, GROUP, 2, 2);
         (request.wait, request.timeout) = (true, Duration::from_millis(40));
-        let allows = Arc::<AtomicBool>::default();
-        (request.per_partition, request.allows_spares) = (Some(1), Some(allows.clone()));
+        (request.per_partition, request.takes_spares) = (Some(1), true);
         let consumed = self.pop_on(&*self.leader().await?, request).await?;
-        if allows.load(Ordering::Relaxed) {
+        if consumed.allows_spares {
             self.judge().count("spare leases allowed");
         }
         Some(consumed)

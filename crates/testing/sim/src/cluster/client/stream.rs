@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use queen_broker::Broker;
+use queen_broker::api::prelude::*;
 use queen_broker::api::{
-    Api, BatchSettle, BatchStep, CycleAnswer, CycleCommit, Pushes, QueryCycle, Registered,
-    Registration, StateOp,
+    BatchSettle, BatchStep, CycleAnswer, CycleCommit, Pushes, QueryCycle, Registered, Registration,
+    StateOp,
 };
 use queen_record::ids::{PartitionId, Tenant, Uuid};
 use queen_state::State;

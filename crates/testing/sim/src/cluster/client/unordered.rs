@@ -7,7 +7,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use queen_broker::api::{AckStatus, Api, LimitScope};
+use queen_broker::api::prelude::*;
+use queen_broker::api::{AckStatus, LimitScope};
 use queen_model::{DeliveryLimits, OptionChanges, Share};
 use queen_record::ids::Tenant;
 use tokio::time::{Instant, sleep};
@@ -123,7 +124,8 @@ impl Client {
             }
             let state = node.state.read();
             let group = state.queue(Tenant::DEFAULT, QUEUE).and_then(|queue| queue.group(GROUP));
-            let spans = group.and_then(|group| state.spans(held.partition, group.number));
+            let spans =
+                group.and_then(|group| state.progress().spans(held.partition, group.number));
             if spans.is_some_and(|spans| spans.open().len() > 1) {
                 self.judge().count("jobs beside open ones");
             }

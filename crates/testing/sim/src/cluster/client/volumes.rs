@@ -10,7 +10,8 @@ mod outage;
 use std::convert::Infallible;
 use std::time::Duration;
 
-use queen_broker::api::{Api, CallError, Pushes};
+use queen_broker::api::prelude::*;
+use queen_broker::api::{CallError, Pushes};
 use queen_model::OptionChanges;
 use queen_raft::Change;
 use queen_record::ids::Tenant;

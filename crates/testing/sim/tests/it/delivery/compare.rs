@@ -57,7 +57,7 @@ impl World {
             let rows = state
                 .partition_named(queue, name)
                 .into_iter()
-                .flat_map(|id| queue.dead_letters_at(id, 0..=i64::MAX));
+                .flat_map(|id| queue.letters().at(id, 0..=i64::MAX));
             let mut found: Vec<_> =
                 rows.map(|row| (row.letter.offset, &*row.letter.group)).collect();
             let letters = self.model.letters.iter().filter(|letter| letter.key.1 == partition);

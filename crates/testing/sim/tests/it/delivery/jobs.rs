@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use queen_broker::api::{AckStatus, Acks, GroupAck, RollbackReason};
+use queen_broker::api::{AckStatus, Acks, GroupAck, RefusalKind};
 use queen_broker::cycle::{Command, PreparedTransaction, TransactionOutcome};
 use queen_planner_ingest::push::PushVerdict;
 
@@ -83,7 +83,7 @@ impl World {
         input: Option<usize>,
         outcome: &TransactionOutcome,
     ) -> Result<bool, String> {
-        let is_refused = matches!(outcome, TransactionOutcome::RolledBack(it) if it.reason == RollbackReason::JobCancelled);
+        let is_refused = matches!(outcome, TransactionOutcome::RolledBack(it) if it.reason == RefusalKind::JobCancelled);
         let (all, lease) =
             (&self.model.partitions[key.1].cancelled, &self.model.reader(key).progress.lease);
         let is_before = |cancelled: &BTreeSet<usize>| cancelled.iter().any(|it| Some(*it) < input);

@@ -284,7 +284,7 @@ impl Node {
         let round = round.map_err(|error| error.to_string())?;
         check!(round.damage.is_none(), "damage: {:?}", round.damage);
         if self.checks_engine {
-            self.machine.check_engine()?;
+            self.machine.check()?;
         }
         self.move_clock(2);
         for read in self.machine.take_filter_reads() {

@@ -285,7 +285,7 @@ impl World {
         let queue = state.queue(self.tenant, QUEUE)?;
         let group = queue.group(GROUPS[letter.key.0].name).map(|group| group.number);
         let is_current = letter.life == self.model.groups[letter.key.0].life;
-        let row = queue.dead_letters_at(id, offset..=offset).find(|row| {
+        let row = queue.letters().at(id, offset..=offset).find(|row| {
             row.letter.group == GROUPS[letter.key.0].name
                 && (Some(row.group) == group) == is_current
         });
@@ -342,7 +342,8 @@ impl World {
             (self.id_of(key.1).unwrap(), self.model.partitions[key.1].messages.len());
         let state = self.node.state();
         let is_stored = state.partition(partition).unwrap().next_offset().0 > end as u64;
-        let only_for = state.addressed_from(partition, Offset(end as u64)).next().map(|_| key.0);
+        let only_for =
+            state.progress().addressed_from(partition, Offset(end as u64)).next().map(|_| key.0);
         let log = state.group_log(kind.name, (partition, state.partition(partition).unwrap()));
         let is_delivered = is_stored && log.skip(Offset(end as u64)).is_none();
         drop(state);

@@ -174,7 +174,7 @@ impl World {
         let state = self.node.state();
         state.queue(self.tenant, QUEUE).map_or_else(Usage::default, |queue| Usage {
             message_bytes: queue.retained_bytes.try_into().unwrap(),
-            letter_bytes: queue.dead_letter_bytes(),
+            letter_bytes: queue.letters().bytes(),
             partitions: queue.partition_count(),
         })
     }

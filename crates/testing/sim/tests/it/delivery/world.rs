@@ -443,7 +443,8 @@ impl World {
             let partition = &mut self.model.partitions[partition];
             partition.may_be_compacted |= options.cleanup.compaction;
             for (offset, message) in (0..).zip(&mut partition.messages) {
-                if message.presence != Presence::Gone && state.is_gap(id, Offset(offset)) {
+                if message.presence != Presence::Gone && state.removals().is_gap(id, Offset(offset))
+                {
                     check!(options.cleanup.compaction, "{offset} has vanished");
                     message.presence = Presence::Gone;
                 }

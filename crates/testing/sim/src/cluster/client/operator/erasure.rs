@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use queen_archive::{Place, Progress, read_archive};
 use queen_broker::Broker;
-use queen_broker::api::{Api, CallError, PurgeRequest};
+use queen_broker::api::prelude::*;
+use queen_broker::api::{CallError, PurgeRequest};
 use queen_io::SimDisk;
 use queen_io::sim::Choice;
 use queen_raft::Change;
@@ -129,7 +130,7 @@ impl Client {
     async fn has_events(&self, customer: &Customer) -> Option<bool> {
         let lanes = |state: &queen_state::State| {
             let mut lanes = Vec::new();
-            for queue in state.all_queues().filter(|queue| &*queue.name == "traces") {
+            for queue in state.catalog().all_queues().filter(|queue| &*queue.name == "traces") {
                 for row in queue.partitions().filter_map(|id| state.partition(id)) {
                     lanes.push((
                         queue.tenant,

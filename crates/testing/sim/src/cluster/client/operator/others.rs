@@ -4,9 +4,10 @@
 use std::sync::Arc;
 
 use queen_broker::Broker;
+use queen_broker::api::prelude::*;
 use queen_broker::api::{
-    Api, CallError, LeaseExtension, LeaseRelease, LetterSelect, Link, NewMessage, PopTarget, Seek,
-    SeekTo, Switches, Trace,
+    CallError, LeaseExtension, LeaseRelease, LetterSelect, Link, NewMessage, PopTarget, Seek,
+    SeekTo, Trace,
 };
 use queen_model::{Flag, OptionChanges, Quota};
 use queen_record::ids::{Micros, Offset};

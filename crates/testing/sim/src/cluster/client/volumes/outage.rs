@@ -6,7 +6,8 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use queen_broker::api::{AckStatus, Api, GroupAck, Pushes, Reads, Transaction};
+use queen_broker::api::prelude::*;
+use queen_broker::api::{AckStatus, GroupAck, Pushes, Transaction};
 use queen_model::{OptionChanges, Preset};
 use queen_record::ids::Tenant;
 use tokio::time::{sleep, timeout};

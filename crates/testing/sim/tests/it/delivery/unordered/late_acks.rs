@@ -36,7 +36,7 @@ fn a_late_completion_of_a_job_that_the_broker_has_given_up_is_rejected() {
         let ack = &leased(&mut workers)[0];
         workers.node.begin_step(workers.node.now().0 + 301 * SECOND);
         workers.node.settle().unwrap();
-        assert!(!workers.node.state().has_spans());
+        assert!(!workers.node.state().progress().has_spans());
         let result = send(&mut workers, ack, AckStatus::Completed);
         assert_eq!(result, Err("invalid or expired lease".to_owned()));
     }

@@ -28,7 +28,7 @@ fn check_outage(slots: usize) {
         assert!(workers.node.now().0 < deadline, "only {} jobs completed", workers.completed.len());
         workers.tick(0);
     }
-    assert!(!workers.node.state().has_spans());
+    assert!(!workers.node.state().progress().has_spans());
 }
 
 #[test]
@@ -103,10 +103,15 @@ fn batches_that_fail_at_the_bound_lose_no_job() {
         let state = workers.node.state();
         let group = state.queue(TENANT, QUEUE).unwrap().group(GROUP).unwrap();
         // Completed jobs may separate the failed ones of each of 256 batches.
-        assert!(state.spans(id, group.number).is_none_or(|spans| spans.open().len() <= 4 * 256));
+        assert!(
+            state
+                .progress()
+                .spans(id, group.number)
+                .is_none_or(|spans| spans.open().len() <= 4 * 256)
+        );
     }
     assert_eq!((workers.completed.len(), workers.dead.len()), (1500, 0));
-    assert!(!workers.node.state().has_spans());
+    assert!(!workers.node.state().progress().has_spans());
 }
 
 #[test]

@@ -1,8 +1,5 @@
 //! Acks that wait for another request's entry, and the queues on which workers may lease ahead.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-
 use queen_broker::api::{Ack, AckStatus, Acks, LimitScope};
 use queen_broker::cycle::{AckDoneItem, Command, PopGranted};
 use queen_model::{DeliveryLimits, KeyLimits, Limit, OptionValue, Share};
@@ -30,13 +27,12 @@ impl Worker {
     /// Pushes one job and leases it. Returns its ack, and whether spares are allowed.
     fn lease(&mut self, partition: &str) -> (Ack, bool) {
         push(&mut self.node, partition, 0..1).unwrap();
-        let (mut request, allows) = (pop_request("g", |_| {}), Arc::<AtomicBool>::default());
-        request.allows_spares = Some(allows.clone());
+        let request = pop_request("g", |request| request.takes_spares = true);
         self.token += 1;
         let granted = self.node.ask(|reply| Command::Pop(self.token, request, reply)).unwrap();
         let (id, lease) = (granted.claims[0].partition, granted.lease.map(|it| it.to_string()));
         let ack = Ack::new("0".into(), Some(id), lease, AckStatus::Completed);
-        (ack, allows.load(Ordering::Relaxed))
+        (ack, granted.allows_spares)
     }
 
     fn ride(&mut self, ack: Ack) -> Rider {

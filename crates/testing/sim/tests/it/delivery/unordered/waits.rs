@@ -56,6 +56,6 @@ fn requested_waits_count_only_after_a_day_also_across_restarts() {
         let letters = state.queue(super::client::TENANT, super::client::QUEUE).unwrap();
         // From hour 24 on, it has its 20 deliveries.
         let expected = if hour < 43 { 0..=0 } else { u64::from(hour > 43)..=1 };
-        assert!(expected.contains(&letters.dead_letter_count()), "after hour {hour}");
+        assert!(expected.contains(&letters.letters().count()), "after hour {hour}");
     }
 }

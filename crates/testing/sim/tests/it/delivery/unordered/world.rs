@@ -202,7 +202,8 @@ impl World {
             let id = self.id_of(key.1).unwrap();
             let state = self.node.state();
             let group = state.queue(TENANT, QUEUE).unwrap().group(GROUPS[key.0]).unwrap();
-            let spans = state.spans(id, group.number).filter(|spans| !spans.open().is_empty());
+            let spans =
+                state.progress().spans(id, group.number).filter(|spans| !spans.open().is_empty());
             let known = &mut self.model.reader_mut(key).frontier;
             *known = merge(*known, spans.map_or(0, |it| index(it.frontier().0)));
         }
@@ -211,7 +212,7 @@ impl World {
     pub(super) fn letters(&self, partition: usize) -> Vec<(usize, &'static str)> {
         let id = self.id_of(partition).unwrap();
         let state = self.node.state();
-        let rows = state.queue(TENANT, QUEUE).unwrap().dead_letters_at(id, 0..=i64::MAX);
+        let rows = state.queue(TENANT, QUEUE).unwrap().letters().at(id, 0..=i64::MAX);
         let group = |name: &str| GROUPS.into_iter().find(|it| *it == name).unwrap();
         rows.map(|row| (index(row.letter.offset.cast_unsigned()), group(&row.letter.group)))
             .collect()

@@ -1,0 +1,61 @@
+//! The broker's [`Lookup`].
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use queen_api::subjects::Lookup;
+use queen_api::{
+    CallError, JobPage, JobQuery, KeyPage, KeyQuery, Limited, OutcomeQuery, PartitionRef,
+    SearchHits, SearchRequest, Selection, Uncompleted, async_trait,
+};
+use queen_record::ids::{PartitionId, Tenant, Uuid};
+use queen_views as views;
+
+use crate::service::Broker;
+
+#[async_trait]
+impl Lookup for Broker {
+    async fn search_messages(
+        &self,
+        SearchRequest { query, scope, .. }: SearchRequest,
+    ) -> Result<Option<SearchHits>, CallError> {
+        let service = &self.shared.service;
+        service.read(move |data| views::search_messages(&data.views, &query, &scope)).await
+    }
+
+    async fn find_job(&self, query: JobQuery) -> Result<JobPage, CallError> {
+        self.shared.renew_reached_limits(Some(query.tenant), query.queue.clone()).await?;
+        self.shared.service.read(move |data| views::find_job(&data.views, &query)).await
+    }
+
+    async fn outcomes(
+        &self,
+        tenant: Tenant,
+        queries: Vec<OutcomeQuery>,
+    ) -> Result<Vec<Option<Uncompleted>>, CallError> {
+        self.shared.service.read(move |data| views::outcomes(&data.views, tenant, &queries)).await
+    }
+
+    fn partition_names(&self, tenant: Tenant, id: PartitionId) -> Option<(String, String)> {
+        let found = views::traced(&self.shared.data.views, tenant, PartitionRef::Number(id));
+        found.map(|(_, queue, name)| (queue, name))
+    }
+
+    fn partition_numbers(
+        &self,
+        tenant: Tenant,
+        uuids: &BTreeSet<Uuid>,
+    ) -> BTreeMap<Uuid, PartitionId> {
+        views::partition_numbers(&self.shared.data.views, tenant, uuids)
+    }
+
+    async fn keys(&self, query: KeyQuery) -> Result<KeyPage, CallError> {
+        let usage = self.shared.scan_limits(Some(query.tenant), query.queue.clone(), true).await?;
+        let refused = self.refused_pushes(query.tenant);
+        let service = &self.shared.service;
+        service.read(move |data| views::key_page(&data.views, &query, &refused, &usage)).await
+    }
+
+    async fn keys_in(&self, selection: Selection) -> Result<Limited<Vec<String>>, CallError> {
+        self.shared.service.read(move |data| Ok(views::keys_in(&data.views, &selection))).await
+    }
+}
