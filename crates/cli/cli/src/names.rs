@@ -73,16 +73,8 @@ pub(crate) fn probe(queue: &str) -> Result<Call, Failure> {
 
 /// Whether the response to a [`probe`] found the queue.
 pub(crate) fn is_found(reply: &Reply) -> Result<bool, Failure> {
-    #[derive(Deserialize)]
-    struct Response {
-        entries: Vec<Entry>,
-    }
-    #[derive(Deserialize)]
-    struct Entry {
-        error: Option<String>,
-    }
-    let entries = reply.read::<Response>()?.entries;
-    Ok(entries.iter().all(|entry| entry.error.as_deref() != Some(UNKNOWN_QUEUE)))
+    let response: serde_json::Value = reply.read()?;
+    Ok(response.pointer("/entries/0/error").is_none_or(|error| error != UNKNOWN_QUEUE))
 }
 
 pub(crate) fn queue_exists(node: &Node, queue: &str) -> Result<bool, Failure> {

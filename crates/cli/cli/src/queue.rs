@@ -316,13 +316,10 @@ fn info(node: &Node, queue: &str, json: bool) -> Result<(), Failure> {
 
 fn delete(node: &Node, queue: &str, confirmation: &Confirmation) -> Result<(), Failure> {
     // A timer creates its queue only when it fires.
-    let has_timers = || {
-        let timers = node.call(&Call::get(&["api", "v1", "timers", queue]).query("limit", 1));
-        let timers = timers.ok().and_then(|reply| reply.read::<Value>().ok());
-        timers.is_some_and(|it| it.pointer("/rows/0").is_some())
-    };
-    let detail = detail_if_served(node, queue)
-        .or_else(|error| if has_timers() { Ok(None) } else { Err(error) })?;
+    let timers = Call::get(&["api", "v1", "timers", queue]).query("limit", 1);
+    let has_timers = || node.call(&timers).ok()?.read::<Value>().ok()?.pointer("/rows/0").map(drop);
+    let detail =
+        detail_if_served(node, queue).or_else(|it| has_timers().map(|()| None).ok_or(it))?;
     let contents = match (detail, names::subscriptions_if_served(node)?) {
         (Some(Detail { totals, .. }), Some(groups)) => {
             let groups = groups.iter().filter(|row| row.queue_name == queue);
