@@ -21,13 +21,16 @@ pytestmark = pytest.mark.anyio
 
 ROOT = Path(__file__).parents[1]
 EXAMPLE = ROOT / "examples/outbox"
+SCHEMA = EXAMPLE / "schema.sql"
+# An unchanged copy of the schema of that release.
+PREVIOUS_SCHEMA = ROOT / "tests/outbox-0.7.0.sql"
 
 
 class Rig:
-    def __init__(self, dsn, client, queue):
+    def __init__(self, dsn, client, queue, schema):
         self.dsn, self.client, self.queue = dsn, client, queue
         self.database = psycopg.connect(dsn, autocommit=True)
-        self.database.execute((EXAMPLE / "schema.sql").read_text())
+        self.database.execute(schema.read_text())
         self.relays = []
 
     def insert(self, connection, key, payload):
@@ -37,10 +40,10 @@ class Rig:
     def value(self, query):
         return self.database.execute(query).fetchone()[0]
 
-    def start(self, url):
+    def start(self, url, stderr=None):
         environment = {**os.environ, "DATABASE_URL": self.dsn, "QUEEN_URL": url, "PYTHONPATH": str(ROOT / "src")}
         environment.pop("QUEEN_TOKEN", None)
-        self.relays.append(subprocess.Popen([sys.executable, EXAMPLE / "relay.py"], env=environment))
+        self.relays.append(subprocess.Popen([sys.executable, EXAMPLE / "relay.py"], env=environment, stderr=stderr))
         return self.relays[-1]
 
     async def drained(self):
@@ -65,13 +68,18 @@ def kill(relay):
 
 
 @pytest.fixture
-async def rig(client, queue):
+def schema():
+    return SCHEMA
+
+
+@pytest.fixture
+async def rig(client, queue, schema):
     name = queue.replace("-", "_")
     with psycopg.connect(os.environ["DATABASE_URL"], autocommit=True) as server:
         server.execute(f"CREATE DATABASE {name}")
     # Any outage is longer than this window.
     await client.configure(queue, {"dedupWindowSeconds": 0})
-    rig = Rig(make_conninfo(os.environ["DATABASE_URL"], dbname=name), client, queue)
+    rig = Rig(make_conninfo(os.environ["DATABASE_URL"], dbname=name), client, queue, schema)
     yield rig
     for relay in rig.relays:
         relay.kill()
@@ -86,6 +94,27 @@ async def blocked_commit(rig, connection):
     await until(lambda: rig.value("SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND NOT granted"))
     yield
     await commit
+
+
+@asynccontextmanager
+async def read_only(rig):
+    """Makes all sessions read-only, also the open ones, except for the test's own."""
+
+    def of_a_new_session():
+        with psycopg.connect(rig.dsn) as connection:
+            return connection.execute("SHOW transaction_read_only").fetchone()[0]
+
+    async def set_default(value):
+        rig.database.execute(f"ALTER SYSTEM SET default_transaction_read_only = {value}")
+        rig.database.execute("SELECT pg_reload_conf()")
+        await until(lambda: of_a_new_session() == value)
+
+    rig.database.execute("SET default_transaction_read_only = off")
+    try:
+        await set_default("on")
+        yield
+    finally:
+        await set_default("off")
 
 
 @pytest.mark.parametrize("is_relay_running", [True, False])
@@ -334,3 +363,65 @@ async def test_a_refused_row_stays_and_holds_back_only_its_key(rig, url):
     rig.database.execute("DELETE FROM outbox WHERE jsonb_typeof(payload) = 'array'")
     await rig.drained()
     assert await rig.arrived() == {"a": [1, 2], "b": [3]}
+
+
+async def test_rows_are_sent_beside_a_publication_of_all_tables(rig, url):
+    rig.database.execute("CREATE PUBLICATION everything FOR ALL TABLES")
+    # PostgreSQL checks the replica identity even if no row matches.
+    for (table,) in rig.database.execute("SELECT tablename FROM pg_publication_tables").fetchall():
+        rig.database.execute(f"DELETE FROM {table} WHERE false")
+    rig.insert(rig.database, "a", 1)
+    rig.start(url)
+    await rig.drained()
+    assert await rig.arrived() == {"a": [1]}
+
+
+@pytest.mark.parametrize("schema", [PREVIOUS_SCHEMA, SCHEMA], ids=["previous", "current"])
+async def test_running_the_schema_again_upgrades_it_and_keeps_its_state(rig, url):
+    relay = rig.start(url)
+    rig.insert(rig.database, "a", 1)
+    await rig.drained()
+    kill(relay)
+    rig.insert(rig.database, "a", 2)
+    rig.database.execute("CREATE PUBLICATION everything FOR ALL TABLES")
+    state = "SELECT array_agg(outbox_state::text) FROM outbox_state"
+    indexes = "SELECT array_agg(indexdef ORDER BY indexdef) FROM pg_indexes WHERE tablename LIKE 'outbox%'"
+    before = rig.value(state), rig.value(indexes)
+    with psycopg.connect(rig.dsn) as application:
+        # The upgrade must not wait for an open transaction, because later inserts would wait behind it.
+        rig.insert(application, "a", 3)
+        rig.database.execute("SET lock_timeout = '5s'")
+        rig.database.execute(SCHEMA.read_text())
+    assert (rig.value(state), rig.value(indexes)) == before
+    rig.start(url)
+    await rig.drained()
+    assert await rig.arrived() == {"a": [1, 2, 3]}
+
+
+@pytest.mark.parametrize("moment", ["before its start", "while it is idle", "between its send and its delete"])
+async def test_a_relay_waits_while_the_database_is_read_only(rig, proxy, tmp_path, moment):
+    log, gate = tmp_path / "relay.log", Gate()
+
+    def start():
+        with log.open("w") as stderr:
+            return rig.start(proxy.url, stderr)
+
+    rig.insert(rig.database, "a", 1)
+    if moment == "while it is idle":
+        relay = start()
+        await rig.drained()
+    elif moment == "between its send and its delete":
+        proxy.once("transaction", gate)
+        relay = start()
+        await until(gate.reached.is_set)
+    async with read_only(rig):
+        gate.open.set()
+        if moment == "before its start":
+            relay = start()
+        # An idle relay must leave too: after a failover, new rows appear only on another server.
+        await until(lambda: log.read_text().count("starting again") >= 2 or relay.poll() is not None)
+        assert relay.poll() is None, log.read_text()
+        assert "read-only" in log.read_text()
+        rig.insert(rig.database, "a", 2)
+    await rig.drained()
+    assert await rig.arrived() == {"a": [1, 2]}

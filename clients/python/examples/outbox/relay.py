@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from typing import Any
 
 import psycopg
+from psycopg.errors import ReadOnlySqlTransaction
 
 from queen_client import Client, Conflict, Forbidden, Full, Invalid, Json, Transaction, Unavailable
 
@@ -123,6 +124,9 @@ def relay(database: psycopg.Connection[Any], queen: Client) -> None:
     while True:
         if database.execute("SELECT 1 FROM outbox ORDER BY position LIMIT 1").fetchone():
             relay_batch(database, queen, name, pauses)
+        elif database.execute("SHOW transaction_read_only").fetchone() == ("on",):
+            # After a failover, new rows may appear only on another server.
+            raise ReadOnlySqlTransaction("the database has become read-only")
         else:
             time.sleep(POLL_SECONDS)
 
@@ -132,9 +136,12 @@ def main() -> None:
     with Client.from_env() as queen:
         while True:
             try:
-                with psycopg.connect(url, autocommit=True, application_name="outbox relay") as database:
+                # If the URL names several hosts, this selects the one that accepts writes.
+                with psycopg.connect(
+                    url, autocommit=True, application_name="outbox relay", target_session_attrs="read-write"
+                ) as database:
                     relay(database, queen)
-            except (psycopg.OperationalError, Unavailable) as error:
+            except (psycopg.OperationalError, ReadOnlySqlTransaction, Unavailable) as error:
                 log.warning("starting again in a second: %s", error)
                 time.sleep(1)
 

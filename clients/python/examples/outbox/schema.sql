@@ -1,6 +1,7 @@
 -- A transactional outbox. docs/outbox.md explains the design.
+-- Run this file again to upgrade an installed outbox. That keeps its rows and its state.
 
-CREATE TABLE outbox (
+CREATE TABLE IF NOT EXISTS outbox (
     id       bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY,
     queue    text  NOT NULL,
     key      text  NOT NULL,
@@ -14,16 +15,14 @@ CREATE TABLE outbox (
     CONSTRAINT payload_size CHECK (octet_length(payload::text) <= 1048576),
     CONSTRAINT payload_depth CHECK (NOT jsonb_path_exists(payload, 'strict $.**{100}'))
 );
-CREATE INDEX ON outbox (position);
-CREATE INDEX ON outbox (batch) WHERE batch IS NOT NULL;
 
 -- With a larger cache, sessions would draw positions out of order.
-CREATE SEQUENCE outbox_position CACHE 1;
+CREATE SEQUENCE IF NOT EXISTS outbox_position CACHE 1;
 
 -- Numbers the rows of a committing transaction. It holds the locks of their keys until the commit is visible, so the
 -- positions of one key are in commit order, and no reader sees a position before the smaller ones of that key.
 -- The table is usually almost empty, so the planner would otherwise choose to scan all of it for each row.
-CREATE FUNCTION outbox_number() RETURNS trigger LANGUAGE plpgsql
+CREATE OR REPLACE FUNCTION outbox_number() RETURNS trigger LANGUAGE plpgsql
     SET search_path FROM CURRENT SET enable_seqscan = off AS $$
 DECLARE
     bucket integer;
@@ -44,23 +43,32 @@ BEGIN
     RETURN NULL;
 END $$;
 
-CREATE CONSTRAINT TRIGGER outbox_number AFTER INSERT ON outbox
-    DEFERRABLE INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION outbox_number();
-
 -- One row: the name of this outbox in the broker, and its newest batch. The token tells that batch from one that had the
 -- same number before the database was restored.
-CREATE TABLE outbox_state (
+CREATE TABLE IF NOT EXISTS outbox_state (
     name  text   NOT NULL DEFAULT gen_random_uuid(),
     batch bigint NOT NULL DEFAULT 0,
     token text   NOT NULL DEFAULT ''
 );
-CREATE UNIQUE INDEX ON outbox_state ((true));
-INSERT INTO outbox_state DEFAULT VALUES;
+-- The table has no primary key, and PostgreSQL refuses to update a published table that has no replica identity.
+ALTER TABLE outbox_state REPLICA IDENTITY FULL;
+
+-- Only the first run does this. CREATE INDEX IF NOT EXISTS would block the application's inserts during an upgrade.
+DO $$ BEGIN
+    IF NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = 'outbox'::regclass AND tgname = 'outbox_number') THEN
+        CREATE INDEX ON outbox (position);
+        CREATE INDEX ON outbox (batch) WHERE batch IS NOT NULL;
+        CREATE CONSTRAINT TRIGGER outbox_number AFTER INSERT ON outbox
+            DEFERRABLE INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION outbox_number();
+        CREATE UNIQUE INDEX ON outbox_state ((true));
+        INSERT INTO outbox_state DEFAULT VALUES;
+    END IF;
+END $$;
 
 -- Returns the batch that still has rows, or else starts the next one with up to 500 rows and about 1 MiB. It is one
 -- statement, so a relay that hangs holds no lock. A new batch leaves out the given pairs of a queue and a key.
-CREATE FUNCTION outbox_claim(full_queues text[] DEFAULT '{}', full_keys text[] DEFAULT '{}') RETURNS outbox_state
-    LANGUAGE plpgsql SET search_path FROM CURRENT AS $$
+CREATE OR REPLACE FUNCTION outbox_claim(full_queues text[] DEFAULT '{}', full_keys text[] DEFAULT '{}')
+    RETURNS outbox_state LANGUAGE plpgsql SET search_path FROM CURRENT AS $$
 DECLARE
     state outbox_state;
 BEGIN
