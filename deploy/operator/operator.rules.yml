@@ -1,4 +1,6 @@
 # Alert rules for the operator. docs/operator.md describes the metrics.
+#
+# keep_firing_for, which needs Prometheus 2.42, keeps an alert firing across a missed scrape.
 groups:
   - name: queen-operator
     rules:
@@ -13,6 +15,7 @@ groups:
       - alert: QueenOperatorFailing
         expr: rate(queen_operator_reconciliations_total{result="error"}[5m]) > 0
         for: 15m
+        keep_firing_for: 2m
         labels: { severity: warning }
         annotations:
           summary: "The operator cannot reconcile a cluster"
@@ -21,6 +24,7 @@ groups:
       - alert: QueenClusterNotCommitting
         expr: queen_operator_cluster_commits == 0 unless ignoring (phase) queen_operator_cluster_phase{phase="Forming"} == 1
         for: 2m
+        keep_firing_for: 2m
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.queencluster }} has no leader, or its probe fails"
@@ -29,6 +33,7 @@ groups:
       - alert: QueenClusterBlocked
         expr: queen_operator_cluster_phase{phase="Blocked"} == 1
         for: 10m
+        keep_firing_for: 2m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.queencluster }} is blocked or paused"
@@ -37,6 +42,7 @@ groups:
       - alert: QueenClusterNotReady
         expr: queen_operator_cluster_phase{phase="Ready"} == 0 unless ignoring (phase) queen_operator_cluster_phase{phase="Blocked"} == 1
         for: 30m
+        keep_firing_for: 2m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.queencluster }} has not been Ready for 30 minutes"

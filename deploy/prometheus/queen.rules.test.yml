@@ -152,11 +152,12 @@ tests:
               description: queen keys shows the keys that are at a cap, and the leader's log names the partitions. See docs/keys.md.
 
   # These share a test, because evaluating a day takes promtool several seconds.
+  # The scrape at 28h5m is missed, and for the second cluster also one while its alert is pending.
   - name: a backup that is late, a cluster that never had one, and a fetch that a restarted node has forgotten
     interval: 5m
     input_series:
-      - { series: 'queen_backup_last_success_timestamp_seconds{instance="a", cluster="late"}', values: "3600x340" }
-      - { series: 'queen_backup_last_success_timestamp_seconds{instance="b", cluster="never"}', values: "0x340" }
+      - { series: 'queen_backup_last_success_timestamp_seconds{instance="a", cluster="late"}', values: "3600x336 stale 3600x2" }
+      - { series: 'queen_backup_last_success_timestamp_seconds{instance="b", cluster="never"}', values: "0x99 stale 0x235 stale 0x2" }
       - { series: 'queen_queue_unread_wait_seconds{instance="a", queue="audit"}', values: "0+300x300" }
       - { series: 'queen_queue_fetch_age_seconds{instance="b", queue="audit"}', values: "0 300 600 stale" }
     alert_rule_test:
@@ -185,6 +186,12 @@ tests:
             exp_annotations:
               summary: No verified backup has ever been recorded
               description: Schedule queen backup --keep. See docs/recovery.md.
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing", alertname=~".*Backup.*"})
+        eval_time: 28h6m
+        exp_samples:
+          - { labels: '{alertname="QueenBackupOverdue"}', value: 1 }
+          - { labels: '{alertname="QueenNoBackup"}', value: 1 }
 
   - name: backups of another history
     interval: 1m
@@ -199,7 +206,7 @@ tests:
             exp_annotations:
               summary: "Backups of another history were found: 2"
               description: The broker may have started on an empty volume. Do not delete these backups before you have checked. See docs/recovery.md.
-      - { eval_time: 2m, alertname: QueenForeignBackups, exp_alerts: [] }
+      - { eval_time: 4m, alertname: QueenForeignBackups, exp_alerts: [] }
 
   - name: backlog figures that are old or missing, and suspended expiry
     interval: 1m
@@ -340,7 +347,7 @@ tests:
             exp_annotations:
               summary: a is the leader but has been unable to commit for 25s
               description: Writes time out. Check the disks of the voters and the links between them.
-      - { eval_time: 45s, alertname: QueenCannotCommit, exp_alerts: [] }
+      - { eval_time: 2m45s, alertname: QueenCannotCommit, exp_alerts: [] }
 
   - name: repeated elections, and a rolling restart
     interval: 1m
@@ -419,7 +426,7 @@ tests:
           - exp_labels: { severity: warning, queue: q, group: g }
             exp_annotations:
               summary: 2 partitions of q are held for g; queen lag shows the errors
-      - eval_time: 5m
+      - eval_time: 6m
         alertname: QueenPartitionHeld
         exp_alerts: []
 
@@ -478,8 +485,8 @@ tests:
             exp_annotations:
               summary: The http certificate of a has expired or expires within a day
               description: "Replace the file. The node reloads it without a restart."
-      - { eval_time: 32m, alertname: QueenCertificateExpiring, exp_alerts: [] }
-      - { eval_time: 32m, alertname: QueenCertificateExpiryImminent, exp_alerts: [] }
+      - { eval_time: 33m, alertname: QueenCertificateExpiring, exp_alerts: [] }
+      - { eval_time: 33m, alertname: QueenCertificateExpiryImminent, exp_alerts: [] }
 
   - name: a token enters its last week
     interval: 1m
@@ -805,3 +812,111 @@ tests:
           - exp_labels: { severity: warning, instance: a }
             exp_annotations:
               summary: a is 2000 entries behind
+
+  # Add each new alert here. The two alerts that take a day are in the test of the late backup.
+  # The window includes minute 45, at which `offset 10m` reads the gap. An alert without a gap fires in all 64 evaluations.
+  - name: no alert resolves for the missed scrape of minute 35
+    interval: 1m
+    input_series:
+      - { series: 'up{instance="down", job="queen"}', values: "0x50" }
+      - { series: 'up{instance="a", job="queen"}', values: "1x34 0 1x15" }
+      - { series: 'queen_raft_quorum_ack_seconds{instance="a"}', values: "60x34 stale 60x15" }
+      - { series: 'queen_raft_has_leader{instance="a", group="1"}', values: "0x34 stale 0x15" }
+      - { series: 'queen_raft_placement_pending{instance="a"}', values: "1x34 stale 1x15" }
+      - { series: 'queen_raft_commit_stall_seconds{instance="a"}', values: "60x34 stale 60x15" }
+      - { series: 'queen_serving{instance="a"}', values: "0x34 stale 0x15" }
+      - { series: 'queen_stuck_partition_expired_leases{instance="a", queue="q", group="g"}', values: "3x34 stale 3x15" }
+      - { series: 'queen_held_partitions{instance="a", queue="q", group="g"}', values: "1x34 stale 1x15" }
+      - { series: 'queen_clock_offset_seconds{instance="a"}', values: "60x34 stale 60x15" }
+      - { series: 'queen_clock_steps_total{instance="a"}', values: "0+1x34 stale 36+1x15" }
+      - { series: 'queen_memory_pressure{instance="a"}', values: "1x34 stale 1x15" }
+      - { series: 'queen_http_limited_total{instance="a", limit="connections"}', values: "0+1x34 stale 36+1x15" }
+      - { series: 'queen_raft_leader_changes_total{instance="a"}', values: "0+1x34 stale 36+1x15" }
+      - { series: 'queen_raft_storage_full{instance="a"}', values: "1x34 stale 1x15" }
+      - { series: 'queen_disk_used_ratio{instance="a"}', values: "0.9x34 stale 0.9x15" }
+      - { series: 'queen_expiry_suspended{instance="a", queue="q"}', values: "1x34 stale 1x15" }
+      - { series: 'queen_raft_checksum_failures_total{instance="a"}', values: "1x34 stale 1x15" }
+      - { series: 'queen_group_oldest_wait_seconds{instance="a", queue="q", group="g"}', values: "1000x34 stale 1000x15" }
+      - { series: 'queen_queue_unread_wait_seconds{instance="a", queue="q"}', values: "1000x34 stale 1000x15" }
+      - { series: 'queen_group_failing_keys{instance="a", queue="q", group="g"}', values: "1x34 stale 1x15" }
+      - { series: 'queen_backlog_stats_age_seconds{instance="a"}', values: "1000x34 stale 1000x15" }
+      - { series: 'queen_dlq_depth_by_queue{instance="a", queue="q"}', values: "1+1x34 stale 37+1x15" }
+      - { series: 'queen_queue_refused_messages_total{instance="a", queue="q"}', values: "0+1x34 stale 36+1x15" }
+      - { series: 'queen_backup_foreign{instance="a"}', values: "1x34 stale 1x15" }
+      - { series: 'queen_raft_admit_total{instance="a", outcome="refused"}', values: "0+1x34 stale 36+1x15" }
+      - { series: 'queen_raft_index{instance="a", kind="committed"}', values: "5000x34 stale 5000x15" }
+      - { series: 'queen_raft_index{instance="a", kind="applied"}', values: "0x34 stale 0x15" }
+      - { series: 'queen_link_fenced{instance="a"}', values: "1x34 stale 1x15" }
+      - { series: 'queen_link_other_cluster{instance="a", state="writable"}', values: "1x34 stale 1x15" }
+      - { series: 'queen_link_other_cluster{instance="a", state="fenced"}', values: "1x34 stale 1x15" }
+      - { series: 'queen_link_reader_missing_entries{instance="a"}', values: "40x34 stale 40x15" }
+      - { series: 'queen_link_reader_broken{instance="a"}', values: "1x34 stale 1x15" }
+      - { series: 'queen_link_follower_state{instance="a", state="halted"}', values: "1x34 stale 1x15" }
+      - { series: 'queen_link_follower_state{instance="a", state="waiting"}', values: "1x34 stale 1x15" }
+      - { series: 'queen_link_lag_seconds{instance="a"}', values: "90x34 stale 90x15" }
+      - { series: 'queen_link_digest_equal{instance="a"}', values: "0x34 stale 0x15" }
+      - { series: 'queen_link_reader_idle_seconds{instance="a"}', values: "400x34 stale 400x15" }
+      - { series: 'queen_link_holding{instance="a"}', values: "0x34 stale 0x15" }
+      - { series: 'queen_raft_log_fsync_duration_seconds_bucket{instance="a", le="2.5"}', values: "0+1x34 stale 36+1x15" }
+      - { series: 'queen_raft_log_fsync_duration_seconds_bucket{instance="a", le="+Inf"}', values: "0+1x34 stale 36+1x15" }
+      - { series: 'queen_http_panics_total{instance="a"}', values: "0+1x34 stale 36+1x15" }
+      - { series: 'queen_tls_certificate_expiry_timestamp_seconds{instance="a"}', values: "0x34 stale 0x15" }
+      - { series: 'queen_auth_expiring_tokens{instance="a"}', values: "1x34 stale 1x15" }
+      - { series: 'queen_tls_reload_failures_total{instance="a"}', values: "0+1x34 stale 36+1x15" }
+      - { series: 'queen_tls_handshake_failures_total{instance="a"}', values: "0+300x34 stale 10800+300x15" }
+    promql_expr_test:
+      - expr: sum by (alertname) (count_over_time(ALERTS{alertstate="firing"}[15m59s]))
+        eval_time: 50m
+        exp_samples:
+          - { labels: '{alertname="QueenDown"}', value: 64 }
+          - { labels: '{alertname="QueenNoQuorum"}', value: 64 }
+          - { labels: '{alertname="QueenGroupWithoutLeader"}', value: 64 }
+          - { labels: '{alertname="QueenPlacementPending"}', value: 64 }
+          - { labels: '{alertname="QueenCannotCommit"}', value: 64 }
+          - { labels: '{alertname="QueenNotServing"}', value: 64 }
+          - { labels: '{alertname="QueenPartitionStuck"}', value: 64 }
+          - { labels: '{alertname="QueenPartitionHeld"}', value: 64 }
+          - { labels: '{alertname="QueenClockDisagrees"}', value: 64 }
+          - { labels: '{alertname="QueenClockStepped"}', value: 64 }
+          - { labels: '{alertname="QueenMemoryPressure"}', value: 64 }
+          - { labels: '{alertname="QueenConnectionLimit"}', value: 64 }
+          - { labels: '{alertname="QueenFrequentElections"}', value: 64 }
+          - { labels: '{alertname="QueenDiskFull"}', value: 64 }
+          - { labels: '{alertname="QueenDiskFilling"}', value: 64 }
+          - { labels: '{alertname="QueenExpirySuspended"}', value: 64 }
+          - { labels: '{alertname="QueenDamage"}', value: 64 }
+          - { labels: '{alertname="QueenConsumerStopped"}', value: 64 }
+          - { labels: '{alertname="QueenQueueUnread"}', value: 64 }
+          - { labels: '{alertname="QueenJobsFailing"}', value: 64 }
+          - { labels: '{alertname="QueenBacklogUnknown"}', value: 64 }
+          - { labels: '{alertname="QueenDeadLetters"}', value: 64 }
+          - { labels: '{alertname="QueenPushesRefused"}', value: 64 }
+          - { labels: '{alertname="QueenForeignBackups"}', value: 64 }
+          - { labels: '{alertname="QueenRefusesWrites"}', value: 64 }
+          - { labels: '{alertname="QueenBehind"}', value: 64 }
+          - { labels: '{alertname="QueenClusterFenced"}', value: 64 }
+          - { labels: '{alertname="QueenSplitBrain"}', value: 64 }
+          - { labels: '{alertname="QueenFormerSourceFenced"}', value: 64 }
+          - { labels: '{alertname="QueenStandbyBroken"}', value: 64 }
+          - { labels: '{alertname="QueenStandbyHalted"}', value: 64 }
+          - { labels: '{alertname="QueenStandbyWaiting"}', value: 64 }
+          - { labels: '{alertname="QueenStandbyLagging"}', value: 64 }
+          - { labels: '{alertname="QueenStandbyDiffers"}', value: 64 }
+          - { labels: '{alertname="QueenStandbySilent"}', value: 64 }
+          - { labels: '{alertname="QueenStandbyHoldReleased"}', value: 64 }
+          - { labels: '{alertname="QueenSlowDisk"}', value: 64 }
+          - { labels: '{alertname="QueenHandlerPanics"}', value: 64 }
+          - { labels: '{alertname="QueenCertificateExpiring"}', value: 64 }
+          - { labels: '{alertname="QueenCertificateExpiryImminent"}', value: 64 }
+          - { labels: '{alertname="QueenTokenExpiring"}', value: 64 }
+          - { labels: '{alertname="QueenTlsReloadFailing"}', value: 64 }
+          - { labels: '{alertname="QueenTlsHandshakesFailing"}', value: 64 }
+
+  - name: old dead letters are not new 15 minutes after a missed scrape of the leader
+    interval: 1m
+    input_series:
+      - { series: 'up{instance="a", job="queen"}', values: "1x4 0 1x25" }
+      - { series: 'up{instance="b", job="queen"}', values: "1x30" }
+      - { series: 'queen_dlq_depth_by_queue{instance="a", queue="old"}', values: "7x4 stale 7x25" }
+    alert_rule_test:
+      - { eval_time: 20m, alertname: QueenDeadLetters, exp_alerts: [] }

@@ -1,6 +1,9 @@
 # Alert rules for Queen. docs/metrics.md describes the metrics.
 #
 # An alert about a cluster drops the labels that identify a node, also those of a PodMonitor. An alert about a queue keeps `tenant`.
+#
+# A missed scrape removes all series of a node. keep_firing_for, which needs Prometheus 2.42, keeps an alert firing across that gap.
+# The alerts without it have an expression that still holds in the gap.
 groups:
   - name: queen
     rules:
@@ -31,6 +34,7 @@ groups:
       - alert: QueenGroupWithoutLeader
         expr: max without (instance, pod, container, endpoint) (queen_raft_has_leader{group!=""}) == 0
         for: 30s
+        keep_firing_for: 2m
         labels: { severity: critical }
         annotations:
           summary: "Raft group {{ $labels.group }} has no leader"
@@ -39,6 +43,7 @@ groups:
       - alert: QueenPlacementPending
         expr: max without (group) (queen_raft_placement_pending) == 1
         for: 30m
+        keep_firing_for: 2m
         labels: { severity: warning }
         annotations:
           summary: "The tenant pins of {{ $labels.instance }} are not in effect"
@@ -47,6 +52,7 @@ groups:
       - alert: QueenCannotCommit
         expr: queen_raft_commit_stall_seconds > 0
         for: 15s
+        keep_firing_for: 2m
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} is the leader but has been unable to commit for {{ $value | humanizeDuration }}"
@@ -55,6 +61,7 @@ groups:
       - alert: QueenNotServing
         expr: queen_serving == 0
         for: 5m
+        keep_firing_for: 2m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} is running but not serving; /health gives the reason"
@@ -62,6 +69,7 @@ groups:
       - alert: QueenPartitionStuck
         expr: max without (instance, pod, container, endpoint) (queen_stuck_partition_expired_leases) > 0
         for: 5m
+        keep_firing_for: 2m
         labels: { severity: warning }
         annotations:
           summary: "Leases of {{ $labels.group }} keep expiring on {{ $labels.queue }}{{ with $labels.tenant }} of tenant {{ . }}{{ end }}{{ with $labels.partition }}, partition {{ . }}{{ end }}"
@@ -69,6 +77,7 @@ groups:
       - alert: QueenPartitionHeld
         expr: max without (instance, pod, container, endpoint) (queen_held_partitions) > 0
         for: 1m
+        keep_firing_for: 2m
         labels: { severity: warning }
         annotations:
           summary: "{{ $value }} partitions of {{ $labels.queue }}{{ with $labels.tenant }} of tenant {{ . }}{{ end }} are held for {{ $labels.group }}; queen lag shows the errors"
@@ -76,12 +85,14 @@ groups:
       - alert: QueenClockDisagrees
         expr: max without (group) (abs(queen_clock_offset_seconds)) >= 5
         for: 2m
+        keep_firing_for: 2m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} has a clock that disagrees with stored times"
 
       - alert: QueenClockStepped
         expr: sum without (direction, group) (increase(queen_clock_steps_total[15m])) > 0
+        keep_firing_for: 2m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} detected a step of its system clock"
@@ -89,18 +100,21 @@ groups:
       - alert: QueenMemoryPressure
         expr: queen_memory_pressure > 0
         for: 2m
+        keep_firing_for: 2m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} is rejecting requests because it is close to its memory limit"
 
       - alert: QueenConnectionLimit
         expr: sum without (limit) (increase(queen_http_limited_total{limit="connections"}[5m])) > 0
+        keep_firing_for: 2m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} has reached its connection limit"
 
       - alert: QueenFrequentElections
         expr: increase(queen_raft_leader_changes_total[15m]) > 5
+        keep_firing_for: 2m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} has seen more than 5 leader changes in 15 minutes"
@@ -108,6 +122,7 @@ groups:
       - alert: QueenDiskFull
         expr: max without (group) (queen_raft_storage_full) == 1
         for: 1m
+        keep_firing_for: 2m
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} is rejecting pushes because its disk is nearly full"
@@ -116,6 +131,7 @@ groups:
       - alert: QueenDiskFilling
         expr: max without (group) (predict_linear(queen_disk_used_ratio[6h], 86400) > 0.85 and queen_disk_used_ratio > 0.6)
         for: 30m
+        keep_firing_for: 2m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} will reject pushes within a day if its disk keeps filling"
@@ -123,6 +139,7 @@ groups:
       - alert: QueenExpirySuspended
         expr: max by (cluster, namespace, tenant, queue) (queen_expiry_suspended) == 1
         for: 5m
+        keep_firing_for: 2m
         labels: { severity: warning }
         annotations:
           summary: "Expiry of {{ $labels.queue }}{{ with $labels.tenant }} of tenant {{ . }}{{ end }} is suspended after a restore"
@@ -130,6 +147,7 @@ groups:
 
       - alert: QueenDamage
         expr: queen_raft_checksum_failures_total > 0
+        keep_firing_for: 2m
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} has detected corrupt data"
@@ -143,6 +161,7 @@ groups:
           max by (cluster, namespace, tenant, queue, group) (queen_group_oldest_wait_seconds) > 900
           unless max by (cluster, namespace, tenant, queue, group) (queen_group_unexplained_wait_seconds) <= 900
         for: 5m
+        keep_firing_for: 2m
         labels: { severity: warning }
         annotations:
           summary: "Group {{ $labels.group }} has an unconsumed message in {{ $labels.queue }}{{ with $labels.tenant }} of tenant {{ . }}{{ end }} that has waited for {{ $value | humanizeDuration }}"
@@ -156,6 +175,7 @@ groups:
           unless on (cluster, namespace, tenant, queue) queen_queue_fetch_age_seconds
           unless on (cluster, namespace, tenant, queue) min_over_time(queen_queue_fetch_age_seconds[24h]) < 3600
         for: 5m
+        keep_firing_for: 2m
         labels: { severity: info }
         annotations:
           summary: "Queue {{ $labels.queue }}{{ with $labels.tenant }} of tenant {{ . }}{{ end }} has no consumer, and a message has waited for {{ $value | humanizeDuration }}"
@@ -180,6 +200,7 @@ groups:
             and max by (cluster, namespace, tenant, queue, group) (queen_group_failing_keys offset 10m)
           )
         for: 10m
+        keep_firing_for: 2m
         labels: { severity: warning }
         annotations:
           summary: "Jobs of {{ $labels.group }} keep failing on {{ $labels.queue }}{{ with $labels.tenant }} of tenant {{ . }}{{ end }}"
@@ -189,17 +210,21 @@ groups:
         # Every leader has the second series, even if it has no backlog figures at all.
         expr: queen_backlog_stats_age_seconds > 900 or (queen_consumer_group_lag_complete unless queen_backlog_stats_age_seconds)
         for: 5m
+        keep_firing_for: 2m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} has no recent backlog figures, so a stopped consumer may go unnoticed"
 
       - alert: QueenDeadLetters
         # A queue without dead letters has no series. A missing earlier value counts as 0 if any node was being scraped then.
+        # last_over_time supplies the earlier value if only the leader's scrape was missed.
         expr: |
           max by (cluster, namespace, tenant, queue) (queen_dlq_depth_by_queue)
             - (max by (cluster, namespace, tenant, queue) (queen_dlq_depth_by_queue offset 15m)
+              or max by (cluster, namespace, tenant, queue) (last_over_time(queen_dlq_depth_by_queue[3m] offset 15m))
               or (0 * max by (cluster, namespace, tenant, queue) (queen_dlq_depth_by_queue)
                 and on (cluster, namespace) up{job="queen"} offset 15m == 1)) > 0
+        keep_firing_for: 2m
         labels: { severity: warning }
         annotations:
           summary: "Queue {{ $labels.queue }}{{ with $labels.tenant }} of tenant {{ . }}{{ end }} has new dead letters"
@@ -213,6 +238,7 @@ groups:
             or (queen_queue_refused_messages_total unless queen_queue_refused_messages_total offset 10m)
               and on (instance) up{job="queen"} offset 10m == 1
           )
+        keep_firing_for: 2m
         labels: { severity: warning }
         annotations:
           summary: "Pushes to {{ $labels.queue }}{{ with $labels.tenant }} of tenant {{ . }}{{ end }} are refused with {{ $labels.reason }}"
@@ -221,13 +247,15 @@ groups:
       - alert: QueenBackupOverdue
         expr: time() - max by (cluster, namespace) (queen_backup_last_success_timestamp_seconds > 0) > 26 * 3600
         for: 5m
+        keep_firing_for: 2m
         labels: { severity: critical }
         annotations:
           summary: "The last verified backup is {{ $value | humanizeDuration }} old"
           description: "Read the log of the job that runs queen backup --keep. See docs/recovery.md."
 
       - alert: QueenNoBackup
-        expr: max by (cluster, namespace) (queen_backup_last_success_timestamp_seconds) == 0
+        # Without last_over_time, each missed scrape would start the 26 hours again.
+        expr: max by (cluster, namespace) (last_over_time(queen_backup_last_success_timestamp_seconds[10m])) == 0
         for: 26h
         labels: { severity: warning }
         annotations:
@@ -236,6 +264,7 @@ groups:
 
       - alert: QueenForeignBackups
         expr: max by (cluster, namespace) (queen_backup_foreign) > 0
+        keep_firing_for: 2m
         labels: { severity: critical }
         annotations:
           summary: "Backups of another history were found: {{ $value }}"
@@ -244,6 +273,7 @@ groups:
       - alert: QueenRefusesWrites
         expr: rate(queen_raft_admit_total{outcome="refused"}[5m]) > 0
         for: 5m
+        keep_firing_for: 2m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} is rejecting writes with 429 because they arrive faster than it can commit them"
@@ -251,12 +281,14 @@ groups:
       - alert: QueenBehind
         expr: queen_raft_index{kind="committed"} - ignoring(kind) queen_raft_index{kind="applied"} > 1000
         for: 2m
+        keep_firing_for: 2m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} is {{ $value }} entries behind"
 
       - alert: QueenClusterFenced
         expr: queen_link_fenced == 1
+        keep_firing_for: 2m
         labels: { severity: critical }
         annotations:
           summary: "The cluster of {{ $labels.instance }} is fenced and rejects writes"
@@ -265,6 +297,7 @@ groups:
       - alert: QueenSplitBrain
         expr: queen_link_other_cluster{state="writable"} == 1
         for: 30s
+        keep_firing_for: 2m
         labels: { severity: critical }
         annotations:
           summary: "The cluster of {{ $labels.instance }} and the other cluster both accept writes"
@@ -273,6 +306,7 @@ groups:
       - alert: QueenFormerSourceFenced
         expr: queen_link_other_cluster{state="fenced"} == 1
         for: 30s
+        keep_firing_for: 2m
         labels: { severity: warning }
         annotations:
           summary: "The former source of {{ $labels.instance }} has returned and is fenced"
@@ -281,6 +315,7 @@ groups:
       - alert: QueenStandbyBroken
         expr: queen_link_reader_missing_entries and queen_link_reader_broken == 1
         for: 1m
+        keep_firing_for: 2m
         labels: { severity: critical }
         annotations:
           summary: "Standby {{ $labels.reader }} cannot continue from the log of {{ $labels.instance }}: {{ $value }} entries are purged"
@@ -289,6 +324,7 @@ groups:
       - alert: QueenStandbyHalted
         expr: queen_link_follower_state{state="halted"} == 1
         for: 1m
+        keep_firing_for: 2m
         labels: { severity: critical }
         annotations:
           summary: "The standby led by {{ $labels.instance }} has stopped copying and needs a new seed"
@@ -297,6 +333,7 @@ groups:
       - alert: QueenStandbyWaiting
         expr: queen_link_follower_state{state="waiting"} == 1
         for: 5m
+        keep_firing_for: 2m
         labels: { severity: warning }
         annotations:
           summary: "The standby led by {{ $labels.instance }} is not copying its source"
@@ -305,12 +342,14 @@ groups:
       - alert: QueenStandbyLagging
         expr: queen_link_lag_seconds > 30
         for: 5m
+        keep_firing_for: 2m
         labels: { severity: warning }
         annotations:
           summary: "The standby led by {{ $labels.instance }} is {{ $value | humanizeDuration }} behind its source"
 
       - alert: QueenStandbyDiffers
         expr: queen_link_digest_equal == 0
+        keep_firing_for: 2m
         labels: { severity: critical }
         annotations:
           summary: "The standby led by {{ $labels.instance }} has another state than its source"
@@ -318,6 +357,7 @@ groups:
 
       - alert: QueenStandbySilent
         expr: queen_link_reader_idle_seconds > 300
+        keep_firing_for: 2m
         labels: { severity: warning }
         annotations:
           summary: "Standby {{ $labels.reader }} has not reported to {{ $labels.instance }} for more than 5 minutes"
@@ -331,6 +371,7 @@ groups:
           and on (job, instance) queen_serving == 1
           unless ignoring (role) queen_link_role{role="standby"} == 1
         for: 1m
+        keep_firing_for: 2m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} no longer keeps its log for standbys"
@@ -339,12 +380,14 @@ groups:
       - alert: QueenSlowDisk
         expr: histogram_quantile(0.99, rate(queen_raft_log_fsync_duration_seconds_bucket[5m])) > 1
         for: 15m
+        keep_firing_for: 2m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} needs more than a second for over 1% of its log syncs"
 
       - alert: QueenHandlerPanics
         expr: increase(queen_http_panics_total[15m]) > 0
+        keep_firing_for: 2m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} failed a request because of a bug"
@@ -353,6 +396,7 @@ groups:
       - alert: QueenCertificateExpiring
         expr: queen_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400
         for: 15m
+        keep_firing_for: 2m
         labels: { severity: warning }
         annotations:
           summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} has less than 14 days left"
@@ -360,6 +404,7 @@ groups:
 
       - alert: QueenCertificateExpiryImminent
         expr: queen_tls_certificate_expiry_timestamp_seconds - time() < 86400
+        keep_firing_for: 2m
         labels: { severity: critical }
         annotations:
           summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} has expired or expires within a day"
@@ -367,6 +412,7 @@ groups:
 
       - alert: QueenTokenExpiring
         expr: queen_auth_expiring_tokens > 0
+        keep_firing_for: 2m
         labels: { severity: warning }
         annotations:
           summary: "A client of {{ $labels.instance }} uses a token that has less than a week left"
@@ -376,6 +422,7 @@ groups:
       - alert: QueenTlsReloadFailing
         expr: increase(queen_tls_reload_failures_total[5m]) > 0
         for: 10m
+        keep_firing_for: 2m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} cannot reload its TLS files and keeps using the previous ones"
@@ -384,6 +431,7 @@ groups:
       - alert: QueenTlsHandshakesFailing
         expr: rate(queen_tls_handshake_failures_total[5m]) > 1
         for: 10m
+        keep_firing_for: 2m
         labels: { severity: warning }
         annotations:
           summary: "More than one TLS handshake per second is failing on {{ $labels.instance }}"
