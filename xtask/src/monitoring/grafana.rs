@@ -3,7 +3,7 @@
 use std::fs;
 use std::process::Command;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use serde_json::{Value, json};
 
 use super::LIMIT;
@@ -48,12 +48,23 @@ const SHOWN: [(&str, f64); 7] = [
     ("Workers by consumer group", 3.0),
 ];
 
-/// Checks that every query is valid, and that the panels of [`SHOWN`] have their values.
+/// The selected nodes: `a`, and the series without an `instance`.
+const SELECTED: &str = "a|";
+
+/// Checks that every query is valid and obeys the selection of nodes, and that the panels of
+/// [`SHOWN`] have their values beside a staging cluster with the same queues.
 pub(super) fn run() -> anyhow::Result<Tally> {
     let text = fs::read_to_string(shell::root().join("deploy/grafana/queen.json"))?;
-    let text = text.replace("$__rate_interval", "5m").replace("$instance", ".*");
+    let text = text.replace("$__rate_interval", "5m").replace("$instance", SELECTED);
     let dashboard: Value = serde_json::from_str(&text)?;
     let panels = dashboard.get("panels").and_then(Value::as_array).context("no panels")?;
+    for query in panels.iter().flat_map(queries) {
+        let selectors = query.matches("queen_").count() + query.matches("up{").count();
+        // A fetch through any node of the cluster counts.
+        let exempt = query.matches("queen_queue_fetch_age_seconds").count();
+        let filtered = query.matches("{instance=~").count();
+        ensure!(filtered + exempt == selectors, "this query ignores the selected nodes: {query}");
+    }
     let mut checks = Vec::new();
     for (title, value) in SHOWN {
         let panel = panels.iter().find(|panel| panel.get("title") == Some(&json!(title)));
@@ -66,6 +77,12 @@ pub(super) fn run() -> anyhow::Result<Tally> {
     checks.extend(valid.map(|query| json!({"expr": format!("count({query}) < 0")})));
 
     let series = SERIES.map(|(series, values)| json!({"series": series, "values": values}));
+    let staging = SERIES.map(|(series, values)| {
+        let series = series.replace("instance=", "pod=");
+        let series = series.replace('{', r#"{cluster="staging", instance="s", "#);
+        json!({"series": series, "values": values})
+    });
+    let series = [series, staging].concat();
     let test = json!({"interval": "1m", "input_series": series, "promql_expr_test": checks});
     let scratch = Scratch::new("grafana")?;
     let file = scratch.path().join("test.yml");
