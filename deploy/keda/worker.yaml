@@ -32,3 +32,23 @@ spec:
     - parameter: token
       name: queen-reader
       key: token
+---
+# The workers. If you have a Deployment already, remove this one, and copy its grace period. KEDA sets `replicas`.
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: caller
+spec:
+  selector:
+    matchLabels: { app: caller }
+  template:
+    metadata:
+      labels: { app: caller }
+    spec:
+      # Keep this above your longest task, which here takes up to 600 seconds. Scaling down can stop a busy pod, and
+      # Kubernetes kills it after this time, by default 30 seconds. A killed Celery task without acks_late is lost.
+      terminationGracePeriodSeconds: 660
+      containers:
+        - name: worker
+          # Your worker. It must receive SIGTERM, so a shell script must start it with `exec`.
+          image: caller
