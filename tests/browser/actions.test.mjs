@@ -210,9 +210,9 @@ test("only the selected dead letters are deleted, and each failure is reported",
   await page.getByText("4 selected").waitFor();
   await checkbox("Select d1 of b").uncheck();
   const gone = (await letters("culled")).find((row) => row.transactionId === "d2" && row.consumerGroup === "a");
-  await api("POST", `api/v1/dlq/${gone.id}/replay`);
   await page.getByRole("button", { name: "Delete selected" }).click();
   await dialog().getByRole("heading", { name: "Delete 3 dead letters?" }).waitFor();
+  await api("POST", `api/v1/dlq/${gone.id}/replay`);
   await dialog().getByRole("button", { name: "Delete" }).click();
   await dialog().getByText("Deleted 2 of 3 dead letters.").waitFor();
   assert.deepEqual(await dialog().getByRole("listitem").allInnerTexts(), ["d2 (culled / Default): It has already been replayed or deleted."]);

@@ -122,6 +122,14 @@ export async function until({ round }, holds, what) {
   throw new Error(`not shown: ${what}`);
 }
 
+/** Enters an access token. */
+export async function useToken(page, text) {
+  await page.getByRole("button", { name: "Token", exact: true }).click();
+  await page.getByRole("dialog").getByLabel("Token").fill(text);
+  await page.getByRole("dialog").getByRole("button", { name: "Save" }).click();
+  await page.getByRole("dialog").waitFor({ state: "detached" });
+}
+
 /** The value of a figure. */
 export const figure = (page, name) =>
   page

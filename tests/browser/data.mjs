@@ -1,5 +1,6 @@
 // Data for the pages, made over the API, with what they have to show.
 
+import { createHmac } from "node:crypto";
 import { readFileSync } from "node:fs";
 
 import { url } from "./browser.mjs";
@@ -15,6 +16,13 @@ export async function api(method, path, body, { at = url, token, status = [200, 
   const text = await answer.text();
   if (![status].flat().includes(answer.status)) throw new Error(`${method} ${path}: ${answer.status} ${text}`);
   return text ? JSON.parse(text) : undefined;
+}
+
+/** A token with these claims, for a node that has the tests' secret. */
+export function signed(claims) {
+  const part = (value) => Buffer.from(JSON.stringify(value)).toString("base64url");
+  const body = `${part({ alg: "HS256", typ: "JWT" })}.${part({ sub: "somebody", exp: 4_000_000_000, ...claims })}`;
+  return `${body}.${createHmac("sha256", process.env.QUEEN_SECRET).update(body).digest("base64url")}`;
 }
 
 export const push = (items, options) => api("POST", "api/v1/push", { items }, options);

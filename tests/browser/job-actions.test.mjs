@@ -252,4 +252,47 @@ test("payloads that are large, binary, damaged or only in a dead letter", async 
   assert.equal(await button("Cancel job").count(), 1);
 });
 
+test("a retried job is followed to its end, and its payload is loaded once", async () => {
+  await page.unrouteAll();
+  await configure("followed", HOLD);
+  await store("followed", "followed-1", "the payload");
+  await fail("followed");
+  await dash.go("job", "followed-1");
+  await ask("Retry now", "held again");
+  await confirm("Retry now", "Retrying followed-1.");
+  await payload("the payload");
+  const drawn = await page.locator(".payload pre").elementHandle();
+  const message = await next("followed");
+  await until(dash, () => page.locator(".jobs").getByText("running", { exact: true }).isVisible(), "a running job");
+  await ack("billing", message, "completed");
+  await until(dash, () => page.getByRole("cell", { name: "completed", exact: true }).isVisible(), "a completed job");
+  assert.ok(await drawn.isVisible());
+});
+
+test("a long search is not refreshed, and says so with a stopped clock", async () => {
+  for (const partition of ["a", "b"]) await store("scattered", "scattered-1", 1, partition);
+  const first = { jobs: [], scanned: 1, total: 2, nextCursor: "rest" };
+  const rest = { jobs: await lookUp("scattered-1"), scanned: 1, nextCursor: null };
+  await page.route(/v1\/jobs\?/, (route) => route.fulfill({ json: route.request().url().includes("cursor=") ? rest : first }));
+  await dash.go("job", "scattered-1");
+  await sees("A long search is not refreshed.");
+  const before = await page.locator(".jobs time").allInnerTexts();
+  await page.clock.fastForward(120_000);
+  assert.deepEqual(await page.locator(".jobs time").allInnerTexts(), before);
+  await page.unrouteAll();
+});
+
+test("a key's dead letters and the timers are refreshed, without the filter that is being typed", async () => {
+  await store("renewed", "renewed-1");
+  await dash.go("key", "renewed", "acme");
+  await page.getByText("No dead letters found.").waitFor();
+  await ack("billing", await next("renewed"), "dlq", "declined");
+  await until(dash, () => button("renewed-1").isVisible(), "the dead letter");
+  await dash.go("timers", "renewed");
+  await page.getByText("No timers scheduled for renewed.").waitFor();
+  await page.getByLabel("Queue").fill("half-typ");
+  await timer("renewed", "new-timer", "renewed-2", 1);
+  await until(dash, () => button("new-timer").isVisible(), "the timer");
+});
+
 test("nothing went wrong in the page", () => assert.deepEqual(dash.trouble, []));

@@ -1,19 +1,13 @@
 // A node with authentication: what is missing is said, and a token brings it.
 
 import assert from "node:assert/strict";
-import { createHmac } from "node:crypto";
 import { after, before, test } from "node:test";
 
-import { figure, open } from "./browser.mjs";
-import { api, push } from "./data.mjs";
+import { figure, open, useToken } from "./browser.mjs";
+import { api, push, signed } from "./data.mjs";
+import "./loading.mjs";
 
-const part = (value) => Buffer.from(value).toString("base64url");
-
-function token(role) {
-  const head = part(JSON.stringify({ alg: "HS256", typ: "JWT" }));
-  const body = `${head}.${part(JSON.stringify({ sub: "somebody", role, exp: 4_000_000_000 }))}`;
-  return `${body}.${createHmac("sha256", process.env.QUEEN_SECRET).update(body).digest("base64url")}`;
-}
+const token = (role) => signed({ role });
 
 let dash, page;
 
@@ -25,12 +19,7 @@ before(async () => {
 
 after(() => dash?.close());
 
-async function use(text) {
-  await page.getByRole("button", { name: "Token" }).click();
-  await page.getByRole("dialog").getByLabel("Token").fill(text);
-  await page.getByRole("dialog").getByRole("button", { name: "Save" }).click();
-  await page.getByRole("dialog").waitFor({ state: "detached" });
-}
+const use = (text) => useToken(page, text);
 
 test("without a token the page says so", async () => {
   await dash.go("queues");

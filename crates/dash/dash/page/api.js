@@ -1,6 +1,11 @@
 // Calls to the node that served this page.
 
 const TOKEN = "queen.token";
+/** A read is given up after this time. A write is not, because it may still take effect. */
+const READ_TIMEOUT_MS = 40_000;
+const PROBE_TIMEOUT_MS = 10_000;
+/** Browsers open six connections to a host. One stays free, so that slow reads do not hold up the probe. */
+const READS_AT_ONCE = 5;
 
 /** A call that came to nothing: `status` is 0 when there was no answer. */
 export class Failure extends Error {
@@ -15,21 +20,50 @@ export const token = {
   set: (text) => (text ? sessionStorage.setItem(TOKEN, text) : sessionStorage.removeItem(TOKEN)),
 };
 
+/** A pasted token, without its scheme and without the line breaks of a terminal or an email. */
+export function pastedToken(text) {
+  const bare = text.trim().replace(/^Bearer\s+/i, "").replace(/\s/g, "");
+  const [invalid] = /[^!-~]/u.exec(bare) ?? [];
+  if (invalid) throw new Failure(0, `The token contains the invalid character “${invalid}”. Copy it again.`);
+  return bare;
+}
+
+let reading = 0;
+const waitingReads = [];
+
+/** Calls `send` once fewer than `READS_AT_ONCE` reads are under way. */
+async function inTurn(send) {
+  if (reading < READS_AT_ONCE) reading += 1;
+  else await new Promise((start) => waitingReads.push(start));
+  try {
+    return await send();
+  } finally {
+    const start = waitingReads.shift();
+    if (start) start();
+    else reading -= 1;
+  }
+}
+
 /**
  * Asks for JSON. `body` is a value, or a text that is JSON already. With `exact` numbers that JavaScript would round keep
  * their digits. `accept` names failures whose body is an answer too. With `raw` the answer is its text. Without `warns` the
- * node's warning is not shown.
+ * node's warning is not shown. `isProbe` marks the read that tells whether the node responds.
  */
-export async function call(method, path, { body, signal, exact = false, accept = [], raw = false, warns = true } = {}) {
+export async function call(method, path, { body, signal, exact = false, accept = [], raw = false, warns = true, isProbe = false } = {}) {
   const headers = {};
   if (token.get()) headers.authorization = `Bearer ${token.get()}`;
   if (body !== undefined) headers["content-type"] = "application/json";
   const sent = typeof body === "string" || body === undefined ? body : JSON.stringify(body);
+  const isRead = method === "GET" || READS_BY_POST.includes(path);
   let answer, text;
-  try {
-    const url = new URL(path, document.baseURI);
-    answer = await fetch(url, { method, headers, body: sent, signal, cache: "no-store" });
+  const send = async () => {
+    const timeout = isRead && AbortSignal.timeout(isProbe ? PROBE_TIMEOUT_MS : READ_TIMEOUT_MS);
+    const ended = AbortSignal.any([signal, timeout].filter(Boolean));
+    answer = await fetch(new URL(path, document.baseURI), { method, headers, body: sent, signal: ended, cache: "no-store" });
     text = await answer.text();
+  };
+  try {
+    await (isRead && !isProbe ? inTurn(send) : send());
   } catch (error) {
     if (signal?.aborted) throw error;
     throw new Failure(0, "The node is not responding.");

@@ -1,12 +1,14 @@
 // The frame around all pages: which one is shown, the node's state, colours, the token.
 
-import { token } from "./api.js";
+import { pastedToken, token } from "./api.js";
 import { h, show } from "./dom.js";
+import { local } from "./format.js";
 import { area, field, form, open as dialog } from "./forms.js";
-import { follow, node, nodeName, refresh, start } from "./node.js";
+import { follow, node, nodeName, start } from "./node.js";
 import { badge, head, say } from "./parts.js";
 import { roleNotice } from "./standby.js";
 import { refreshTimes } from "./time.js";
+import { followAge, oldData } from "./watch.js";
 import * as consumers from "./pages/consumers.js";
 import * as history from "./pages/history.js";
 import * as job from "./pages/job.js";
@@ -48,6 +50,7 @@ const nav = document.getElementById("nav");
 const menu = document.getElementById("menu");
 const theme = document.getElementById("theme");
 const role = h("div", { id: "role" });
+const age = h("div", { id: "age", role: "status" });
 const forever = new AbortController().signal;
 
 /** Ends what the page that is shown has begun. */
@@ -78,7 +81,7 @@ function turn() {
   const isFirst = !life;
   life?.abort();
   life = new AbortController();
-  main.replaceChildren(role);
+  main.replaceChildren(age, role);
   for (const open of document.querySelectorAll("dialog")) open.close();
   for (const link of nav.querySelectorAll("a")) {
     const isHere = link.getAttribute("href") === `#/${name}`;
@@ -118,13 +121,31 @@ function askToken() {
       action: "Save",
       cancel: close,
       send: (values) => {
-        token.set(values.token.trim().replace(/^Bearer\s+/i, ""));
+        token.set(pastedToken(values.token));
         close();
-        refresh();
+        document.getElementById("notices").replaceChildren();
+        warned.clear();
+        life.abort();
+        start();
         turn();
       },
     }),
   );
+}
+
+/** Says above every page that its data is not current, and why. */
+function showAge() {
+  const old = oldData();
+  const isDown = Boolean(node.failures.health);
+  main.classList.toggle("old", isDown || Boolean(old?.isTokenRefused));
+  if (!isDown && !old) return show(age);
+  const cause = isDown
+    ? "The node does not respond."
+    : old.isTokenRefused
+      ? "The node no longer accepts the token. Select “Token” in the menu and enter a new one."
+      : "Part of this page could not be refreshed.";
+  const time = old && local(old.loadedAt, { seconds: true });
+  return show(age, h("p", { class: "alarm" }, h("b", null, cause), time && ` The data is old: it was loaded at ${time}.`));
 }
 
 function state() {
@@ -151,8 +172,10 @@ document.addEventListener("queen-warning", ({ detail: { warning, method } }) => 
   warned.add(warning);
 });
 window.addEventListener("hashchange", turn);
-start(forever);
+start();
 refreshTimes();
+followAge(showAge);
+follow(forever, showAge);
 follow(forever, () => show(document.getElementById("node"), state()));
 follow(forever, () => show(role, roleNotice(node.health?.raft?.link)));
 turn();

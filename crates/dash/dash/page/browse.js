@@ -1,8 +1,9 @@
-// Looking through what does not change under one's eyes: a page of rows is asked for, not watched.
+// Lists that are loaded one page of rows at a time, and their filters.
 
 import { Failure, get, query } from "./api.js";
-import { h, show } from "./dom.js";
-import { button, missing, to } from "./parts.js";
+import { h } from "./dom.js";
+import { button, part, to } from "./parts.js";
+import { watch } from "./watch.js";
 
 /** How far back to look. */
 export const SINCES = [
@@ -32,49 +33,56 @@ export async function queueNames(signal, fill) {
 }
 
 /**
- * Pages of rows. `load(place)` answers `{ rows, next, more }`, where `next` is the place of the page behind it, if there is one;
- * `draw(rows, answer)` shows them. Answers the element, and a function that begins anew.
+ * Pages of rows, of which the visible one is refreshed. `load(place, signal)` returns `{ rows, next }`, where `next` is the
+ * place of the following page, if there is one. `draw(rows, answer)` shows them.
+ * `again` starts at the first page, `look` reloads the visible one, and `stop` ends the refresh until the next `again`.
  */
 export function pages(life, load, draw) {
   const list = h("div", { "aria-busy": "false" });
   const places = [undefined];
-  let round = 0;
   let next;
+  let visit;
+  let reload;
   const newer = button("Previous", () => {
-    places.pop();
-    look();
+    if (places.length > 1) places.pop();
+    turn();
   });
   const older = button("Next", () => {
-    places.push(next);
-    look();
+    // A second click before the page has loaded would add the same place twice.
+    if (places.at(-1) !== next) places.push(next);
+    turn();
   });
   newer.hidden = true;
   older.hidden = true;
   const steps = h("div", { class: "steps" }, newer, older);
   const element = h("div", null, list, steps);
 
-  async function look() {
-    const own = ++round;
-    list.setAttribute("aria-busy", "true");
-    try {
-      const answer = await load(places.at(-1), life);
-      if (own !== round || life.aborted) return;
-      next = answer.next;
-      show(list, draw(answer.rows, answer));
-    } catch (failure) {
-      if (own !== round || life.aborted) return;
-      if (!(failure instanceof Failure)) throw failure;
-      next = undefined;
-      show(list, missing(failure));
-    }
+  function loaded(state) {
+    next = state.data?.next;
+    part(list, state, (answer) => draw(answer.rows, answer));
     list.setAttribute("aria-busy", "false");
     newer.hidden = places.length < 2;
     older.hidden = next === undefined;
   }
 
-  const again = () => {
+  /** Each page has its own loader, so that a failure never shows the rows of another page or filter. */
+  function turn() {
+    stop();
+    visit = new AbortController();
+    const place = places.at(-1);
+    list.setAttribute("aria-busy", "true");
+    reload = watch(AbortSignal.any([life, visit.signal]), (signal) => load(place, signal), loaded);
+  }
+
+  function stop() {
+    visit?.abort();
+    list.setAttribute("aria-busy", "false");
+  }
+
+  function again() {
     places.length = 1;
-    return look();
-  };
-  return { element, again, look };
+    turn();
+  }
+
+  return { element, again, stop, look: () => (reload ? reload() : turn()) };
 }

@@ -25,7 +25,7 @@ const present = (children) =>
 
 /**
  * Makes `root` hold these children. Elements that stay the same ones are kept, so focus, selection and scroll positions
- * survive; `data-key` says which row is which.
+ * survive; `data-key` says which row is which. An element with `data-kept` leaves the one with its key as it is.
  */
 export function show(root, ...children) {
   const wanted = document.createDocumentFragment();
@@ -66,6 +66,7 @@ function update(old, next) {
     if (old.data !== next.data) old.data = next.data;
     return;
   }
+  if (next.hasAttribute("data-kept")) return;
   for (const { name } of [...old.attributes]) {
     // Whoever opened it does not want it shut by news.
     if (!next.hasAttribute(name) && name !== "open") old.removeAttribute(name);

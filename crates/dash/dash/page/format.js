@@ -73,12 +73,13 @@ const clock = new Intl.DateTimeFormat("sv", {
 });
 const zone = new Intl.DateTimeFormat("en", { timeZoneName: "short" });
 
-/** An exact time in the browser's time zone, with the name of that zone. */
-export function local(text) {
+/** An exact time in the browser's time zone, with the name of that zone. With `seconds` it has no milliseconds. */
+export function local(text, { seconds = false } = {}) {
   if (!text) return UNKNOWN;
   const at = new Date(text);
   const name = zone.formatToParts(at).find((part) => part.type === "timeZoneName")?.value ?? "";
-  return `${clock.format(at).replace(",", ".")} ${name}`;
+  const [whole, milliseconds] = clock.format(at).split(/[,.]/);
+  return `${seconds ? whole : `${whole}.${milliseconds}`} ${name}`;
 }
 
 /** A group's name; consuming without one is called queue mode. */

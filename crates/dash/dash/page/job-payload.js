@@ -13,11 +13,12 @@ import { encodedPayload, headersSection, payloadSection } from "./payload.js";
 
 /**
  * @param {Job} job
- * @param {boolean} isEager Whether it loads without being asked for.
+ * @param {{ isEager: boolean, isDrawn: boolean }} options Whether it loads without being asked for, and whether the page has it already.
  */
-export function jobPayload(job, isEager) {
+export function jobPayload(job, { isEager, isDrawn }) {
   if (job.source === "history" || (job.source === "timer" && !job.timerKey)) return null;
-  const root = h("div", { class: "payload", tabindex: "-1" });
+  if (isDrawn) return h("div", { "data-key": "payload", "data-kept": true });
+  const root = h("div", { class: "payload", "data-key": "payload", tabindex: "-1" });
   const load = async () => {
     root.ariaBusy = "true";
     await fill(root, () => content(job).catch(explain), (/** @type {unknown} */ shown) => shown);

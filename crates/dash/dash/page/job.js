@@ -1,6 +1,6 @@
 // One match of a job lookup, and links to the job's page.
 
-import { query } from "./api.js";
+import { Failure, get, query } from "./api.js";
 import { h } from "./dom.js";
 import { count, group as named, of, pretty } from "./format.js";
 import { cancelButton, groupButton } from "./job-actions.js";
@@ -82,6 +82,22 @@ const stateBadge = (code) => (Object.hasOwn(JOB_STATES, code) ? badge(...JOB_STA
 /** @param {import("./pages/job.js").Wanted} job */
 export const jobAddress = ({ transactionId, queue, partition }) => to("job", transactionId) + query({ queue, partition });
 
+const LOOKUP_REQUESTS_MAX = 100;
+
+/** @type {(wanted: import("./pages/job.js").Wanted, signal?: AbortSignal) => Promise<Job[]>} */
+export async function allMatches(wanted, signal) {
+  const jobs = [];
+  let cursor;
+  for (let sent = 0; sent < LOOKUP_REQUESTS_MAX; sent += 1) {
+    /** @type {{ jobs: Job[], nextCursor: string | null }} */
+    const step = await get(`api/v1/jobs${query({ ...wanted, cursor })}`, { signal, exact: true });
+    jobs.push(...step.jobs);
+    cursor = step.nextCursor;
+    if (cursor === null) return jobs;
+  }
+  throw new Failure(0, "There are too many messages to search for this job.");
+}
+
 /** @type {(text: string, job: import("./pages/job.js").Wanted) => HTMLElement} */
 export const jobLink = (text, job) => h("a", { href: jobAddress(job) }, text);
 
@@ -89,17 +105,24 @@ export const jobLink = (text, job) => h("a", { href: jobAddress(job) }, text);
 const block = (text) => h("pre", { class: "error", tabindex: "0" }, text);
 
 /**
+ * Tells the matches of a lookup apart. Matches with the same key have the same payload.
  * @param {Job} job
- * @param {{ changed: () => void, loadsPayload: boolean }} options
  */
-export function jobReport(job, { changed, loadsPayload }) {
+export const matchKey = ({ queue, partition, source, offset, timerKey, transactionId, scheduledFor, createdAt }) =>
+  JSON.stringify([queue, partition, source, offset, timerKey, transactionId, scheduledFor, createdAt]);
+
+/**
+ * @param {Job} job
+ * @param {{ changed: () => void, loadsPayload: boolean, isDrawn: boolean }} options
+ */
+export function jobReport(job, { changed, loadsPayload, isDrawn }) {
   const { queue, partition, transactionId, source, offset, createdAt, scheduledFor } = job;
   const message = to("messages", queue, partition) + query({ transactionId });
   const links = source === "message" && [h("a", { href: message }, "View message"), link("View partition", "partitions", queue, partition)];
   const cancel = cancelButton(job, changed);
   return h(
     "section",
-    null,
+    { "data-key": matchKey(job) },
     h("h2", null, `${queue} / ${partition}`),
     job.warning && h("p", { class: "missing" }, withTimes(job.warning)),
     facts([
@@ -112,7 +135,7 @@ export function jobReport(job, { changed, loadsPayload }) {
     ]),
     (links || cancel) && h("div", { class: "actions" }, links, cancel),
     (source === "message" || job.groups.length > 0) && groups(job, changed),
-    jobPayload(job, loadsPayload),
+    jobPayload(job, { isEager: loadsPayload, isDrawn }),
     source !== "timer" && timeline(job),
   );
 }

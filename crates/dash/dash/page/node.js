@@ -2,7 +2,7 @@
 
 import { get } from "./api.js";
 import { series } from "./series.js";
-import { watch } from "./watch.js";
+import { refreshAll, watch } from "./watch.js";
 
 /** Samples that are kept: an hour of them. */
 const SAMPLES_MAX = 720;
@@ -16,28 +16,41 @@ const SAMPLES_MAX = 720;
 export const node = { isAlone: undefined, failures: {}, backlog: [], work: [] };
 
 const news = new EventTarget();
-const looks = [];
 let counters;
+/** Ends the requests that were made with the previous token. */
+let session;
 
 /**
- * Begins to look; once. Each question goes by itself: without a leader what is asked about the queues waits long for an answer,
- * and how the node is must be seen at once.
+ * Forgets all that was loaded, which belongs to the previous token, and starts loading. Each request is separate: without a
+ * leader, those about queues wait long, and the node's health must be seen at once.
  */
-export function start(signal) {
+export function start() {
+  session?.abort();
+  session = new AbortController();
+  const { signal } = session;
+  counters = undefined;
+  Object.assign(node, { health: undefined, overview: undefined, series: undefined, members: undefined });
+  Object.assign(node, { isAlone: undefined, failures: {}, backlog: [], work: [] });
+  news.dispatchEvent(new Event("news"));
   const ask = (name, load, taken = () => {}) => {
-    const look = watch(signal, load, ({ data, failure }) => {
+    const loaded = ({ data, failure }) => {
       node[name] = failure ? undefined : data;
       node.failures[name] = failure;
       taken();
       news.dispatchEvent(new Event("news"));
-    });
-    looks.push(look);
-    return look;
+    };
+    return watch(signal, load, loaded, { isProbe: name === "health" });
   };
+  let wasDown = false;
   ask(
     "health",
-    () => get("health", { signal, accept: [503] }),
+    () => get("health", { signal, accept: [503], isProbe: true }),
     () => {
+      const isDown = node.health?.status !== "healthy";
+      const hasRecovered = wasDown && !isDown;
+      wasDown = isDown;
+      // All that was loaded during the outage describes the outage.
+      if (hasRecovered) refreshAll();
       const raft = node.health?.raft;
       const isMember = raft && "quorumAckMs" in raft;
       // While it loads it has no term, and does not say.
@@ -58,9 +71,6 @@ export function nodeName() {
   const name = /server="((?:[^"\\]|\\.)*)"/.exec(node.series?.labels("queen_build_info") ?? "")?.[1];
   return name?.replace(/\\(.)/g, (_, escaped) => (escaped === "n" ? "\n" : escaped));
 }
-
-/** Looks again now. */
-export const refresh = () => looks.forEach((look) => look());
 
 /** Draws now, and whenever there is news. */
 export function follow(signal, draw) {

@@ -1,8 +1,8 @@
 // Recorded metrics as chart samples, so that a chart has data as soon as its page opens.
 
-import { get, query } from "./api.js";
+import { Failure, get, query } from "./api.js";
 import { worked } from "./charts.js";
-import { follow, nodeName } from "./node.js";
+import { follow, node, nodeName } from "./node.js";
 import { watch } from "./watch.js";
 
 /**
@@ -16,36 +16,80 @@ const MINUTE_MS = 60_000;
 export const RECORDED_GAP_MS = 150_000;
 
 /**
- * Polls a history route for this node's last hour. After a failure the previous samples stay.
- * @template T
- * @param {AbortSignal} life
- * @param {string} route
- * @param {(data: T) => void} changed
+ * Message rates and delivery latency. A tenant's token may not read those of nodes, and gets the sum of its own queues.
+ * @param {{ hostname?: string, from?: string }} range
+ * @param {AbortSignal} signal
+ * @returns {Promise<{ samples: Sample[], isOwnQueues: boolean, bucketMinutes: number }>}
  */
-function watchOwn(life, route, changed) {
-  let isStarted = false;
-  follow(life, () => {
-    const hostname = nodeName();
-    if (isStarted || hostname === undefined) return;
-    isStarted = true;
-    watch(
-      life,
-      () => get(`api/v1/analytics/${route}${query({ hostname })}`, { signal: life }),
-      (/** @type {{ data?: T }} */ { data }) => data && changed(data),
-    );
+export async function loadTraffic({ hostname, from }, signal) {
+  if (!isForbidden(seriesFailure())) {
+    try {
+      /** @type {{ timeSeries: (Traffic & { timestamp: string, lagCount: number })[], bucketMinutes: number }} */
+      const data = await get(`api/v1/analytics/worker-metrics${query({ hostname, from })}`, { signal });
+      const samples = data.timeSeries.toReversed().map((step) => worked(step.timestamp, step, step.lagCount > 0));
+      return { ...data, samples, isOwnQueues: false };
+    } catch (failure) {
+      if (!isForbidden(failure)) throw failure;
+    }
+  }
+  const data = await get(`api/v1/analytics/queue-ops${query({ from })}`, { signal });
+  return { ...data, samples: sumOfQueues(data.series), isOwnQueues: true };
+}
+
+const seriesFailure = () => /** @type {{ series?: Error }} */ (node.failures).series;
+
+/** @param {unknown} failure */
+const isForbidden = (failure) => failure instanceof Failure && "status" in failure && failure.status === 403;
+
+/**
+ * One sample for each step in which a queue was used. The average latency is weighted by deliveries.
+ * @param {(Traffic & { bucket: string })[]} rows
+ * @returns {Sample[]}
+ */
+function sumOfQueues(rows) {
+  /** @type {Map<string, Traffic[]>} */
+  const steps = new Map();
+  for (const row of rows) {
+    if (!steps.has(row.bucket)) steps.set(row.bucket, []);
+    steps.get(row.bucket)?.push(row);
+  }
+  const samples = [...steps].map(([bucket, queues]) => {
+    const sum = (/** @type {(row: Traffic) => number} */ value) => queues.reduce((total, row) => total + value(row), 0);
+    const popPerSecond = sum((row) => row.popPerSecond);
+    const total = {
+      pushPerSecond: sum((row) => row.pushPerSecond),
+      popPerSecond,
+      ackPerSecond: sum((row) => row.ackPerSecond),
+      avgLagMs: sum((row) => row.avgLagMs * row.popPerSecond) / popPerSecond,
+      maxLagMs: Math.max(...queues.map((row) => row.maxLagMs)),
+    };
+    return worked(bucket, total, popPerSecond > 0);
   });
+  return samples.sort((a, b) => a.at - b.at);
 }
 
 /**
- * This node's message rates and delivery latency.
+ * The traffic of the last hour: that of this node, or of a tenant's queues.
  * @param {AbortSignal} life
- * @param {(samples: Sample[]) => void} changed
+ * @param {(traffic: { samples: Sample[], isOwnQueues: boolean }) => void} changed
  */
 export function watchTraffic(life, changed) {
-  /** @param {{ timeSeries: (Traffic & { timestamp: string, lagCount: number })[] }} data */
-  const read = ({ timeSeries }) =>
-    changed(timeSeries.toReversed().map((step) => worked(step.timestamp, step, step.lagCount > 0)));
-  watchOwn(life, "worker-metrics", read);
+  const loaded = (/** @type {{ data?: Parameters<typeof changed>[0] }} */ { data }) => data && changed(data);
+  whenNamed(life, (hostname) => watch(life, () => loadTraffic({ hostname }, life), loaded));
+}
+
+/**
+ * Calls `start` once, as soon as the node's name is known, or is known to be hidden from the token.
+ * @param {AbortSignal} life
+ * @param {(hostname: string | undefined) => void} start
+ */
+function whenNamed(life, start) {
+  let isStarted = false;
+  follow(life, () => {
+    if (isStarted || (nodeName() === undefined && !isForbidden(seriesFailure()))) return;
+    isStarted = true;
+    start(nodeName());
+  });
 }
 
 /**
@@ -63,7 +107,11 @@ export function watchUsage(life, changed) {
         log: metrics.raft.log_bytes.avg,
       })),
     );
-  watchOwn(life, "system-metrics", read);
+  whenNamed(life, (hostname) => {
+    if (hostname === undefined) return;
+    const load = () => get(`api/v1/analytics/system-metrics${query({ hostname })}`, { signal: life });
+    watch(life, load, (/** @type {{ data?: Parameters<typeof read>[0] }} */ { data }) => data && read(data));
+  });
 }
 
 /**

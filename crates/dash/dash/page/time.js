@@ -2,6 +2,7 @@
 
 import { h } from "./dom.js";
 import { UNKNOWN, about, local } from "./format.js";
+import { oldData } from "./watch.js";
 
 const REFRESH_MS = 5000;
 
@@ -22,8 +23,19 @@ const PHRASES = {
   for: (seconds) => (seconds < -1 ? `for ${about(-seconds)} from now` : `for ${relative(seconds)}`),
 };
 
-/** @type {(time: string, preposition: string) => string} */
-const phrase = (time, preposition) => PHRASES[preposition](Math.round((Date.now() - Date.parse(time)) / 1000));
+/**
+ * A job that ran when its data was loaded may have ended since, so the clock stops while data is old.
+ * @param {string} time
+ * @param {string} preposition
+ */
+function phrase(time, preposition) {
+  const at = Date.parse(time);
+  const stoppedAt = oldData()?.loadedAt;
+  // A time that has passed since then comes from a part of the page that is still refreshed.
+  const isNewer = stoppedAt !== undefined && at > stoppedAt && at <= Date.now();
+  const now = stoppedAt === undefined || isNewer ? Date.now() : stoppedAt;
+  return PHRASES[preposition](Math.round((now - at) / 1000));
+}
 
 /** @type {(time: string, preposition: string) => HTMLElement} */
 const element = (time, preposition) =>
@@ -55,10 +67,11 @@ export function withTimes(text) {
   return [...parts, text.slice(errorStart)].filter(Boolean);
 }
 
-/** Keeps the times current on pages and in dialogs that do not reload their data. */
+/** Keeps the times current between loads, except within an element that has `data-snapshot`. */
 export function refreshTimes() {
   setInterval(() => {
     for (const time of document.querySelectorAll("time")) {
+      if (time.closest("[data-snapshot]")) continue;
       const { preposition } = time.dataset;
       const text = preposition && phrase(time.dateTime, preposition);
       if (text && text !== time.textContent) time.textContent = text;

@@ -1,12 +1,13 @@
 // What the nodes did and were like before somebody looked, as they remember it.
 
-import { get } from "../api.js";
+import { get, query } from "../api.js";
 import { chart } from "../chart.js";
-import { delay, disk, flow, worked } from "../charts.js";
+import { delay, disk, flow } from "../charts.js";
 import { h, show } from "../dom.js";
 import { bytes } from "../format.js";
 import { TIMES, gaps } from "../history.js";
 import { head, missing, section, to } from "../parts.js";
+import { loadTraffic } from "../recorded.js";
 import { watch } from "../watch.js";
 
 export const title = () => "History";
@@ -15,7 +16,8 @@ const share = (value) => (value === null || value === undefined ? "–" : `${Mat
 
 export function open(root, [chosen = "hour"], life) {
   const [, minutes] = TIMES[chosen] ?? TIMES.hour;
-  const work = flow({ note: "all nodes", minutes });
+  const scope = h("span", null, "all nodes");
+  const work = flow({ note: scope, minutes });
   const waits = delay({ minutes });
   const trouble = h("div");
   const nodes = h("div");
@@ -34,21 +36,19 @@ export function open(root, [chosen = "hour"], life) {
     nodes,
   );
 
-  const ask = (route) => (signal) => {
-    const from = new Date(Date.now() - minutes * 60_000).toISOString();
-    return get(`api/v1/analytics/${route}?from=${encodeURIComponent(from)}`, { signal });
-  };
+  const from = () => new Date(Date.now() - minutes * 60_000).toISOString();
   const gap = (data) => data.bucketMinutes * 90_000;
-  watch(life, ask("worker-metrics"), ({ data, failure }) => {
+  watch(life, (signal) => loadTraffic({ from: from() }, signal), ({ data, failure }) => {
     show(trouble, failure ? missing(failure) : gaps(data));
     if (!data) return;
-    const samples = data.timeSeries.toReversed().map((step) => worked(step.timestamp, step, step.lagCount > 0));
-    work.draw(samples, gap(data));
-    waits.draw(samples, gap(data));
+    show(scope, data.isOwnQueues ? "your queues" : "all nodes");
+    work.draw(data.samples, gap(data));
+    waits.draw(data.samples, gap(data));
   });
 
   const known = new Map();
-  watch(life, ask("system-metrics"), ({ data }) => {
+  const loadNodes = (signal) => get(`api/v1/analytics/system-metrics${query({ from: from() })}`, { signal });
+  watch(life, loadNodes, ({ data }) => {
     for (const { hostname, timeSeries } of data?.replicas ?? []) {
       if (!known.has(hostname)) {
         known.set(hostname, charts(minutes));

@@ -4,11 +4,12 @@
 import { Failure, get, query } from "../api.js";
 import { queueNames } from "../browse.js";
 import { h, show } from "../dom.js";
-import { count, of } from "../format.js";
+import { count, local, of } from "../format.js";
 import { known, label, text, values } from "../forms.js";
-import { jobAddress, jobReport } from "../job.js";
+import { allMatches, jobAddress, jobReport, matchKey } from "../job.js";
 import { failing } from "../lag.js";
 import { button, head, missing, say, section, to } from "../parts.js";
+import { watch } from "../watch.js";
 import { newestLetters } from "./letters.js";
 import { someTimers } from "./timers.js";
 
@@ -18,6 +19,8 @@ import { someTimers } from "./timers.js";
  * @typedef {object} Scan
  * @property {import("../job.js").Job[]} jobs
  * @property {number} scanned
+ * @property {number} requests
+ * @property {number} startedAt
  * @property {number} [total]
  * @property {string | null} [cursor] Undefined before the first step, null after the last.
  */
@@ -30,6 +33,7 @@ const MATCHES_PER_PAGE = 50;
 const PAYLOADS_LOADED = 3;
 /** Dead letters and timers on the page without an ID. */
 const ROWS_LISTED = 10;
+const NOT_REFRESHED = "A long search is not refreshed. Enter a queue and a partition to follow the job.";
 
 /** @param {string[]} names */
 export const title = ([id]) => (id ? `Job ${id}` : "Find a job");
@@ -83,7 +87,7 @@ export function open(root, [transactionId = ""], life, { queue, partition }) {
 }
 
 /**
- * A lookup can read many messages, so it is repeated only on request.
+ * A lookup can read many messages, so only one that `cheapScope` can bound is refreshed.
  * @param {Wanted} wanted
  * @param {AbortSignal} life
  */
@@ -92,6 +96,8 @@ function lookup(wanted, life) {
   let scan;
   /** @type {AbortController | undefined} */
   let running;
+  /** @type {AbortController | undefined} */
+  let refreshing;
   let shown = MATCHES_PER_PAGE;
   let hasMatched = false;
   const meter = h("progress", { "aria-label": "Search progress" });
@@ -124,11 +130,15 @@ function lookup(wanted, life) {
       shown += MATCHES_PER_PAGE;
       paint(failure);
     };
-    // Each report is drawn once, because it loads its payload.
-    for (const job of jobs.slice(reports.childElementCount, shown)) {
-      reports.append(jobReport(job, { changed, loadsPayload: reports.childElementCount < PAYLOADS_LOADED }));
-    }
-    show(problem, failure && missing(failure));
+    // A report that is already drawn keeps its payload.
+    const drawn = new Set([...reports.children].map((report) => report.dataset.key));
+    const report = (/** @type {import("../job.js").Job} */ job, /** @type {number} */ at) =>
+      jobReport(job, { changed, loadsPayload: at < PAYLOADS_LOADED, isDrawn: drawn.has(matchKey(job)) });
+    show(reports, jobs.slice(0, shown).map(report));
+    const isSnapshot = !running && !refreshing && jobs.length > 0;
+    reports.toggleAttribute("data-snapshot", isSnapshot);
+    const loadedAt = local(scan.startedAt, { seconds: true });
+    show(problem, failure && missing(failure), isSnapshot && h("p", { class: "note" }, `Loaded at ${loadedAt}. ${NOT_REFRESHED}`));
     show(footer, jobs.length > shown && button("Show more", more), isDone && jobs.length === 0 && notFound(wanted));
   }
 
@@ -149,6 +159,7 @@ function lookup(wanted, life) {
         const step = await get(`api/v1/jobs${query({ ...wanted, cursor: scan.cursor })}`, { signal, exact: true });
         if (signal.aborted) return;
         scan.jobs.push(...step.jobs);
+        scan.requests += 1;
         scan.scanned += step.scanned;
         scan.total ??= step.total;
         scan.cursor = step.nextCursor;
@@ -159,7 +170,10 @@ function lookup(wanted, life) {
       if (scan.cursor === null && !hasMatched && trimmed !== jobAddress(wanted)) {
         say("Removed the outer spaces, because no job matches with them.");
         location.replace(trimmed);
-      } else stop();
+      } else {
+        if (scan.cursor === null) keepFresh();
+        stop();
+      }
     } catch (failure) {
       if (signal.aborted) return;
       if (!(failure instanceof Failure)) throw failure;
@@ -167,14 +181,46 @@ function lookup(wanted, life) {
     }
   }
 
+  function keepFresh() {
+    const scope = cheapScope(wanted, scan);
+    if (!scope) return;
+    refreshing = new AbortController();
+    /** @type {import("../job.js").Job[] | undefined} */
+    let found = scan.jobs;
+    /** @param {AbortSignal} signal */
+    const load = async (signal) => {
+      // The search has just loaded the first result.
+      const first = found;
+      found = undefined;
+      return first ?? allMatches(scope, signal);
+    };
+    watch(AbortSignal.any([life, refreshing.signal]), load, (/** @type {{ data?: Scan["jobs"], failure?: Error }} */ { data, failure }) => {
+      scan.jobs = data ?? scan.jobs;
+      paint(failure);
+    });
+  }
+
   function start() {
-    scan = { jobs: [], scanned: 0 };
+    refreshing?.abort();
+    refreshing = undefined;
+    scan = { jobs: [], scanned: 0, requests: 0, startedAt: Date.now() };
     reports.replaceChildren();
     run();
   }
 
   life.addEventListener("abort", () => running?.abort(), { once: true });
   return { elements: [h("div", { class: "progress" }, meter, status, toggle), results], start };
+}
+
+/**
+ * The lookup that refreshes a complete search: the same if it took one request, or else that of the only partition with matches.
+ * @type {(wanted: Wanted, scan: Scan) => Wanted | undefined}
+ */
+function cheapScope(wanted, { jobs, requests }) {
+  if (requests === 1) return wanted;
+  if (jobs.length === 0) return undefined;
+  const [{ queue, partition }] = jobs;
+  return jobs.every((job) => job.queue === queue && job.partition === partition) ? { ...wanted, queue, partition } : undefined;
 }
 
 /** @type {(wanted: Wanted) => Wanted} */

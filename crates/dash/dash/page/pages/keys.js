@@ -24,15 +24,18 @@ export function open(root, _, life) {
     label("Key prefix", prefix),
     h("button", { class: "main" }, "Search"),
   );
+  // A refresh must not use what is still being typed.
+  let asked;
   const load = async (after, signal) => {
-    const body = { namespace: namespace.input.value, prefix: prefix.value, after, limit: LIMIT, includeExpired: true };
+    const body = { ...asked, after, limit: LIMIT, includeExpired: true };
     const answer = await call("POST", "api/v1/resources/kv/list", { body, signal, exact: true });
     return { rows: answer.rows, next: answer.nextAfter ?? undefined };
   };
-  const list = pages(life, load, (rows) => keys(rows, namespace.input.value));
+  const list = pages(life, load, (rows) => keys(rows, asked.namespace));
   const keysPart = section("Keys", filters, list.element);
   list.element.hidden = true;
   const choose = () => {
+    asked = { namespace: namespace.input.value, prefix: prefix.value };
     list.element.hidden = false;
     list.again();
   };

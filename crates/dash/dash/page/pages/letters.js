@@ -7,11 +7,12 @@ import { count, group as named, of } from "../format.js";
 import { confirm, field, form, known, label, open as dialog, text, values } from "../forms.js";
 import { jobLink } from "../job.js";
 import { keyLink } from "../key.js";
-import { bar, button, facts, fill, head, link, say, table } from "../parts.js";
+import { bar, button, facts, head, link, part, say, table } from "../parts.js";
 import { headersSection, payloadSection } from "../payload.js";
 import { filterFacts, isGroupOnly, recipients, replayMatching } from "../replay.js";
 import { letterSelection } from "../selection.js";
 import { when } from "../time.js";
+import { watch } from "../watch.js";
 
 export const title = () => "Dead letters";
 
@@ -42,16 +43,12 @@ export function open(root, [queue = ""], life, given) {
   const purge = h("div", { class: "purge" });
   const reasons = h("div");
   const selection = letterSelection(() => list.look());
-  let shown;
+  // A refresh must not use what is still being typed.
+  let asked;
+  let errors;
   const load = async (offset = 0, signal) => {
-    const { from, to, ...names } = values(filters);
-    const what = { ...names, from: instant(from), to: instant(to) };
-    // If this request fails, the bulk actions of the previous filter must not stay on the page.
-    purge.hidden = JSON.stringify(what) !== shown;
-    const answer = await get(`api/v1/dlq${query({ ...what, limit: LIMIT, offset })}`, { signal, exact: true }).catch((failure) => {
-      selection.update([]);
-      throw failure;
-    });
+    const what = asked;
+    const answer = await get(`api/v1/dlq${query({ ...what, limit: LIMIT, offset })}`, { signal, exact: true });
     const end = offset + answer.messages.length;
     return {
       rows: answer.messages,
@@ -62,19 +59,33 @@ export function open(root, [queue = ""], life, given) {
   };
   const list = pages(life, load, (rows, { total, what }) => {
     show(purge, removal(what, total, list.again));
-    shown = JSON.stringify(what);
-    purge.hidden = false;
-    if (what.queue && total > 1) {
-      fill(reasons, () => get(`api/v1/analytics/dlq-signatures${query({ queue: what.queue })}`), signatures);
-    } else show(reasons);
+    if (what.queue && total > 1) errors ??= topErrors(life, what.queue, reasons);
+    else dropErrors();
     selection.update(rows);
     return letters(rows, list.look, selection.column);
   });
+  const dropErrors = () => {
+    errors?.abort();
+    errors = undefined;
+    show(reasons);
+  };
+  const search = () => {
+    const { from, to, ...names } = values(filters);
+    const wanted = { ...names, from: instant(from), to: instant(to) };
+    // If the request fails, the bulk actions of the previous filter must not stay on the page.
+    if (JSON.stringify(wanted) !== JSON.stringify(asked)) {
+      show(purge);
+      dropErrors();
+      selection.update([]);
+    }
+    asked = wanted;
+    list.again();
+  };
   filters.onsubmit = (event) => {
     event.preventDefault();
-    const { queue, from, to, ...names } = values(filters);
-    share("dead-letters", [queue], { ...names, from: instant(from), to: instant(to) });
-    list.again();
+    search();
+    const { queue, ...others } = asked;
+    share("dead-letters", [queue], others);
   };
   root.append(
     head("Dead letters", "Messages that consumers failed to process, newest first."),
@@ -84,7 +95,15 @@ export function open(root, [queue = ""], life, given) {
     h("div", { class: "selectable" }, selection.element, list.element),
   );
   queueNames(life, queues.fill);
-  list.again();
+  search();
+}
+
+/** Keeps the most frequent errors of a queue in `root`, until the returned controller is aborted. */
+function topErrors(life, queue, root) {
+  const end = new AbortController();
+  const load = (signal) => get(`api/v1/analytics/dlq-signatures${query({ queue })}`, { signal });
+  watch(AbortSignal.any([life, end.signal]), load, (state) => part(root, state, signatures));
+  return end;
 }
 
 /** The newest dead letters of all queues, for the Jobs page. */

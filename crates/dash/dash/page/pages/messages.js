@@ -41,7 +41,9 @@ export function open(root, [queue = "", partition = ""], life, given) {
     label("Payload contains", text("text", given.text, { placeholder: "Case-insensitive" })),
   ];
   const filters = h("form", { class: "filters wide" }, fields, h("button", { class: "main" }, "Search"));
-  const list = pages(life, (offset, signal) => load(values(filters), offset, signal), draw);
+  // A refresh must not use what is still being typed.
+  let asked;
+  const list = pages(life, (offset, signal) => load(asked, offset, signal), draw);
   const finder = search(life, drawMatches);
   const isSearch = ({ transactionId, text }) => Boolean(transactionId || text);
   // The search route has no state filter.
@@ -56,9 +58,11 @@ export function open(root, [queue = "", partition = ""], life, given) {
     apply();
   };
   const apply = () => {
-    const { queue, key, partition, transactionId, text, since: age } = values(filters);
+    asked = values(filters);
+    const { queue, key, partition, transactionId, text, since: age } = asked;
     list.element.hidden = isSearch({ transactionId, text });
     if (list.element.hidden) {
+      list.stop();
       finder.start({ queue, key, partition, transactionId, text, from: age && since(age) });
     } else {
       finder.clear();

@@ -9,7 +9,7 @@ import { findingList, headline } from "../findings.js";
 import { count, of, short, span } from "../format.js";
 import { follow, node } from "../node.js";
 import { figure, figures, part, section, to } from "../parts.js";
-import { RECORDED_GAP_MS, joined, watchBacklog, watchTraffic } from "../recorded.js";
+import { RECORDED_GAP_MS, joined, watchBacklog, watchTraffic, withIdleMinutes } from "../recorded.js";
 import { watch } from "../watch.js";
 import { finder } from "./job.js";
 
@@ -20,8 +20,9 @@ export function open(root, _, life) {
   const reason = h("p", { class: "about" });
   const list = h("div", { class: "findings" });
   const numbers = h("div");
-  const work = flow({ note: "this node" });
-  const waits = delay({ note: "this node" });
+  const scopes = [h("span"), h("span")];
+  const work = flow({ note: scopes[0] });
+  const waits = delay({ note: scopes[1] });
   const waiting = chart({
     title: "Backlog",
     note: "pending and in flight",
@@ -42,15 +43,19 @@ export function open(root, _, life) {
   );
 
   let findings = {};
-  let recorded = [];
+  let traffic = { samples: [], isOwnQueues: false };
   let backlog = [];
   const draw = () => {
     show(sentence, headline(findings, node));
     show(reason, summary(node));
     show(list, findingList(findings));
     show(numbers, totals(node.overview));
-    work.draw(joined(recorded, node.work, "pushed"), RECORDED_GAP_MS);
-    waits.draw(recorded, RECORDED_GAP_MS);
+    const { samples, isOwnQueues } = traffic;
+    for (const scope of scopes) show(scope, isOwnQueues ? "your queues" : "this node");
+    // The node's counters include other tenants. A queue has no record of an idle minute.
+    const rates = isOwnQueues ? withIdleMinutes(samples, Date.now()) : joined(samples, node.work, "pushed");
+    work.draw(rates, RECORDED_GAP_MS);
+    waits.draw(samples, RECORDED_GAP_MS);
     waiting.draw(joined(backlog, node.backlog, "waiting"), RECORDED_GAP_MS);
   };
   follow(life, draw);
@@ -58,8 +63,8 @@ export function open(root, _, life) {
     backlog = samples;
     draw();
   });
-  watchTraffic(life, (samples) => {
-    recorded = samples;
+  watchTraffic(life, (loaded) => {
+    traffic = loaded;
     draw();
   });
   watch(

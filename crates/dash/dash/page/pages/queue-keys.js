@@ -10,7 +10,6 @@ import { keyLink } from "../key.js";
 import { reasonBadge } from "../lag.js";
 import { badge, bar, head, link, table } from "../parts.js";
 import { when, withTimes } from "../time.js";
-import { watch } from "../watch.js";
 
 /**
  * @typedef {object} Row
@@ -100,7 +99,7 @@ export function open(root, [queue = ""], life, given) {
   };
   root.append(head("Keys", "Each customer's backlog, failures and share of the workers. Keys that need attention come first."), filters, list.element);
   queueNames(life, queues.fill);
-  watch(life, list.look, () => {});
+  list.again();
 }
 
 /** @type {(rows: Row[], summary: Summary) => unknown} */
