@@ -10,7 +10,7 @@ let dash, page;
 
 before(async () => {
   await shop();
-  dash = await open({ expected: (from, text) => from.includes("/api/v1/dlq/") && text.includes("404") });
+  dash = await open({ expected: (from, text) => from.includes("/api/v1/dlq/") && /404|503/.test(text) });
   page = dash.page;
 });
 
@@ -252,6 +252,129 @@ test("a queue is deleted only under its name", async () => {
   await dialog().getByRole("button", { name: "Delete queue" }).click();
   await page.getByRole("heading", { name: "Queues", level: 1 }).waitFor();
   assert.equal((await queue("second")).error, "Queue not found");
+});
+
+const press = (name, within = page) => within.getByRole("button", { name, exact: true }).click();
+
+/** Pushes and dead-letters one message after the other. */
+async function deadLetter(queue, ids, { partition = "Default", error = "broken" } = {}) {
+  for (const transactionId of ids) {
+    await push([{ queue, partition, transactionId, payload: transactionId }]);
+    await ack("g", (await pop(queue, "g", { batch: 1 })).messages[0], "dlq", error);
+  }
+}
+
+const numbered = (prefix, length) => Array.from({ length }, (_, at) => `${prefix}${at}`);
+
+test("shown: Delete matching spares what fails after its count", async () => {
+  await deadLetter("counted", numbered("old-", 25));
+  await dash.go("dead-letters", "counted");
+  await press("Delete matching");
+  await dialog().getByText("25 dead letters will be permanently deleted.").waitFor();
+  await deadLetter("counted", numbered("new-", 10));
+  await press("Delete", dialog());
+  await page.getByText(/^Deleted \d+ dead letters from counted/).waitFor();
+  assert.deepEqual((await letters("counted")).map((row) => row.transactionId).sort(), numbered("new-", 10));
+});
+
+for (const [from, place, remove, confirm] of [
+  ["the list", ["timers", "swapped"], "Delete", "Delete timer"],
+  ["its job", ["job", "swap-1"], "Cancel timer", "Cancel timer"],
+]) {
+  test(`shown: a timer that a schedule has replaced is not deleted from ${from}`, async () => {
+    await timer("swapped", "swap", "swap-1", 1);
+    await dash.go(...place);
+    await press(remove);
+    await dialog().getByRole("button", { name: confirm }).waitFor();
+    await api("POST", "api/v1/timers", [{ op: "schedule", queue: "swapped", timerKey: "swap", txn: "swap-1", cron: "0 0 1 1 *", payload: {} }]);
+    await press(confirm, dialog());
+    await dialog().getByText("The timer was replaced").waitFor();
+    assert.equal((await api("GET", "api/v1/timers/swapped/swap")).cron, "0 0 1 1 *");
+  });
+}
+
+test("shown: a failed replay holds back the rest of its partition, and only that", async () => {
+  await deadLetter("ordered", ["a1", "a2"], { partition: "a" });
+  await deadLetter("ordered", ["b1"], { partition: "b" });
+  const { id } = (await letters("ordered")).find((row) => row.transactionId === "a1");
+  await page.route(`**/dlq/${id}/replay`, (route) => route.fulfill({ status: 503, json: { error: "Overloaded." } }), { times: 1 });
+  await dash.go("dead-letters", "ordered");
+  await checkbox("Select all on this page").check();
+  await press("Replay selected");
+  await press("Replay", dialog());
+  await dialog().getByText("Replayed 1 of 3 dead letters.").waitFor();
+  await dialog().getByText("a2 (ordered / a): It waits for an earlier dead letter").waitFor();
+  await press("Replay", dialog());
+  await page.getByText("Replayed 3 of 3 dead letters.").waitFor();
+  const copies = (await messages("ordered")).filter(({ partition, offset }) => partition === "a" && offset > 1);
+  assert.deepEqual(copies.sort((a, b) => a.offset - b.offset).map((row) => row.transactionId), ["a1", "a2"]);
+});
+
+test("shown: a double click pushes one message", async () => {
+  await dash.go("messages");
+  await press("Push message");
+  await dialog().getByLabel("Queue").fill("clicked");
+  await dialog().getByLabel("Payload").fill("1");
+  const submit = dialog().getByRole("button", { name: "Push", exact: true });
+  await submit.click();
+  await dialog().getByText("Stored in Default at offset 0.").waitFor();
+  // The second click of the pair arrives after the response.
+  await submit.hover();
+  await page.mouse.down({ clickCount: 2 });
+  await page.mouse.up({ clickCount: 2 });
+  await dialog().locator("button[aria-disabled=false]").waitFor();
+  assert.equal((await messages("clicked")).length, 1);
+});
+
+test("shown: a replay asks before it creates a queue", async () => {
+  await deadLetter("pay", ["p1"]);
+  await dash.go("dead-letters", "pay");
+  await press("Replay");
+  await dialog().getByLabel("Queue").fill("payy");
+  await press("Replay", dialog());
+  await dialog().getByText("The queue “payy” was not found.").waitFor();
+  assert.equal((await queue("payy")).error, "Queue not found");
+  await press("Create queue and replay");
+  await page.getByText("Replayed to payy / Default at offset 0.").waitFor();
+});
+
+test("shown: the name of a new queue is trimmed", async () => {
+  await dash.go("queues");
+  await press("Create queue");
+  await dialog().getByLabel("Name").fill("invoices ");
+  await press("Create", dialog());
+  await press("Push message");
+  await dialog().getByLabel("Queue").fill(" invoices");
+  await dialog().getByLabel("Payload").fill("1");
+  await press("Push", dialog());
+  await dialog().getByText("Stored in Default").waitFor();
+  const { queues } = await api("GET", "api/v1/resources/queues");
+  assert.deepEqual(queues.map(({ name }) => name).filter((name) => name.includes("invoices")), ["invoices"]);
+});
+
+test("shown: the panel of a replayed message has its own state", async () => {
+  await deadLetter("twice", ["t1"]);
+  await api("POST", `api/v1/dlq/${(await letters("twice"))[0].id}/replay`);
+  await ack("g", (await pop("twice", "g")).messages[0], "completed");
+  await dash.go("messages", "twice");
+  for (const [row, state] of [["replayed", "replayed"], ["completed", "consumed"]]) {
+    await press("t1", page.getByRole("row").filter({ hasText: row }));
+    assert.equal(await dialog().locator(".badge").innerText(), state);
+    await page.keyboard.press("Escape");
+  }
+});
+
+test("shown: a shared search has the same matches an hour later", async () => {
+  await push([{ queue: "shared", payload: "a needle" }]);
+  await page.clock.setSystemTime(Date.now());
+  await dash.go("messages");
+  await page.getByLabel("Payload contains").fill("needle");
+  await press("Search");
+  await page.getByText("Search complete: 1 match,").waitFor();
+  await page.clock.setSystemTime(Date.now() + 3_700_000);
+  await page.reload();
+  assert.match(await page.getByText("Search complete:").innerText(), /1 match,/);
+  await page.clock.setSystemTime(Date.now());
 });
 
 test("nothing went wrong meanwhile", () => assert.deepEqual(dash.trouble, []));

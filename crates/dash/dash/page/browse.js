@@ -2,19 +2,29 @@
 
 import { Failure, get, query } from "./api.js";
 import { h } from "./dom.js";
+import { local } from "./format.js";
 import { button, part, to } from "./parts.js";
 import { watch } from "./watch.js";
 
 /** How far back to look. */
-export const SINCES = [
+const SINCES = [
   ["3600", "Last hour"],
   ["86400", "Last 24 hours"],
   ["604800", "Last 7 days"],
   ["", "All time"],
 ];
 
-/** The time that many seconds ago; the beginning of all times for none. */
-export const since = (seconds) => new Date(seconds ? Date.now() - Number(seconds) * 1000 : 0).toISOString();
+/** Whether a time range is given by its start, as in a shared address, and not in seconds. */
+const isStart = (range) => /^\d{4}-/.test(range) && !Number.isNaN(Date.parse(range));
+
+/** The choices of a time range, including that of a shared address. */
+export const ranges = (given = "") => (isStart(given) ? [[given, `Since ${local(given, { seconds: true })}`], ...SINCES] : SINCES);
+
+/** The start of a time range; the beginning of all times for none. */
+export function since(range) {
+  if (isStart(range)) return new Date(range).toISOString();
+  return new Date(range ? Date.now() - Number(range) * 1000 : 0).toISOString();
+}
 
 /** Puts the filters of a page into its address, so that it can be shared or reloaded. */
 export function share(page, names, filters) {
@@ -30,6 +40,24 @@ export async function queueNames(signal, fill) {
   } catch (failure) {
     if (!(failure instanceof Failure) && !signal.aborted) throw failure;
   }
+}
+
+/** Whether the token can list a queue with this name. */
+export async function isKnownQueue(name) {
+  try {
+    const { queues } = await get("api/v1/resources/queues?stats=lanes");
+    return queues.some((queue) => queue.name === name);
+  } catch (failure) {
+    if (failure.status === 403) return false;
+    throw failure;
+  }
+}
+
+/** A typed queue name without its outer spaces, unless an existing queue has them. */
+export async function typedQueue(name) {
+  if (name === name.trim() || (await isKnownQueue(name))) return name;
+  if (name.trim() === "") throw new Failure(0, "Enter a queue name.");
+  return name.trim();
 }
 
 /**

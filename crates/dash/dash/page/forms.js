@@ -95,6 +95,10 @@ export function form({ fields, note, action, kind = "main", send, cancel }) {
     fields,
     h("footer", null, note, h("div", { class: "actions" }, submit, cancel && button("Cancel", cancel)), verdict),
   );
+  // The response can arrive between the two clicks of a double click.
+  submit.onclick = (event) => {
+    if (event.detail > 1) event.preventDefault();
+  };
   element.onsubmit = async (event) => {
     event.preventDefault();
     // A disabled button would lose the focus.

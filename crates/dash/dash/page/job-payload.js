@@ -94,7 +94,7 @@ export async function pendingTimer(job) {
   const timer = await get(timerPath(job));
   if (!timer.found) throw new Failure(404, "The timer has already fired or been cancelled.");
   const isSameJob = timer.cron
-    ? seriesId(timer.txn) === seriesId(job.transactionId)
+    ? job.transactionId.includes("@") && seriesId(timer.txn) === seriesId(job.transactionId)
     : timer.txn === job.transactionId && timer.deliverAt === job.scheduledFor;
   if (!isSameJob || timer.partition !== job.partition) throw new Failure(409, "The timer was replaced after this page was loaded.");
   return timer;

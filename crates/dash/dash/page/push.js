@@ -1,6 +1,7 @@
 // Pushing one message by hand, with what the broker says to it.
 
 import { call, read } from "./api.js";
+import { typedQueue } from "./browse.js";
 import { h } from "./dom.js";
 import { count } from "./format.js";
 import { area, field, form, open, text } from "./forms.js";
@@ -42,7 +43,7 @@ export function push(given = {}, pushed = () => {}) {
       cancel: close,
       send: async (values) => {
         if (read(values.payload) === undefined) return h("p", { class: "missing" }, "The payload is not valid JSON.");
-        const item = { queue: values.queue };
+        const item = { queue: await typedQueue(values.queue) };
         if (values.headers.trim()) {
           item.headers = read(values.headers);
           if (item.headers === undefined) return h("p", { class: "missing" }, "The headers are not valid JSON.");

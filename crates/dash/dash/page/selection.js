@@ -15,6 +15,7 @@ import { isGroupOnly, recipients } from "./replay.js";
  * @property {string} past
  * @property {string} kind The class of its button.
  * @property {string} effect
+ * @property {boolean} isOrdered Whether a failure holds back the later dead letters of its partition.
  * @property {() => unknown[]} fields
  * @property {(letter: Letter, values: Record<string, string>) => Promise<unknown>} send
  */
@@ -25,6 +26,7 @@ const REPLAY = {
   past: "Replayed",
   kind: "main",
   effect: "Each is appended to its partition, in its original order, and removed from the dead letters.",
+  isOrdered: true,
   fields: () => [recipients()],
   async send({ id }, values) {
     const options = { body: { failedGroupOnly: isGroupOnly(values.recipients) }, exact: false };
@@ -39,6 +41,7 @@ const DELETE = {
   past: "Deleted",
   kind: "danger",
   effect: "This cannot be undone.",
+  isOrdered: false,
   fields: () => [],
   send: ({ id }) => call("DELETE", `api/v1/dlq/${segment(id)}`),
 };
@@ -115,14 +118,21 @@ function confirmAction(action, letters, finished) {
     const isOpen = () => Boolean(effect.closest("dialog")?.open);
     const send = async (/** @type {Record<string, string>} */ values) => {
       const failures = [];
+      const blocked = new Set();
       for (const letter of remaining) {
         if (!isOpen()) break;
+        const partition = JSON.stringify([letter.queue, letter.partition]);
+        if (blocked.has(partition)) {
+          failures.push({ letter, failure: new Failure(0, "It waits for an earlier dead letter of its partition.") });
+          continue;
+        }
         try {
           await action.send(letter, values);
           done += 1;
         } catch (failure) {
           if (!(failure instanceof Failure)) throw failure;
           failures.push({ letter, failure });
+          if (action.isOrdered && !isGone(failure)) blocked.add(partition);
         }
       }
       remaining = failures.map(({ letter }) => letter);
@@ -138,9 +148,11 @@ function confirmAction(action, letters, finished) {
   });
 }
 
-/** @param {{ letter: Letter, failure: Failure & { status?: number, code?: string } }} failed */
+/** @param {Failure & { status?: number, code?: string }} failure */
+const isGone = ({ status, code }) => status === 404 && code !== "no_such_route";
+
+/** @param {{ letter: Letter, failure: Failure }} failed */
 function describe({ letter, failure }) {
-  const isGone = failure.status === 404 && failure.code !== "no_such_route";
-  const reason = isGone ? "It has already been replayed or deleted." : missing(failure).firstChild.textContent;
+  const reason = isGone(failure) ? "It has already been replayed or deleted." : missing(failure).firstChild.textContent;
   return `${letter.transactionId} (${letter.queue} / ${letter.partition}): ${reason}`;
 }

@@ -1,13 +1,13 @@
 // Dead letters: why, replay, and removing those of a queue.
 
 import { call, get, query, segment } from "../api.js";
-import { pages, queueNames, share } from "../browse.js";
+import { isKnownQueue, pages, queueNames, share, typedQueue } from "../browse.js";
 import { h, show } from "../dom.js";
 import { count, group as named, of } from "../format.js";
-import { confirm, field, form, known, label, open as dialog, text, values } from "../forms.js";
+import { field, form, known, label, open as dialog, text, values } from "../forms.js";
 import { jobLink } from "../job.js";
 import { keyLink } from "../key.js";
-import { bar, button, facts, head, link, part, say, table } from "../parts.js";
+import { bar, button, facts, fill, head, link, part, say, table } from "../parts.js";
 import { headersSection, payloadSection } from "../payload.js";
 import { filterFacts, isGroupOnly, recipients, replayMatching } from "../replay.js";
 import { letterSelection } from "../selection.js";
@@ -208,6 +208,18 @@ function inspect(row, changed) {
 
 /** A replay names the letter, not the message: a second one finds nothing to move. */
 function replay(row, changed) {
+  let accepted;
+  const askToCreate = (queue) => {
+    const accept = (event) => {
+      // This button can appear below the second click of a double click.
+      if (event.detail > 1) event.preventDefault();
+      else accepted = queue;
+    };
+    return [
+      h("p", { class: "fair" }, `The queue “${queue}” was not found. Create it, or correct the name?`),
+      h("button", { onclick: accept }, "Create queue and replay"),
+    ];
+  };
   dialog("Replay dead letter", (close) =>
     form({
       fields: [
@@ -218,7 +230,9 @@ function replay(row, changed) {
       ],
       action: "Replay",
       cancel: close,
-      send: async ({ queue, partition, recipients }) => {
+      send: async ({ queue: typed, partition, recipients }) => {
+        const queue = typed === row.queue ? typed : await typedQueue(typed);
+        if (queue !== row.queue && queue !== accepted && !(await isKnownQueue(queue))) return askToCreate(queue);
         const body = { queue, partition, failedGroupOnly: isGroupOnly(recipients) };
         const done = await call("POST", `api/v1/dlq/${segment(row.id)}/replay`, { body });
         if (done.result === "duplicate") {
@@ -238,22 +252,39 @@ function replay(row, changed) {
   );
 }
 
+/** Counts the dead letters that match, and deletes those, but none that fail afterwards. */
+function deleteMatching(filter, changed) {
+  dialog("Delete dead letters?", (close) => {
+    const body = h("div", null, h("div", { class: "note" }, "Counting dead letters…"));
+    const confirmation = ({ total, messages: [newest] }) => {
+      if (!newest) return h("p", { class: "empty" }, "No dead letters match the filter.");
+      const send = async () => {
+        const { deleted } = await call("DELETE", `api/v1/dlq${query({ ...filter, to: justAfter(newest.failedAt) })}`);
+        close();
+        say(`Deleted ${of(deleted, "dead letter")} from ${filter.queue}.`);
+        changed();
+      };
+      const about = h("p", null, h("b", null, `${of(total, "dead letter")} will be permanently deleted.`), " Messages that fail from now on are kept.");
+      return form({ fields: about, action: "Delete", kind: "danger", cancel: close, send });
+    };
+    fill(body, () => get(`api/v1/dlq${query({ ...filter, limit: 1 })}`), confirmation);
+    return [filterFacts(filter), body];
+  });
+}
+
+/** The microsecond after a time of the broker. A `Date` has only milliseconds. */
+function justAfter(time) {
+  const [, seconds, fraction = ""] = /^(.*?)(?:\.(\d+))?Z$/.exec(time);
+  const micros = Number(fraction.padEnd(6, "0")) + 1;
+  const whole = new Date(Date.parse(`${seconds}Z`) + Math.floor(micros / 1e6) * 1000).toISOString().slice(0, 19);
+  return `${whole}.${String(micros % 1e6).padStart(6, "0")}Z`;
+}
+
 function removal(filter, total, changed) {
   if (total === 0) return null;
   if (!filter.queue)
     return h("p", { class: "note" }, `${of(total, "dead letter")}. Select a queue to replay or delete all that match.`);
-  const ask = () =>
-    confirm({
-      title: "Delete dead letters?",
-      about: `${of(total, "dead letter")} will be permanently deleted.`,
-      fields: [filterFacts(filter)],
-      action: "Delete",
-      send: async () => {
-        const { deleted } = await call("DELETE", `api/v1/dlq${query(filter)}`);
-        say(`Deleted ${of(deleted, "dead letter")} from ${filter.queue}.`);
-        changed();
-      },
-    });
+  const ask = () => deleteMatching(filter, changed);
   const redrive = () => replayMatching(filter, changed);
   const actions = [button("Replay matching", redrive), button("Delete matching", ask, "danger")];
   return h("div", { class: "actions" }, h("span", { class: "note" }, of(total, "dead letter")), actions);

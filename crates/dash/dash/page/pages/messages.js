@@ -1,19 +1,19 @@
 // Messages, newest first: look through them, look at one, push a copy of it, cancel it.
 
 import { get, query, segment } from "../api.js";
-import { SINCES, pages, queueNames, share, since } from "../browse.js";
+import { pages, queueNames, ranges, share, since } from "../browse.js";
 import { blockerNotes } from "../control.js";
 import { h } from "../dom.js";
 import { group as named, of, pretty } from "../format.js";
 import { choice, known, label, open as dialog, text, values } from "../forms.js";
-import { STATES, jobLink } from "../job.js";
+import { STATES, allMatches, jobLink } from "../job.js";
 import { keyLink } from "../key.js";
 import { badge, button, facts, fill, head, link, table } from "../parts.js";
 import { glimpse, headersSection, payloadSection } from "../payload.js";
 import { push } from "../push.js";
 import { cancelMessage } from "../removal.js";
 import { search } from "../search.js";
-import { when } from "../time.js";
+import { when, withTimes } from "../time.js";
 
 export const title = () => "Messages";
 
@@ -36,7 +36,7 @@ export function open(root, [queue = "", partition = ""], life, given) {
     label("Key", text("key", given.key, { placeholder: "All keys" })),
     label("Partition", text("partition", partition, { placeholder: "All partitions" })),
     label("State", status),
-    label("Time range", choice("since", SINCES, given.since === "all" ? "" : (given.since ?? (queue ? "" : "3600")))),
+    label("Time range", choice("since", ranges(given.since), given.since === "all" ? "" : (given.since ?? (queue ? "" : "3600")))),
     label("Transaction ID", text("transactionId", given.transactionId, { placeholder: "Exact match" })),
     label("Payload contains", text("text", given.text, { placeholder: "Case-insensitive" })),
   ];
@@ -53,8 +53,9 @@ export function open(root, [queue = "", partition = ""], life, given) {
   filters.onsubmit = (event) => {
     event.preventDefault();
     const { queue, partition, since: age, ...others } = values(filters);
+    // "Last hour" would select other messages when the address is opened later.
     // Without a queue the default is the last hour, so "All time" needs a value of its own.
-    share("messages", [queue, partition], { ...others, since: age || (queue ? "" : "all") });
+    share("messages", [queue, partition], { ...others, since: age ? since(age) : queue ? "" : "all" });
     apply();
   };
   const apply = () => {
@@ -186,7 +187,20 @@ function inspect(row, changed) {
     ],
     { side: true },
   );
-  fill(about, () => get(`api/v1/messages/${segment(row.partitionId)}/${segment(row.transactionId)}`), read);
+  fill(about, () => groupStates(row), (states) => states);
+}
+
+async function groupStates({ queue, partition, partitionId, transactionId, offset }) {
+  const newest = await get(`api/v1/messages/${segment(partitionId)}/${segment(transactionId)}`);
+  if (newest.offset === offset) return read(newest);
+  // That route has only the newest message with an ID, such as the copy of a replay.
+  const own = (await allMatches({ queue, partition, transactionId })).find((job) => job.offset === offset);
+  if (!own) return h("p", { class: "note" }, "This message is no longer stored.");
+  const state = ({ status, explanation }) => [badge(...(STATES[status] ?? STATES.unknown)), h("small", null, withTimes(explanation))];
+  return [
+    facts(own.groups.map((group) => [named(group.name), state(group)])),
+    h("p", { class: "note" }, `A newer message has the same ID, at offset ${newest.offset}.`),
+  ];
 }
 
 function read({ consumerGroups, status, errorMessage, retryCount }) {

@@ -154,7 +154,9 @@ function make() {
       ],
       action: "Create",
       cancel: close,
-      send: async ({ queue, preset }) => {
+      send: async ({ queue: typed, preset }) => {
+        const queue = typed.trim();
+        if (queue === "") throw new Failure(0, "Enter a queue name.");
         // The same request would change the preset of an existing queue.
         const { queues } = await get("api/v1/resources/queues?stats=lanes");
         if (queues.some((row) => row.name === queue)) throw new Failure(409, `The queue ${queue} already exists.`);

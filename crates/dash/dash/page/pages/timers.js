@@ -5,7 +5,7 @@ import { pages, queueNames, share } from "../browse.js";
 import { h } from "../dom.js";
 import { of } from "../format.js";
 import { confirm, known, label, open as dialog, text, values } from "../forms.js";
-import { seriesId } from "../job-payload.js";
+import { seriesId, timerPath } from "../job-payload.js";
 import { jobLink } from "../job.js";
 import { button, facts, fill, head, link, say, table } from "../parts.js";
 import { encodedPayload, headersSection } from "../payload.js";
@@ -166,12 +166,19 @@ function inspect(row) {
   );
   fill(
     payload,
-    () => get(`api/v1/timers/${segment(row.queue)}/${segment(row.timerKey)}`),
+    () => get(timerPath(row)),
     (timer) =>
       timer.found
         ? encodedPayload(timer.payload)
         : h("p", { class: "note" }, "This timer has already fired or been deleted."),
   );
+}
+
+/** A recurring timer gets a new due time and new IDs with each occurrence. */
+function isSameTimer(listed, current) {
+  const identity = ({ cron, timezone, partition, txn, messageId, deliverAt }) =>
+    JSON.stringify(cron ? [cron, timezone, partition, seriesId(txn)] : [messageId, deliverAt, partition, txn]);
+  return identity(listed) === identity(current);
 }
 
 function cancel(row, changed) {
@@ -182,7 +189,13 @@ function cancel(row, changed) {
       : `Its message will not be pushed to ${row.queue}.`,
     action: "Delete timer",
     send: async () => {
-      const done = await call("DELETE", `api/v1/timers/${segment(row.queue)}/${segment(row.timerKey)}`);
+      // The route deletes whichever timer has the key, and has no condition.
+      const current = await get(timerPath(row));
+      if (current.found && !isSameTimer(row, current)) {
+        changed();
+        throw new Failure(409, "The timer was replaced after it was listed, so it was not deleted. Close this dialog and check the list.");
+      }
+      const done = current.found ? await call("DELETE", timerPath(row)) : { ok: false };
       say(
         done.ok
           ? `Deleted timer ${row.timerKey}.`
