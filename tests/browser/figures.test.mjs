@@ -242,4 +242,46 @@ test("the trend of steady traffic does not drop in a step that has only begun", 
   assert.deepEqual([...new Set(line.split("L").map((corner) => corner.split(" ")[1]))], ["0.00"]);
 });
 
+const MINUTE_MS = 60_000;
+/** The number of separate lines for the pushes. */
+const strokes = async () => {
+  const line = page.getByRole("img", { name: /^Messages per second\. pushed: 7 now/ }).locator("path.line-0");
+  return (await line.getAttribute("d")).match(/M/g).length;
+};
+
+/** Steps of steady traffic for 30 minutes, from a node that was down for three minutes, and started ten minutes ago. */
+function withOutage({ bucketMinutes, timeRange }) {
+  const now = Math.floor(Date.parse(timeRange.to) / MINUTE_MS);
+  const minutes = Array.from({ length: 30 }, (_, ago) => now - ago).filter((minute) => minute >= now - 10 || minute < now - 13);
+  const starts = new Set(minutes.map((minute) => new Date((minute - (minute % bucketMinutes)) * MINUTE_MS).toISOString()));
+  return [...starts].map((at) => ({ timestamp: at, bucket: at, pushPerSecond: 7, popPerSecond: 7, ackPerSecond: 7, avgLagMs: null }));
+}
+
+for (const place of [["history"], ["queues", "audit"]]) {
+  test(`counts: three minutes without the node are a gap in ${place.join("/")}`, async (t) => {
+    t.after(() => page.unrouteAll({ behavior: "ignoreErrors" }));
+    await page.route(/analytics\/(worker-metrics|queue-ops)/, async (route) => {
+      const json = await (await route.fetch()).json();
+      await route.fulfill({ json: { ...json, timeSeries: withOutage(json), series: withOutage(json) } });
+    });
+    // Earlier tests moved the clock ahead. A request arrives a little after the time that the page has read.
+    await page.clock.setSystemTime(Date.now() - 1000);
+    await dash.go(...place);
+    assert.equal(await strokes(), 2);
+  });
+}
+
+test("counts: lists show the class and message of a Python exception", async () => {
+  const traceback = (error) => `Traceback (most recent call last):\n  File "/app/tasks.py", line 7, in charge\n    pay(order)\n${error}\n`;
+  const chained = `${traceback("KeyError: 'card'")}\nDuring handling of the above exception, another exception occurred:\n\n`;
+  await api("POST", "api/v1/configure", { queue: "python", options: { retryDelay: 3_600_000, retryDelayMax: 3_600_000 } });
+  await push(["dead", "failing"].map((partition) => ({ queue: "python", partition, transactionId: `py-${partition}`, payload: 1 })));
+  await ack("g", await take("w", "python", "g", "dead"), "dlq", chained + traceback("ValueError: no card"));
+  await ack("g", await take("w", "python", "g", "failing"), "failed", traceback("TimeoutError: the bank"));
+  await dash.go("job");
+  await page.getByRole("button", { name: "py-dead" }).waitFor();
+  assert.equal(await cell(page, "Dead letters", "py-dead", "Error"), "ValueError: no card");
+  await page.getByText("TimeoutError: the bank", { exact: true }).waitFor();
+});
+
 test("nothing went wrong meanwhile", () => assert.deepEqual(dash.trouble, []));

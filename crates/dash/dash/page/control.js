@@ -2,7 +2,7 @@
 
 import { Failure, call, get, query } from "./api.js";
 import { h, show } from "./dom.js";
-import { count, group, of } from "./format.js";
+import { count, errorSummary, group, of } from "./format.js";
 import { confirm } from "./forms.js";
 import { button, missing, say, section, table, to } from "./parts.js";
 import { when } from "./time.js";
@@ -46,6 +46,7 @@ export function blockerNotes({ lastError, leaseHolder, failures, waitRequested }
     leaseHolder && h("small", null, `Lease holder: ${leaseHolder}`),
     lastError && !waitRequested && [
       h("small", null, lead, when(lastError.at), lastError.error ? ":" : "."),
+      errorSummary(lastError.error) !== lastError.error && h("b", { class: "brief" }, errorSummary(lastError.error)),
       lastError.error !== "" && h("pre", { class: "error", tabindex: "0" }, lastError.error),
     ],
   ];

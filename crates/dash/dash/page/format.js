@@ -86,5 +86,16 @@ export function local(text, { seconds = false } = {}) {
 export const QUEUE_MODE = "__QUEUE_MODE__";
 export const group = (name) => (name === QUEUE_MODE ? "queue mode" : name);
 
+const TRACEBACK = "Traceback (most recent call last):";
+
+/** An error's class and message. A Python traceback has them at its end, and other errors at their start. */
+export function errorSummary(error) {
+  if (!error.trimStart().startsWith(TRACEBACK)) return error;
+  // Of chained exceptions, the last was raised.
+  const lines = error.slice(error.lastIndexOf(TRACEBACK)).split("\n").slice(1);
+  const start = lines.findIndex((line) => /^\S/.test(line));
+  return start < 0 ? error : lines.slice(start).join("\n").trim();
+}
+
 /** JSON for people. */
 export const pretty = (value) => JSON.stringify(value, null, 2) ?? UNKNOWN;

@@ -12,6 +12,16 @@ export const TIMES = {
   week: ["7 days", 7 * 24 * HOUR],
 };
 
+/**
+ * The `from` and `to` of the last minutes. Without `to`, the range would be a little longer when the request arrives, and the
+ * node would choose its next longer step, which hides short gaps. The last hour is the node's default.
+ */
+export function lastMinutes(minutes) {
+  if (minutes === HOUR) return {};
+  const now = Date.now();
+  return { from: new Date(now - minutes * 60_000).toISOString(), to: new Date(now).toISOString() };
+}
+
 /** A note for a response that lacks nodes, steps or queues. */
 export function gaps({ nodesMissing = [], truncated } = {}) {
   const reasons = [

@@ -17,22 +17,22 @@ export const RECORDED_GAP_MS = 150_000;
 
 /**
  * Message rates and delivery latency. A tenant's token may not read those of nodes, and gets the sum of its own queues.
- * @param {{ hostname?: string, from?: string }} range
+ * @param {{ hostname?: string, from?: string, to?: string }} range
  * @param {AbortSignal} signal
  * @returns {Promise<{ samples: Sample[], isOwnQueues: boolean, bucketMinutes: number }>}
  */
-export async function loadTraffic({ hostname, from }, signal) {
+export async function loadTraffic({ hostname, from, to }, signal) {
   if (!isForbidden(seriesFailure())) {
     try {
       /** @type {{ timeSeries: (Traffic & { timestamp: string, lagCount: number })[], bucketMinutes: number }} */
-      const data = await get(`api/v1/analytics/worker-metrics${query({ hostname, from })}`, { signal });
+      const data = await get(`api/v1/analytics/worker-metrics${query({ hostname, from, to })}`, { signal });
       const samples = data.timeSeries.toReversed().map((step) => worked(step.timestamp, step, step.lagCount > 0));
       return { ...data, samples, isOwnQueues: false };
     } catch (failure) {
       if (!isForbidden(failure)) throw failure;
     }
   }
-  const data = await get(`api/v1/analytics/queue-ops${query({ from })}`, { signal });
+  const data = await get(`api/v1/analytics/queue-ops${query({ from, to })}`, { signal });
   return { ...data, samples: sumOfQueues(data.series), isOwnQueues: true };
 }
 
@@ -143,17 +143,21 @@ export function joined(recorded, live, key) {
 
 /**
  * A queue has no record of an idle minute. Adds those minutes as zeros, from the first sample to `end`.
+ * Before the node's start, it may have been down and not idle, so those minutes stay a gap.
  * @param {Sample[]} samples One per minute, oldest first.
  * @param {number} end
+ * @param {Sample[]} backlog The backlog's history, which begins when the node started.
  * @returns {Sample[]}
  */
-export function withIdleMinutes(samples, end) {
+export function withIdleMinutes(samples, end, backlog) {
   if (samples.length === 0) return samples;
   const known = new Map(samples.map((sample) => [sample.at, sample]));
   const last = Math.max(samples[samples.length - 1].at, end - RECORDED_GAP_MS);
+  const startedAt = backlog[0]?.at ?? Infinity;
   const all = [];
   for (let at = samples[0].at; at <= last; at += MINUTE_MS) {
-    all.push(known.get(at) ?? { at, pushed: 0, delivered: 0, acks: 0, mean: null, most: null });
+    const rate = at >= startedAt ? 0 : null;
+    all.push(known.get(at) ?? { at, pushed: rate, delivered: rate, acks: rate, mean: null, most: null });
   }
   return all;
 }

@@ -5,7 +5,7 @@ import { chart } from "../chart.js";
 import { delay, disk, flow } from "../charts.js";
 import { h, show } from "../dom.js";
 import { bytes } from "../format.js";
-import { TIMES, gaps } from "../history.js";
+import { TIMES, gaps, lastMinutes } from "../history.js";
 import { head, missing, section, to } from "../parts.js";
 import { loadTraffic } from "../recorded.js";
 import { watch } from "../watch.js";
@@ -36,9 +36,8 @@ export function open(root, [chosen = "hour"], life) {
     nodes,
   );
 
-  const from = () => new Date(Date.now() - minutes * 60_000).toISOString();
   const gap = (data) => data.bucketMinutes * 90_000;
-  watch(life, (signal) => loadTraffic({ from: from() }, signal), ({ data, failure }) => {
+  watch(life, (signal) => loadTraffic(lastMinutes(minutes), signal), ({ data, failure }) => {
     show(trouble, failure ? missing(failure) : gaps(data));
     if (!data) return;
     show(scope, data.isOwnQueues ? "your queues" : "all nodes");
@@ -47,7 +46,7 @@ export function open(root, [chosen = "hour"], life) {
   });
 
   const known = new Map();
-  const loadNodes = (signal) => get(`api/v1/analytics/system-metrics${query({ from: from() })}`, { signal });
+  const loadNodes = (signal) => get(`api/v1/analytics/system-metrics${query(lastMinutes(minutes))}`, { signal });
   watch(life, loadNodes, ({ data }) => {
     for (const { hostname, timeSeries } of data?.replicas ?? []) {
       if (!known.has(hostname)) {

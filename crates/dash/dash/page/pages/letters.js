@@ -3,7 +3,7 @@
 import { call, get, query, segment } from "../api.js";
 import { isKnownQueue, pages, queueNames, share, typedQueue } from "../browse.js";
 import { h, show } from "../dom.js";
-import { count, group as named, of } from "../format.js";
+import { count, errorSummary, group as named, of } from "../format.js";
 import { field, form, known, label, open as dialog, text, values } from "../forms.js";
 import { jobLink } from "../job.js";
 import { keyLink } from "../key.js";
@@ -153,7 +153,7 @@ export const letters = (rows, changed, ...first) =>
           h("small", { class: "less" }, `${row.queue} / ${row.partition}`),
         ],
       },
-      { title: "Error", cell: (row) => h("span", { class: "brief" }, row.errorMessage || "No error message") },
+      { title: "Error", cell: (row) => h("span", { class: "brief" }, errorSummary(row.errorMessage ?? "") || "No error message") },
       { title: "Queue / partition", more: true, cell: (row) => `${row.queue} / ${row.partition}` },
       { title: "Group", more: true, cell: (row) => named(row.consumerGroup) },
       {

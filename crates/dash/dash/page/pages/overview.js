@@ -53,7 +53,7 @@ export function open(root, _, life) {
     const { samples, isOwnQueues } = traffic;
     for (const scope of scopes) show(scope, isOwnQueues ? "your queues" : "this node");
     // The node's counters include other tenants. A queue has no record of an idle minute.
-    const rates = isOwnQueues ? withIdleMinutes(samples, Date.now()) : joined(samples, node.work, "pushed");
+    const rates = isOwnQueues ? withIdleMinutes(samples, Date.now(), backlog) : joined(samples, node.work, "pushed");
     work.draw(rates, RECORDED_GAP_MS);
     waits.draw(samples, RECORDED_GAP_MS);
     waiting.draw(joined(backlog, node.backlog, "waiting"), RECORDED_GAP_MS);

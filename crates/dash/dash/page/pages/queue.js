@@ -50,10 +50,12 @@ export function open(root, [queue], life) {
     ],
   });
   let recorded = [];
+  let traffic;
   const drawBacklog = () => waiting.draw(joined(recorded, samples, "waiting"), RECORDED_GAP_MS);
   watchBacklog(life, queue, (found) => {
     recorded = found;
     drawBacklog();
+    drawTraffic();
   });
   const hour = { note: "up to one hour" };
   const work = flow(hour);
@@ -137,13 +139,18 @@ export function open(root, [queue], life) {
     life,
     (signal) => get(`api/v1/analytics/queue-ops${query({ queue })}`, { signal }),
     ({ data }) => {
-      const steps = (data?.series ?? []).map((step) => worked(step.bucket, step, step.avgLagMs !== null));
-      steps.sort((a, b) => a.at - b.at);
-      const samples = withIdleMinutes(steps, Date.parse(data?.timeRange.to));
-      work.draw(samples, data ? data.bucketMinutes * 90_000 : undefined);
-      waits.draw(samples, data ? data.bucketMinutes * 90_000 : undefined);
+      traffic = data;
+      drawTraffic();
     },
   );
+  function drawTraffic() {
+    if (!traffic) return;
+    const steps = traffic.series.map((step) => worked(step.bucket, step, step.avgLagMs !== null));
+    steps.sort((a, b) => a.at - b.at);
+    const samples = withIdleMinutes(steps, Date.parse(traffic.timeRange.to), recorded);
+    work.draw(samples, traffic.bucketMinutes * 90_000);
+    waits.draw(samples, traffic.bucketMinutes * 90_000);
+  }
   function refresh() {
     look();
     lookAtGroups();
