@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 
-import { open } from "./browser.mjs";
+import { cell, open } from "./browser.mjs";
 import { ack, api, pop, push, shop, timer } from "./data.mjs";
 
 let dash, page;
@@ -375,6 +375,79 @@ test("shown: a shared search has the same matches an hour later", async () => {
   await page.reload();
   assert.match(await page.getByText("Search complete:").innerText(), /1 match,/);
   await page.clock.setSystemTime(Date.now());
+});
+
+test("also: a timer's next time is text, in the browser's zone", async () => {
+  await api("POST", "api/v1/timers", [{ op: "schedule", queue: "zoned", timerKey: "new-year", cron: "0 9 1 1 *", timezone: "UTC", payload: {} }]);
+  await dash.go("timers", "zoned");
+  await page.getByRole("button", { name: "new-year" }).waitFor();
+  assert.match(await cell(page, "Timers", "new-year", "Due"), /-01-01 10:00:00 GMT\+1$/);
+});
+
+test("also: timers are searched by prefix, over several pages", async () => {
+  const keys = ["a", "order", ...numbered("order/", 105), "other"];
+  await api("POST", "api/v1/timers", keys.map((timerKey) => ({ op: "schedule", queue: "many", timerKey, txn: timerKey, delayMs: 3_600_000, payload: {} })));
+  await dash.go("timers", "many");
+  await page.getByLabel("Key prefix").fill("order");
+  await press("Search");
+  await page.getByText("106 timers in many").waitFor();
+  const listed = () => page.locator("tbody button.link").allInnerTexts();
+  const first = await listed();
+  await press("Next");
+  await page.getByRole("button", { name: "Previous" }).waitFor();
+  assert.deepEqual([...first, ...(await listed())], keys.slice(1, -1).sort());
+  assert.equal(await page.getByRole("button", { name: "Next" }).count(), 0);
+});
+
+test("also: a selection of dead letters survives paging, but not another filter", async () => {
+  await deadLetter("paged", numbered("p", 53));
+  await dash.go("dead-letters", "paged");
+  await checkbox("Select p52 of g").check();
+  await press("Next");
+  await checkbox("Select p0 of g").check();
+  await page.getByText("2 selected, 1 not on this page").waitFor();
+  await press("Previous");
+  assert.ok(await checkbox("Select p52 of g").isChecked());
+  await press("Delete selected");
+  await press("Delete", dialog());
+  await page.getByText("Deleted 2 of 2 dead letters.").waitFor();
+  await page.getByText("0 selected", { exact: true }).waitFor();
+  assert.deepEqual((await letters("paged")).map((row) => row.transactionId).sort(), numbered("p", 52).slice(1).sort());
+  await checkbox("Select p51 of g").check();
+  await page.getByLabel("Consumer group").fill("g");
+  await press("Search");
+  await page.getByText("0 selected", { exact: true }).waitFor();
+});
+
+for (const [place, part] of [
+  [["consumers", "halting"], "table[aria-label='Consumer groups']"],
+  [["key", "halted", "acme"], ".head"],
+  [["partitions", "halted", "acme/1"], ".head"],
+  [["queues", "halted"], ".head"],
+]) {
+  test(`also: ${place.join("/")} shows its pause, and offers Resume in place of Pause`, async () => {
+    await push([{ queue: "halted", partition: "acme/1", payload: 1 }]);
+    await api("PUT", "api/v1/limits/halted", { perKey: { separator: "/" } });
+    await pop("halted", "halting");
+    await dash.go(...place);
+    const within = page.locator(part);
+    await press("Pause", within);
+    await press("Pause", dialog());
+    await within.getByText("paused", { exact: true }).last().waitFor();
+    assert.equal(await within.getByRole("button", { name: "Pause" }).count(), 0);
+    await press("Resume", within);
+    await within.getByRole("button", { name: "Pause" }).waitFor();
+    assert.deepEqual((await api("GET", "api/v1/resources/pauses?queue=halted")).pauses, []);
+  });
+}
+
+test("also: a queue that was created with the preset jobs says so", async () => {
+  for (const preset of ["jobs", "recommended"]) {
+    await api("POST", "api/v1/configure", { queue: `with-${preset}`, options: { preset } });
+    await dash.go("queues", `with-${preset}`);
+    await page.getByRole("heading", { name: `with-${preset}` }).waitFor();
+    assert.match(await page.locator("dt:text-is('Preset') + dd").innerText(), new RegExp(`^${preset}`));
+  }
 });
 
 test("nothing went wrong meanwhile", () => assert.deepEqual(dash.trouble, []));

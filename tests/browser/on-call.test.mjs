@@ -136,7 +136,7 @@ event("the key is paused", {
     await confirm("Pause");
     await isStopped("browser");
     await follow('Key "acme" of queue "orders" is paused');
-    await press("Resume");
+    await page.locator(".head").getByRole("button", { name: "Resume" }).click();
     await page.getByText("Ended the pause of key acme of orders.").waitFor();
   },
   async commands() {

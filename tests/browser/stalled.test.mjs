@@ -70,7 +70,7 @@ test("a queue is paused, reported on the overview, and resumed", async () => {
   assert.equal(await next(), undefined);
   await dash.go("");
   await page.getByRole("link", { name: 'Queue "ledger" is paused.' }).click();
-  await press("Resume");
+  await press("Resume", page.getByRole("table", { name: "Paused" }));
   await page.getByRole("table", { name: "Paused" }).waitFor({ state: "detached" });
   assert.equal((await next()).data, 9);
 });

@@ -1,6 +1,7 @@
 // Whether each consumer group is polling or busy, when it last polled, and how many workers it has.
 
 import { get } from "./api.js";
+import { hasPause } from "./control.js";
 import { h } from "./dom.js";
 import { UNKNOWN, about, count, local, of } from "./format.js";
 import { badge } from "./parts.js";
@@ -21,6 +22,7 @@ import { loadWorkers } from "./workers.js";
  * @property {number} observedSeconds
  * @property {Map<string, import("./workers.js").Group>} workers
  * @property {boolean} areWorkersKnown
+ * @property {import("./control.js").Pause[]} pauses
  *
  * @typedef {object} Group A row of `consumer-groups`.
  * @property {string} name
@@ -30,17 +32,19 @@ import { loadWorkers } from "./workers.js";
  * @property {string} [lastSeenAt] Only a Kafka group has it.
  */
 
+const PAUSES_MAX = 10_000;
+
 /** @type {(group: string, queue: string) => string} */
 const key = (group, queue) => JSON.stringify([group, queue]);
 
 /**
  * Polls the leader's view of the consumers. After a failure the activity is unknown: stale data could show a stopped
- * group as active.
+ * group as active. Returns a function that loads at once.
  * @param {AbortSignal} life
  * @param {(activity: Activity | undefined) => void} changed
  */
 export function watchActivity(life, changed) {
-  watch(
+  return watch(
     life,
     () => load(life),
     (/** @type {{ data?: Activity, failure?: Error }} */ { data, failure }) => changed(failure ? undefined : data),
@@ -49,16 +53,18 @@ export function watchActivity(life, changed) {
 
 /** @type {(signal: AbortSignal) => Promise<Activity>} */
 async function load(signal) {
-  /** @type {[ActivityResponse, import("./workers.js").Report]} */
-  const [{ groups, observedSeconds }, report] = await Promise.all([
+  /** @type {[ActivityResponse, import("./workers.js").Report, Pick<Activity, "pauses">]} */
+  const [{ groups, observedSeconds }, report, { pauses }] = await Promise.all([
     get("api/v1/resources/consumer-activity", { signal }),
     loadWorkers({ limit: 1 }, signal),
+    get(`api/v1/resources/pauses?limit=${PAUSES_MAX}`, { signal }),
   ]);
   return {
     polls: new Map(groups.map((poll) => [key(poll.consumerGroup, poll.queue), poll])),
     observedSeconds,
     workers: new Map(report.groups.map((group) => [key(group.consumerGroup, group.queue), group])),
     areWorkersKnown: report.known,
+    pauses,
   };
 }
 
@@ -68,6 +74,8 @@ async function load(signal) {
  * @param {Activity | undefined} activity
  */
 export function groupState({ name, queueName, state, liveMembers }, activity) {
+  const scopes = [{ queue: queueName }, { queue: queueName, consumerGroup: name }];
+  if (scopes.some((scope) => hasPause(scope, activity?.pauses ?? []))) return badge("paused", "fair");
   const isLagging = state === "Lagging";
   const isPolling = Boolean(activity?.polls.get(key(name, queueName))?.polling || liveMembers);
   const isBusy = Boolean(activity?.workers.get(key(name, queueName))?.runningJobs);

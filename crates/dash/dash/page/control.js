@@ -4,7 +4,7 @@ import { Failure, call, get, query } from "./api.js";
 import { h, show } from "./dom.js";
 import { count, errorSummary, group, of } from "./format.js";
 import { confirm } from "./forms.js";
-import { button, missing, say, section, table, to } from "./parts.js";
+import { badge, button, missing, say, section, table, to } from "./parts.js";
 import { when } from "./time.js";
 import { watch } from "./watch.js";
 
@@ -143,7 +143,7 @@ function scopePage({ queue, key, partition }) {
  * @param {Scope} scope
  * @param {() => void} changed
  */
-export function pause(scope, changed) {
+function pause(scope, changed) {
   confirm({
     title: `Pause ${scopeName(scope)}?`,
     about: "Consumers receive nothing from it until it is resumed. Pushes continue, and open leases can finish.",
@@ -157,39 +157,68 @@ export function pause(scope, changed) {
 }
 
 /**
- * A section with the pauses that affect a selection. It is hidden while there are none.
+ * The fields that identify a pause. That of a key also lists the partitions that it covers.
+ * @type {(pause: Scope) => Scope}
+ */
+const scopeOfPause = ({ queue, consumerGroup, key, partition, partitionPrefix }) =>
+  key ? { queue, consumerGroup, key } : { queue, consumerGroup, partition, partitionPrefix };
+
+/** @param {Scope} scope */
+function pauseId(scope) {
+  const { queue, consumerGroup, key, partition, partitionPrefix } = scopeOfPause(scope);
+  return JSON.stringify([queue, consumerGroup, key, partition, partitionPrefix]);
+}
+
+/**
+ * Whether exactly this scope is paused, so that resuming it has an effect.
+ * @type {(scope: Scope, rows: Pause[]) => boolean}
+ */
+export const hasPause = (scope, rows) => rows.some((row) => pauseId(row) === pauseId(scope));
+
+/** @type {(scope: Scope, changed: () => void) => Promise<void>} */
+function resume(scope, changed) {
+  const body = scopeOfPause(scope);
+  return act(() => post("resume", body), `Ended the pause of ${scopeName(body)}.`, changed);
+}
+
+/**
+ * Resume for a scope that is paused, and otherwise Pause.
+ * @type {(scope: Scope, rows: Pause[], changed: () => void, kind?: string) => HTMLElement}
+ */
+export const pauseButton = (scope, rows, changed, kind) =>
+  hasPause(scope, rows) ? button("Resume", () => resume(scope, changed), kind) : button("Pause", () => pause(scope, changed), kind);
+
+/**
+ * A section with the pauses that affect a scope. It is hidden while there are none. `control` pauses or resumes the scope.
  * @param {AbortSignal} life
- * @param {Partial<Scope>} selection
+ * @param {Scope} selection
  * @param {() => void} changed
- * @returns {{ element: HTMLElement, look: () => void }}
+ * @returns {{ element: HTMLElement, control: HTMLElement, look: () => void }}
  */
 export function pauses(life, selection, changed) {
   const element = h("div");
-  /** @param {Pause} row */
-  const resume = ({ queue, consumerGroup, key, partition, partitionPrefix }) => {
-    const body = key ? { queue, consumerGroup, key } : { queue, consumerGroup, partition, partitionPrefix };
-    return act(() => post("resume", body), `Ended the pause of ${scopeName(body)}.`, changed);
-  };
+  const control = h("span", { class: "pause" }, pauseButton(selection, [], changed));
   /** @type {{ title: unknown, cell: (row: Pause) => unknown, more?: boolean }[]} */
   const columns = [
     { title: "Scope", cell: (row) => h("a", { href: scopePage(row) }, scopeName(row)) },
     { title: "Since", more: true, cell: (row) => when(row.since) },
     {
       title: h("span", { class: "unseen" }, "Actions"),
-      cell: (row) => h("div", { class: "row-actions" }, button("Resume", () => resume(row), "quiet")),
+      cell: (row) => h("div", { class: "row-actions" }, button("Resume", () => resume(row, changed), "quiet")),
     },
   ];
-  const key = (/** @type {Pause} */ row) => JSON.stringify([row.queue, row.consumerGroup, row.key, row.partition, row.partitionPrefix]);
   const look = watch(
     life,
     () => get(`api/v1/resources/pauses${query(selection)}`, { signal: life }),
     (/** @type {{ data?: { pauses: Pause[], truncated: boolean }, failure?: Error }} */ { data, failure }) => {
-      const rows = data?.pauses;
-      if (!data || !rows?.length) return show(element);
-      const list = table({ label: "Paused", rows, key, empty: "", columns });
+      const rows = data?.pauses ?? [];
+      const state = hasPause(selection, rows) && badge("paused", "fair");
+      show(control, pauseButton(selection, rows, changed), state);
+      if (!data || rows.length === 0) return show(element);
+      const list = table({ label: "Paused", rows, key: pauseId, empty: "", columns });
       const note = data.truncated && h("p", { class: "note" }, `Showing the first ${count(rows.length)}.`);
       return show(element, section("Paused", failure && missing(failure), list, note));
     },
   );
-  return { element, look };
+  return { element, control, look };
 }

@@ -2,7 +2,7 @@
 
 import { groupState, lastPoll, workerCount } from "./activity.js";
 import { call, get, query, segment } from "./api.js";
-import { pause } from "./control.js";
+import { pauseButton } from "./control.js";
 import { h } from "./dom.js";
 import { editFilter } from "./filter.js";
 import { about, count, group as named, of } from "./format.js";
@@ -48,7 +48,7 @@ export function groups(rows, { empty, changed, activity, withQueue = true }) {
           h(
             "div",
             { class: "row-actions" },
-            button("Pause", () => pause({ queue: row.queueName, consumerGroup: row.name }, changed), "quiet"),
+            pauseButton({ queue: row.queueName, consumerGroup: row.name }, activity?.pauses ?? [], changed, "quiet"),
             row.filtered && button("Edit filter", () => editFilter(row, changed), "quiet"),
             button("Seek", () => seek(row, changed), "quiet"),
             button("Delete", () => remove(row, changed), "quiet"),

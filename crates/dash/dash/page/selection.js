@@ -1,4 +1,4 @@
-// Selects several dead letters of a page, and replays or deletes them.
+// Selects several dead letters, also on different pages, and replays or deletes them.
 
 import { Failure, call, segment } from "./api.js";
 import { h, show } from "./dom.js";
@@ -47,20 +47,23 @@ const DELETE = {
 };
 
 /**
- * The selection of one table. Put `element` above the table and `column` into it, and call `update` whenever its rows change.
+ * The selection of one table. Put `element` above the table and `column` into it. Call `update` whenever its rows change, and
+ * `clear` when its filter does.
  * @param {() => void} changed Called after an action, whatever its outcome.
  */
 export function letterSelection(changed) {
   /** @type {Letter[]} */
   let rows = [];
-  /** @type {Set<string>} */
-  let ids = new Set();
-  const selected = () => rows.filter(({ id }) => ids.has(id));
+  /** @type {Map<string, Letter>} */
+  const chosen = new Map();
+  const selected = () => [...chosen.values()];
   const status = h("span", { class: "note", role: "status" });
-  const all = h("input", { type: "checkbox", onchange: () => select(all.checked ? rows : []) });
-  const finished = () => {
+  const all = h("input", { type: "checkbox", onchange: () => select(rows, all.checked) });
+  /** @param {Letter[]} gone */
+  const finished = (gone) => {
     // The button that had the focus is disabled once nothing is selected.
     all.focus();
+    select(gone, false);
     changed();
   };
   const buttons = [
@@ -69,44 +72,47 @@ export function letterSelection(changed) {
   ];
   const element = h("div", { class: "actions selection", hidden: true }, h("label", null, all, "Select all on this page"), buttons, status);
 
-  /** @param {Letter[]} letters */
-  function select(letters) {
-    ids = new Set(letters.map(({ id }) => id));
-    all.checked = ids.size > 0 && ids.size === rows.length;
-    all.indeterminate = ids.size > 0 && !all.checked;
-    for (const each of buttons) each.disabled = ids.size === 0;
-    show(status, `${count(ids.size)} selected`);
-    for (const box of element.parentElement?.querySelectorAll("input[data-letter]") ?? []) box.checked = ids.has(box.dataset.letter);
+  /** @type {(letters: Letter[], isSelected: boolean) => void} */
+  function select(letters, isSelected) {
+    for (const letter of letters) {
+      if (isSelected) chosen.set(letter.id, letter);
+      else chosen.delete(letter.id);
+    }
+    const here = rows.filter(({ id }) => chosen.has(id)).length;
+    all.checked = here > 0 && here === rows.length;
+    all.indeterminate = here > 0 && !all.checked;
+    for (const each of buttons) each.disabled = chosen.size === 0;
+    show(status, `${count(chosen.size)} selected`, chosen.size > here && `, ${count(chosen.size - here)} not on this page`);
+    for (const box of element.parentElement?.querySelectorAll("input[data-letter]") ?? []) box.checked = chosen.has(box.dataset.letter);
   }
 
   /** @param {Letter} letter */
-  function checkbox({ id, transactionId, consumerGroup }) {
-    const onchange = () => {
-      if (!ids.delete(id)) ids.add(id);
-      select(selected());
-    };
+  function checkbox(letter) {
+    const { id, transactionId, consumerGroup } = letter;
+    const onchange = () => select([letter], !chosen.has(id));
     const name = `Select ${transactionId} of ${group(consumerGroup)}`;
-    return h("input", { type: "checkbox", "data-letter": id, "aria-label": name, checked: ids.has(id), onchange });
+    return h("input", { type: "checkbox", "data-letter": id, "aria-label": name, checked: chosen.has(id), onchange });
   }
 
   /**
-   * Dead letters that leave the page leave the selection, so an action never affects one that is not shown.
    * @param {Letter[]} letters
+   * @param {number} total Of all pages. Only if this page has them all is a missing dead letter known to be gone.
    */
-  function update(letters) {
+  function update(letters, total) {
     rows = letters;
     element.hidden = rows.length === 0;
-    select(selected());
+    const isMissing = (/** @type {Letter} */ { id }) => !rows.some((row) => row.id === id);
+    select(rows.length === total ? selected().filter(isMissing) : [], false);
   }
 
-  return { element, column: { title: h("span", { class: "unseen" }, "Selected"), cell: checkbox }, update };
+  return { element, column: { title: h("span", { class: "unseen" }, "Selected"), cell: checkbox }, update, clear: () => update([], 0) };
 }
 
 /**
  * Asks, and then applies an action to one dead letter after the other. Closing the dialog stops it.
  * @param {Action} action
  * @param {Letter[]} letters
- * @param {() => void} finished
+ * @param {(gone: Letter[]) => void} finished Receives the dead letters that no longer exist.
  */
 function confirmAction(action, letters, finished) {
   // The list has the newest failure first. Replaying in that order would reverse each partition.
@@ -118,6 +124,7 @@ function confirmAction(action, letters, finished) {
     const isOpen = () => Boolean(effect.closest("dialog")?.open);
     const send = async (/** @type {Record<string, string>} */ values) => {
       const failures = [];
+      const gone = [];
       const blocked = new Set();
       for (const letter of remaining) {
         if (!isOpen()) break;
@@ -129,10 +136,12 @@ function confirmAction(action, letters, finished) {
         try {
           await action.send(letter, values);
           done += 1;
+          gone.push(letter);
         } catch (failure) {
           if (!(failure instanceof Failure)) throw failure;
           failures.push({ letter, failure });
-          if (action.isOrdered && !isGone(failure)) blocked.add(partition);
+          if (isGone(failure)) gone.push(letter);
+          else if (action.isOrdered) blocked.add(partition);
         }
       }
       remaining = failures.map(({ letter }) => letter);
@@ -141,7 +150,7 @@ function confirmAction(action, letters, finished) {
         close();
         say([tally(), ...failures.map(describe)].join(" "), done < letters.length ? "bad" : "");
       }
-      finished();
+      finished(gone);
       return staysOpen && h("div", { class: "missing" }, tally(), h("ul", null, failures.map((each) => h("li", null, describe(each)))));
     };
     return form({ fields: [effect, action.fields()], note: null, action: action.verb, kind: action.kind, cancel: close, send });

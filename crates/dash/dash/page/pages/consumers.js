@@ -39,6 +39,7 @@ function all(root, life) {
   );
   const changed = () => {
     look();
+    lookAtActivity();
     lag.look();
   };
   const draw = () =>
@@ -62,7 +63,7 @@ function all(root, life) {
       draw();
     },
   );
-  watchActivity(life, (found) => {
+  const lookAtActivity = watchActivity(life, (found) => {
     activity = found;
     draw();
   });
@@ -93,11 +94,12 @@ function one(root, group, life) {
   };
   const changed = () => {
     look();
+    lookAtActivity();
     lag.look();
   };
   const draw = () =>
     part(summary, last, ({ rows }) => groups(rows, { empty: "Consumer group not found.", changed, activity }));
-  watchActivity(life, (found) => {
+  const lookAtActivity = watchActivity(life, (found) => {
     activity = found;
     draw();
   });

@@ -2,7 +2,7 @@
 
 import { Failure, get, query, segment } from "../api.js";
 import { pages } from "../browse.js";
-import { pause, pauses, retryAll } from "../control.js";
+import { pauses, retryAll } from "../control.js";
 import { h, show } from "../dom.js";
 import { exportKey } from "../export.js";
 import { count, of, percent, span } from "../format.js";
@@ -64,9 +64,10 @@ export function open(root, [queue, name], life, given) {
     refresh();
   };
   const retrying = button("Retry all", () => retryAll(state.scope, state.groups, refresh));
+  const pausing = h("span");
   const actions = [
     retrying,
-    button("Pause", () => pause(state.scope, refresh)),
+    pausing,
     button("Set cap", () => capKey(state.key, state.limits, refresh)),
     button("Export", () => exportKey(state.key)),
     button("Cancel a message", () => cancelInKey(state.key, refresh)),
@@ -88,10 +89,11 @@ export function open(root, [queue, name], life, given) {
     const lag = lagging(signal, scope, "Errors and lag");
     const draw = (/** @type {unknown[]} */ rows) => letters(rows, refresh);
     const list = pages(signal, (/** @type {number | undefined} */ offset) => loadLetters(scope, offset, signal), draw);
+    pausing.replaceChildren(paused.control);
     errors.replaceChildren(paused.element, lag.element);
     dead.replaceChildren(list.element);
     list.again();
-    details = { separator: key.separator, end, look: () => [paused.look, lag.look, list.again].forEach((each) => each()) };
+    details = { separator: key.separator, end, look: () => [paused.look, lag.look, list.look].forEach((each) => each()) };
   };
 
   const reveal = (/** @type {boolean} */ isShown) => {

@@ -61,7 +61,7 @@ export function open(root, [queue = ""], life, given) {
     show(purge, removal(what, total, list.again));
     if (what.queue && total > 1) errors ??= topErrors(life, what.queue, reasons);
     else dropErrors();
-    selection.update(rows);
+    selection.update(rows, total);
     return letters(rows, list.look, selection.column);
   });
   const dropErrors = () => {
@@ -76,7 +76,7 @@ export function open(root, [queue = ""], life, given) {
     if (JSON.stringify(wanted) !== JSON.stringify(asked)) {
       show(purge);
       dropErrors();
-      selection.update([]);
+      selection.clear();
     }
     asked = wanted;
     list.again();

@@ -1,10 +1,10 @@
 // One partition: why each group is not moving in it, and what can be done about that.
 
-import { pause, pauses } from "../control.js";
+import { pauses } from "../control.js";
 import { h } from "../dom.js";
 import { keyLink } from "../key.js";
 import { lagging } from "../lag.js";
-import { button, head, link, to } from "../parts.js";
+import { head, link, to } from "../parts.js";
 
 /** @param {string[]} names */
 export const title = ([queue, partition]) => `${queue} / ${partition}`;
@@ -30,6 +30,5 @@ export function open(root, [queue, partition], life) {
     [link("Browse messages", "messages", queue, partition), " · "],
     h("a", { href: letters }, "Browse dead letters"),
   );
-  const stop = button("Pause", () => pause({ queue, partition }, refresh));
-  root.append(head(partition, links, stop), paused.element, lag.element);
+  root.append(head(partition, links, paused.control), paused.element, lag.element);
 }

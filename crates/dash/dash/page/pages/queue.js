@@ -5,7 +5,7 @@ import { Failure, call, get, query, segment } from "../api.js";
 import { chart } from "../chart.js";
 import { delay, flow, worked } from "../charts.js";
 import { comb } from "../comb.js";
-import { pause, pauses } from "../control.js";
+import { pauses } from "../control.js";
 import { h, show } from "../dom.js";
 import { bytes, count, of, short, span } from "../format.js";
 import { confirm, field, isTyped, text } from "../forms.js";
@@ -64,16 +64,16 @@ export function open(root, [queue], life) {
   // The editor shows the current options, so it cannot open before they are loaded.
   const editor = button("Edit options", () => edit(queue, editable(row), refresh));
   editor.hidden = true;
+  const paused = pauses(life, { queue }, refresh);
   const actions = [
     button("Push message", () => push({ queue }, refresh), "main"),
     editor,
     button("Set limits", () => editLimits(queue, null, refresh)),
-    button("Pause", () => pause({ queue }, refresh)),
+    paused.control,
     button("Delete", () => remove(queue, row), "danger"),
   ];
   const links = h("span", null, link("Browse messages", "messages", queue), " · ", link("Browse dead letters", "dead-letters", queue));
   const lag = lagging(life, { queue });
-  const paused = pauses(life, { queue }, refresh);
   const limited = limits(life, queue, refresh);
   const sections = [
     h("section", { class: "charts" }, h("h2", { class: "unseen" }, "Charts"), work.element, waits.element, waiting.element),
@@ -131,7 +131,7 @@ export function open(root, [queue], life) {
       drawGroups();
     },
   );
-  watchActivity(life, (found) => {
+  const lookAtActivity = watchActivity(life, (found) => {
     activity = found;
     drawGroups();
   });
@@ -154,6 +154,7 @@ export function open(root, [queue], life) {
   function refresh() {
     look();
     lookAtGroups();
+    lookAtActivity();
     lag.look();
     paused.look();
     limited.look();
@@ -200,9 +201,12 @@ function retryDelay({ delayMs = 0, source } = {}) {
 }
 
 function described({ options, retryPolicy, warnings = [] }) {
-  const differ = notable(options);
+  // The broker stores the preset jobs as these two options.
+  const isJobs = options.preset === "recommended" && options.unorderedSpread;
+  const differ = notable(options).filter(([label]) => !isJobs || label !== "Preset");
   return [
     facts([
+      isJobs && ["Preset", "jobs (recommended, with unordered spread)"],
       ["Lease time", span(options.leaseTime)],
       ["Retry limit", count(options.retryLimit)],
       ["Retry delay", retryDelay(retryPolicy)],

@@ -3,7 +3,7 @@
 import { Failure, call, get, query, segment } from "../api.js";
 import { pages, queueNames, share } from "../browse.js";
 import { h } from "../dom.js";
-import { of } from "../format.js";
+import { local, of } from "../format.js";
 import { confirm, known, label, open as dialog, text, values } from "../forms.js";
 import { seriesId, timerPath } from "../job-payload.js";
 import { jobLink } from "../job.js";
@@ -19,13 +19,13 @@ const QUEUES_PER_PAGE = 200;
 const QUEUES_AT_ONCE = 5;
 const ROWS_PER_QUEUE = 20;
 
-export function open(root, [queue = ""], life) {
+export function open(root, [queue = ""], life, given) {
   const queues = known("queue", queue, { placeholder: "All queues" });
   const filters = h(
     "form",
     { class: "filters" },
     label("Queue", queues.input, queues.list),
-    label("Count by key prefix", text("prefix", "", { placeholder: "Optional" })),
+    label("Key prefix", text("prefix", given.prefix, { placeholder: "Optional" })),
     h("button", { class: "main" }, "Search"),
   );
   let wanted = values(filters);
@@ -33,9 +33,9 @@ export function open(root, [queue = ""], life) {
     const { queue: name, prefix } = wanted;
     if (!name) return loadAll(after ?? 0, signal);
     const path = `api/v1/timers/${segment(name)}`;
+    if (prefix) return { name, ...(await loadPrefixed(name, prefix, after, signal)) };
     const page = await get(`${path}${query({ after, limit: LIMIT })}`, { signal });
-    const counted = prefix ? await get(`${path}${query({ mode: "count", prefix })}`, { signal }) : undefined;
-    return { rows: page.rows, name, counted, next: page.nextAfter ?? undefined };
+    return { rows: page.rows, name, next: page.nextAfter ?? undefined };
   };
   const list = pages(life, load, (rows, { name, counted, notes = [], failures = [] }) => [
     counted &&
@@ -44,7 +44,7 @@ export function open(root, [queue = ""], life) {
         { class: "note" },
         `${of(counted.count, "timer")} in ${name} with the key prefix “${counted.prefix}”.`,
       ),
-    timers(rows, name, list.look),
+    counted?.count !== 0 && timers(rows, name, list.look),
     [...failures, ...notes].map((note) => h("p", { class: "note" }, note)),
   ]);
   filters.oninput = () => {
@@ -53,7 +53,7 @@ export function open(root, [queue = ""], life) {
   filters.onsubmit = (event) => {
     event.preventDefault();
     wanted = values(filters);
-    share("timers", [wanted.queue], {});
+    share("timers", [wanted.queue], { prefix: wanted.prefix });
     list.again();
   };
   root.append(
@@ -64,6 +64,22 @@ export function open(root, [queue = ""], life) {
   queueNames(life, queues.fill);
   list.again();
 }
+
+/** The route lists the keys after a given one, in order. So the list starts after the prefix, which may itself be a key. */
+async function loadPrefixed(queue, prefix, after, signal) {
+  const path = `api/v1/timers/${segment(queue)}`;
+  const canBeRead = prefix !== "." && prefix !== "..";
+  const [page, counted, exact] = await Promise.all([
+    get(`${path}${query({ after: after ?? prefix, limit: LIMIT })}`, { signal }),
+    get(`${path}${query({ mode: "count", prefix })}`, { signal }),
+    after === undefined && canBeRead ? get(timerPath({ queue, timerKey: prefix }), { signal }) : undefined,
+  ]);
+  const rows = page.rows.filter((row) => row.timerKey.startsWith(prefix));
+  const next = rows.length === page.rows.length ? (page.nextAfter ?? undefined) : undefined;
+  return { rows: exact?.found ? [exact, ...rows] : rows, counted, next };
+}
+
+const due = ({ deliverAt }) => [when(deliverAt), h("small", null, local(deliverAt, { seconds: true }))];
 
 /** The first timers of each queue, from the queue at the position `first` on. */
 async function loadAll(first, signal) {
@@ -126,7 +142,7 @@ const timers = (rows, queue, changed) =>
         ],
       },
       ...(queue ? [] : [{ title: "Queue", cell: (row) => link(row.queue, "timers", row.queue) }]),
-      { title: "Due", cell: (row) => when(row.deliverAt) },
+      { title: "Due", cell: due },
       { title: "Schedule", cell: schedule },
       { title: "Partition", more: true, cell: (row) => row.partition },
       { title: "Transaction ID", more: true, cell: (row) => timerJob(row.txn, row) },
@@ -153,7 +169,7 @@ function inspect(row) {
       facts([
         ["Queue", row.queue],
         ["Partition", row.partition],
-        ["Due", when(row.deliverAt)],
+        ["Due", h("span", null, when(row.deliverAt), `, ${local(row.deliverAt, { seconds: true })}`)],
         ["Schedule", schedule(row)],
         ["Transaction ID", row.txn],
         ["Message ID", row.messageId],
