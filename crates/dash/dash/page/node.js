@@ -6,6 +6,8 @@ import { refreshAll, watch } from "./watch.js";
 
 /** Samples that are kept: an hour of them. */
 const SAMPLES_MAX = 720;
+/** A rate over a shorter time, as between a response and an extra refresh, is mostly noise. */
+const RATE_MS_MIN = 2500;
 
 /**
  * What is known now: `health`, `overview`, `series` and `members` are answers, or failures of their own in `failures`. A node
@@ -96,6 +98,7 @@ function sampleWork() {
     delivered: value("queen_process_pop_messages_total"),
     acks: value("queen_process_ack_messages_total"),
   };
+  if (now && counters && Math.abs(now.at - counters.at) < RATE_MS_MIN) return;
   keep(node.work, {
     ...rates(counters, now),
     at: Date.now(),
