@@ -264,6 +264,8 @@ for (const place of [["history"], ["queues", "audit"]]) {
       const json = await (await route.fetch()).json();
       await route.fulfill({ json: { ...json, timeSeries: withOutage(json), series: withOutage(json) } });
     });
+    const started = new Date(Date.now() - 10 * MINUTE_MS).toISOString();
+    await page.route(/analytics\/backlog/, (route) => route.fulfill({ json: { series: [{ bucket: started, backlog: 0 }] } }));
     // Earlier tests moved the clock ahead. A request arrives a little after the time that the page has read.
     await page.clock.setSystemTime(Date.now() - 1000);
     await dash.go(...place);

@@ -97,8 +97,17 @@ async function fillTenants() {
 
 const requests = new Set();
 /** Waits until no request is under way, also after the page has handled the last response. */
-const settled = () =>
-  eventually(async () => requests.size === 0 && (await page.evaluate(() => new Promise(requestAnimationFrame))) && requests.size === 0, "the responses");
+async function settled() {
+  // Unlike a timer, a message is delivered while the clock is paused.
+  const handled = () =>
+    new Promise((resolve) => {
+      const { port1, port2 } = new MessageChannel();
+      port1.onmessage = () => resolve(true);
+      port2.postMessage(null);
+    });
+  await eventually(async () => (await page.evaluate(handled)) && requests.size === 0 && (await page.evaluate(handled)) && requests.size === 0, "the responses");
+}
+
 const alarm = (text) => page.locator("#age").getByText(text);
 const chart = (title) => page.getByRole("img", { name: title });
 
@@ -109,10 +118,13 @@ async function visit(token, place) {
   await page.locator("#age").waitFor({ state: "hidden" });
 }
 
-/** Suspends the node, and lets 15 seconds pass on the page's clock. */
+/** Suspends the node just after a refresh, which is the worst case, and lets 15 seconds pass on the page's clock. */
 async function hang() {
+  await page.clock.pauseAt((await page.evaluate(() => Date.now())) + 60_000);
+  await settled();
   node.kill("SIGSTOP");
   await page.clock.runFor(15_000);
+  await page.clock.resume();
 }
 
 /** The text of the page and of its charts, without the names that are part of its address. */
