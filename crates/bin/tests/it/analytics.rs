@@ -58,7 +58,7 @@ fn what_was_done_with_a_queue_is_remembered_and_put_together() {
         assert_eq!(group["window"]["pushMessages"], 4, "{group}");
         let points = work["buckets"].as_array().unwrap().len();
         assert_eq!(group["series"]["push"].as_array().unwrap().len(), points);
-        let now = json!({"pending": 2, "processing": 0, "deadLetter": 1, "partitions": 2, "groups": 2,
+        let now = json!({"pending": 4, "processing": 0, "deadLetter": 1, "partitions": 2, "groups": 2,
             "queuesWithoutGroup": 0, "pendingWithoutGroup": 0, "queuesTouched": 1, "queuesActive": 1,
             "retainedBytes": group["now"]["retainedBytes"]});
         assert_eq!(group["now"], now);

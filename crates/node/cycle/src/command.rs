@@ -25,7 +25,7 @@ use super::{
 pub enum Command {
     /// Stores messages.
     Push(Vec<PushPart>, Reply<Pushed>),
-    /// [`queen_api::Api::push_batches`]: each part is one Kafka batch.
+    /// [`queen_api::subjects::Topics::push_batches`]: each part is one Kafka batch.
     PushBatches(Vec<PushPart>, queen_api::BatchAction, Reply<Vec<super::PartAnswer>>),
     /// A pop. Its token ascends with arrival, and names it in [`Command::Abandon`].
     Pop(u64, PopRequest, Reply<PopGranted>),

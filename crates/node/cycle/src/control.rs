@@ -106,7 +106,7 @@ fn end_delay_only(cx: &mut Context, state: &State, request: &Unblock) -> Unblock
     Ok(row.next_offset())
 }
 
-/// One step of [`queen_api::Api::retry_in`].
+/// One step of [`queen_api::subjects::Delivery::retry_in`].
 #[derive(Clone, Debug, Default)]
 pub struct RetryCommand {
     /// The tenant.

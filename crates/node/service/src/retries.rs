@@ -16,7 +16,7 @@ use crate::{Node, Service};
 const SCANNED_PER_STEP: usize = 16 * ROWS_PER_STEP;
 
 impl<N: Node> Service<N> {
-    /// See [`queen_api::Api::retry_in`].
+    /// See [`queen_api::subjects::Delivery::retry_in`].
     ///
     /// # Errors
     /// As `Api`. The earlier steps have then taken effect.

@@ -13,7 +13,7 @@ const KEYS_MAX: usize = 100;
 /// Partitions in which the log is asked for a time. In further ones, every consumed message counts.
 const LOOKUPS_MAX: usize = 16_384;
 
-/// See [`queen_api::Reads::keys_in`].
+/// See [`queen_api::subjects::Lookup::keys_in`].
 pub fn keys_in(views: &Views, selection: &Selection) -> Limited<Vec<String>> {
     let mut keys = BTreeSet::<String>::new();
     if let Some(target) = Target::find(views, selection.tenant, &selection.queue) {
@@ -35,7 +35,7 @@ pub fn keys_in(views: &Views, selection: &Selection) -> Limited<Vec<String>> {
     Limited { truncated: keys.len() > KEYS_MAX, value: keys.into_iter().take(KEYS_MAX).collect() }
 }
 
-/// See [`queen_api::Reads::consumed_in`]. It counts offsets, so it includes what the group skipped,
+/// See [`queen_api::subjects::Delivery::consumed_in`]. It counts offsets, so it includes what the group skipped,
 /// and the unordered jobs that it has received and not settled.
 pub fn consumed_in(
     views: &Views,
