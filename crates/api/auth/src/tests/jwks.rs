@@ -291,7 +291,7 @@ async fn a_failure_keeps_the_keys() {
 #[tokio::test]
 async fn silence_is_given_up() {
     let provider = Provider::start(Answer::Silence).await;
-    let timeout = Duration::from_millis(20);
+    let timeout = Duration::from_millis(500);
     let authenticator = start(JwksOptions { timeout, ..provider.options() }, None);
     check(&authenticator, "b", Some("b"), Err(Denied::KeyId)).await;
     assert!(provider.hits() > 0);

@@ -121,15 +121,17 @@ fn the_events_of_one_job_are_bounded_and_the_rest_are_gaps() {
 #[test]
 fn a_job_without_failures_writes_no_event_and_costs_no_sync() {
     let mut rig = rig(&json!({"maxDeliveries": 5}), 9);
-    attempt(&mut rig, "ack", "completed", None);
-    let groups = |rig: &Rig| rig.node.metric("queen_raft_log_groups_total").unwrap();
-    let before = groups(&rig);
+    let first = attempt(&mut rig, "ack", "completed", None);
+    // An entry is counted after its response. The repeated ack needs a later round.
+    rig.ack(Some("g"), &[first], "completed");
+    let entries = |rig: &Rig| rig.node.get("/health")["raft"]["applied"].as_u64().unwrap();
+    let before = entries(&rig);
     for path in &PATHS[..3] {
         attempt(&mut rig, path, "completed", None);
     }
     // The rest of a failed batch is delivered twice, but has not failed.
     let batch = rig.pop("q", "consumerGroup=g&batch=3");
-    assert!(groups(&rig) - before <= 7.0, "one for each pop and each ack");
+    assert!(entries(&rig) - before <= 7, "one for each pop and each ack");
     assert!(all_succeed(&rig.ack_each(Some("g"), &batch, &["failed", "retry", "retry"])));
     for status in ["completed", "completed", "completed", "completed", "dlq"] {
         attempt(&mut rig, "ack", status, None);

@@ -155,7 +155,9 @@ fn renewed_lock(case: &mut Case<'_>) -> Result<()> {
     same([case.value("k")?, driver.of("start").count().into()], [3, 1])?;
     ensure!(!is_free(case)?, "the lock has expired");
     has(&driver.call(json!({"op": "unlock"}))?, &json!({"event": "done"}))?;
-    ensure!(is_free(case)? && driver.of("lockLost").count() == 0, "the lock was not released");
+    // The release waits for the response to the job's commit, which may still be on its way.
+    until("the release", || is_free(case))?;
+    ensure!(driver.of("lockLost").count() == 0, "the lock was lost");
     Ok(())
 }
 
