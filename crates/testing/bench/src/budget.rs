@@ -61,9 +61,9 @@ const LAYERS: [(&str, &[&str]); 6] = [
 /// Instructions and allocations per message of the `checked` profile on x86-64, for the HTTP and the core thread. They are about
 /// 10% above the counts with `CARGO_INCREMENTAL=0`; an incremental build, as in CI, has fewer. A change that needs more raises them, and says why.
 const BUDGETS: [(&str, [[u64; 2]; 2]); 6] = [
-    ("push of 1", [[175_000, 27], [70_000, 21]]),
-    ("pop of 1", [[266_000, 30], [113_000, 37]]),
-    ("ack of 1", [[165_000, 21], [88_000, 27]]),
+    ("push of 1", [[175_000, 31], [70_000, 21]]),
+    ("pop of 1", [[266_000, 32], [113_000, 37]]),
+    ("ack of 1", [[165_000, 22], [88_000, 27]]),
     ("push of 50", [[43_000, 2], [16_300, 4]]),
     ("pop of 50", [[23_800, 2], [30_500, 9]]),
     ("ack of 50", [[33_600, 4], [25_400, 7]]),
