@@ -165,8 +165,15 @@ func consumerName() string {
 		}
 		return letter
 	}
-	return fmt.Sprintf("%.112s:%d", strings.Map(printable, host), os.Getpid())
+	name := fmt.Sprintf("%.112s:%d", strings.Map(printable, host), os.Getpid())
+	if host == "localhost" || os.Getpid() < 100 {
+		name += ":" + instance
+	}
+	return name
 }
+
+// instance distinguishes containers that have the same host name and process ID.
+var instance = fmt.Sprintf("%06x", rand.N(1<<24))
 
 func (t *transport) close() {
 	t.end()

@@ -128,6 +128,14 @@ tests:
       - { eval_time: 19m, alertname: QueenJobsFailing, exp_alerts: [] }
       - { eval_time: 22m, alertname: QueenJobsFailing, exp_alerts: [] }
 
+  - name: a new queue, whose refusals begin at 0
+    interval: 1m
+    input_series:
+      - { series: 'up{instance="a", job="queen"}', values: "1x30" }
+      - { series: 'queen_queue_refused_messages_total{instance="a", queue="orders", reason="backlog_full"}', values: "_x15 0x15" }
+    alert_rule_test:
+      - { eval_time: 16m, alertname: QueenPushesRefused, exp_alerts: [] }
+
   - name: one burst of refusals, which creates the series, and a later one
     interval: 1m
     input_series:

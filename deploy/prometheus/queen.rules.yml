@@ -231,11 +231,11 @@ groups:
           description: "Inspect and replay them in the dashboard, or with queen dlq."
 
       - alert: QueenPushesRefused
-        # The first refusal creates the series. It counts as an increase if the node was being scraped before.
+        # A series can begin with a refusal. That counts as an increase if the node was being scraped before.
         expr: |
           sum by (cluster, namespace, tenant, queue, reason) (
             increase(queen_queue_refused_messages_total[10m]) > 0
-            or (queen_queue_refused_messages_total unless queen_queue_refused_messages_total offset 10m)
+            or (queen_queue_refused_messages_total > 0 unless queen_queue_refused_messages_total offset 10m)
               and on (instance) up{job="queen"} offset 10m == 1
           )
         keep_firing_for: 2m

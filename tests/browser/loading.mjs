@@ -2,18 +2,13 @@
 // so they start a node of their own. `tokens.test.mjs` runs them.
 
 import assert from "node:assert/strict";
-import { spawn } from "node:child_process";
-import { once } from "node:events";
-import { mkdtempSync, rmSync } from "node:fs";
-import { createServer } from "node:net";
-import { tmpdir } from "node:os";
-import { join } from "node:path";
 import { after, afterEach, before, describe, test } from "node:test";
 
 import axe from "axe-core";
 
 import { figure, open, useToken } from "./browser.mjs";
 import { api, push, signed } from "./data.mjs";
+import { Node, eventually, freePort } from "./nodes.mjs";
 
 /** The first tenant has these names and this backlog. The second has only the queue `plain`. */
 const SECRETS = /secret-|4,321|4\.3K/;
@@ -43,41 +38,17 @@ const PAGES = [
 const tenant = (org, more) => signed({ role: "admin", org, ...more });
 const [FIRST, SECOND, OPERATOR] = [tenant("first"), tenant("second"), tenant("*")];
 
-let node, directory, at, dash, page;
-
-async function freePort() {
-  const server = createServer().listen(0, "127.0.0.1");
-  await once(server, "listening");
-  const { port } = server.address();
-  await once(server.close(), "close");
-  return port;
-}
-
-async function eventually(holds, what) {
-  for (let tries = 0; tries < 1800; tries += 1) {
-    if (await holds()) return;
-    await new Promise((done) => setTimeout(done, 100));
-  }
-  throw new Error(`timed out: ${what}`);
-}
+let node, at, dash, page;
 
 async function startNode() {
-  directory = mkdtempSync(join(tmpdir(), "queen-dashboard-"));
-  const port = await freePort();
-  at = `http://127.0.0.1:${port}`;
-  const env = {
-    PORT: String(port),
-    QUEEN_BIND_ADDR: "127.0.0.1",
-    QUEEN_RAFT_DIR: directory,
-    QUEEN_RAFT_DISK_HIGH_PCT: "100",
-    QUEEN_RAFT_DISK_LOW_PCT: "100",
+  node = new Node(await freePort(), {
     METRICS_FLUSH_MS: "1000",
     JWT_ENABLED: "true",
     JWT_SECRET: process.env.QUEEN_SECRET,
     JWT_TENANT_CLAIM: "org",
-  };
-  node = spawn(process.env.QUEEN_PROGRAM, { env, stdio: "ignore" });
-  await eventually(() => fetch(`${at}/health`).then(({ ok }) => ok, () => false), "a healthy node");
+  });
+  at = node.at;
+  await node.start();
 }
 
 async function fillTenants() {
@@ -122,7 +93,7 @@ async function visit(token, place) {
 async function hang() {
   await page.clock.pauseAt((await page.evaluate(() => Date.now())) + 60_000);
   await settled();
-  node.kill("SIGSTOP");
+  node.signal("SIGSTOP");
   await page.clock.runFor(15_000);
   await page.clock.resume();
 }
@@ -146,15 +117,14 @@ describe("loading", () => {
   });
 
   afterEach(async () => {
-    node.kill("SIGCONT");
+    node.signal("SIGCONT");
     await page.unrouteAll({ behavior: "ignoreErrors" });
     await page.keyboard.press("Escape");
   });
 
   after(async () => {
     await dash?.close();
-    if (node?.kill("SIGKILL")) await once(node, "exit");
-    rmSync(directory, { recursive: true, force: true });
+    await node?.remove();
   });
 
   test("a token with a line break is accepted, and an invalid character is named", async () => {
@@ -230,12 +200,12 @@ describe("loading", () => {
     const expired = `Bearer ${tenant("first", { exp: 1_000_000_000 })}`;
     for (const place of PAGES) {
       await t.test(place.join("/") || "overview", async (t) => {
-        t.after(() => node.kill("SIGCONT"));
+        t.after(() => node.signal("SIGCONT"));
         await visit(FIRST, place);
         await hang();
         assert.ok(await alarm("The node does not respond.").isVisible());
         assert.match(await page.locator("#age").innerText(), /The data is old/);
-        node.kill("SIGCONT");
+        node.signal("SIGCONT");
         await settled();
         await page.clock.runFor(5000);
         await page.locator("#age").waitFor({ state: "hidden" });

@@ -14,7 +14,7 @@ use crate::test::Tally;
 use crate::{demo, npm};
 
 /// Files that get nodes of their own, the longest first.
-pub(crate) const ALONE: [&str; 14] = [
+pub(crate) const ALONE: [&str; 15] = [
     "look",
     "figures",
     FINDINGS,
@@ -24,6 +24,7 @@ pub(crate) const ALONE: [&str; 14] = [
     "key",
     "on-call",
     "stalled",
+    "counts",
     "job-actions",
     "job",
     "keyboard",

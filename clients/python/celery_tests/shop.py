@@ -79,6 +79,12 @@ def fail(self, text):
     raise ValueError(text)
 
 
+def slow_failure(self, name, seconds):
+    time.sleep(seconds)
+    note(name, "end")
+    raise ValueError(name)
+
+
 def block_first(self, name):
     if not Path("blocked").exists():
         Path("blocked").touch()
@@ -143,9 +149,10 @@ def create(settings):
     app.task(die_once, name="die_and_retry", retry_on_worker_lost=True, default_retry_delay=0.1, **common, **LATE)
     for function in (step, again, swap, send, refuse, die_once):
         app.task(function, name=function.__name__, max_retries=30, **common, **LATE)
-    for function in (spin, work, mishap):
+    for function in (spin, work, mishap, slow_failure):
         app.task(function, name=function.__name__, **common)
     app.task(work, name="late_work", **common, **LATE)
+    app.task(slow_failure, name="late_slow_failure", **common, **LATE)
     for function in (requeue, fail, block_first, nap, kill_worker):
         app.task(function, name=function.__name__, **common, **LATE)
     return app

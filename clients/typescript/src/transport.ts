@@ -1,5 +1,6 @@
 // Sends a request until it succeeds, is refused or reaches its deadline: failover, backoff, tokens and warnings.
 
+import { randomBytes } from "node:crypto";
 import { hostname } from "node:os";
 import { Contact, Transfer } from "./contact.js";
 import { describe, InvalidError, isFull, refusal, UnavailableError } from "./errors.js";
@@ -11,8 +12,11 @@ import { type Known, Probe } from "./probe.js";
 import { now, sleepUntil } from "./time.js";
 import { VersionCheck, versionOf } from "./version.js";
 
+/** Distinguishes containers that have the same host name and process ID. */
+const INSTANCE: string = hostname() === "localhost" || process.pid < 100 ? `:${randomBytes(3).toString("hex")}` : "";
+
 /** The name under which the broker shows this process. @internal */
-export const CONSUMER_NAME = `${hostname().replace(/[^!-~]/g, "_").slice(0, 112)}:${process.pid}`;
+export const CONSUMER_NAME = `${hostname().replace(/[^!-~]/g, "_").slice(0, 112)}:${process.pid}${INSTANCE}`;
 
 const PAUSE_MIN_MS = 50;
 const PAUSE_MAX_MS = 5000;

@@ -234,9 +234,11 @@ impl Node<'_> {
             let server = self.settings.server_id.0.clone();
             let port = address.port();
             history.get_or_init(|| NodeHistory { rows, queues, server, port });
-            sampled = Some(self.runtime.spawn(sampler.run(queue_sampler, sampling)));
+            sampled = Some(sampler.run(queue_sampler, sampling));
         }
         broker.open(&gate);
+        // The sampler begins by reading the queues, which needs the open gate.
+        let sampled = sampled.map(|sampled| self.runtime.spawn(sampled));
         if let Some(kafka) = &mut kafka {
             kafka.serve(&gate);
         }

@@ -178,10 +178,16 @@ pub fn parse_retry_after(value: &str) -> Option<Duration> {
     Some(date.duration_since(SystemTime::now()).unwrap_or_default())
 }
 
-/// `HOSTNAME:PID` in printable ASCII, for [`CONSUMER_HEADER`].
+/// `HOSTNAME:PID` in printable ASCII, for [`CONSUMER_HEADER`]. Containers can share both parts, so
+/// the host `localhost` and a PID below 100 get a random third part.
 pub fn consumer_name() -> String {
+    static INSTANCE: std::sync::LazyLock<String> =
+        std::sync::LazyLock::new(|| crate::new_id().chars().rev().take(6).collect());
     let printable = |&byte: &u8| if byte.is_ascii_graphic() { char::from(byte) } else { '_' };
     let name = crate::platform::host_name();
     let host: String = name.iter().take(HOST_BYTES_MAX).map(printable).collect();
-    format!("{host}:{}", std::process::id())
+    match std::process::id() {
+        pid if pid < 100 || host == "localhost" => format!("{host}:{pid}:{}", *INSTANCE),
+        pid => format!("{host}:{pid}"),
+    }
 }

@@ -182,9 +182,14 @@ def escape(path: str) -> str:
     return quote(path, safe="%/?&=:+,;@!$'()*[]")
 
 
+# Distinguishes containers that have the same host name and process ID.
+_INSTANCE: str = os.urandom(3).hex()
+
+
 def consumer_name() -> str:
     host = re.sub(r"[^!-~]", "_", socket.gethostname())[:112]
-    return f"{host}:{os.getpid()}"
+    pid = os.getpid()
+    return f"{host}:{pid}:{_INSTANCE}" if host == "localhost" or pid < 100 else f"{host}:{pid}"
 
 
 def consumer_header() -> str:

@@ -64,6 +64,8 @@ pub struct LimitsPatched {
 pub struct Demand {
     /// Partitions under a live lease.
     pub leased: u64,
+    /// Jobs that workers report as running, and have already acknowledged. Only the leader knows.
+    pub acknowledged: u64,
     /// Other partitions that could be leased now, if every token bucket were full.
     pub ready: u64,
     /// Partitions with a deliverable message that limits keep back.
@@ -77,7 +79,7 @@ pub struct Demand {
 impl Demand {
     /// The most workers that would all have work.
     pub fn deliverable(&self) -> u64 {
-        self.leased + self.ready
+        self.leased + self.acknowledged + self.ready
     }
 }
 

@@ -113,6 +113,8 @@ pub struct JobTimer {
     pub due: Micros,
     /// Why deduplication drops its message, if it fires on time.
     pub duplicate_of: Option<DuplicateOf>,
+    /// The cap that has no room for its message, if it is due.
+    pub held_by: Option<queen_model::RefusalKind>,
 }
 
 /// What has the same ID as a timer's message, within the deduplication window.

@@ -158,9 +158,10 @@ pub use transaction::{
 };
 pub use transfer::{ExportPage, ExportRequest, ImportBatch, ImportReport, ImportStart, Imported};
 pub use within::{BrowseRequest, BulkReplayRequest, DeadLetterRequest, LagRequest, SearchRequest};
+pub use work::{EndedJob, JobReport, StartedJob};
 pub use work::{
-    GroupResults, GroupWork, JOB_TIME_BOUNDS_US, LeasedPartitions, PostponedJob, QueueWork,
-    ResultCounts, ResultLog, TroubledKey, WholeQueue, WorkReport,
+    GroupReleases, GroupResults, GroupWork, JOB_TIME_BOUNDS_US, LeasedPartitions, PostponedJob,
+    QueueWork, ResultCounts, ResultLog, TroubledKey, WholeQueue, WorkReport,
 };
 pub use work::{GroupWorkers, RecentAttempts, RunningJob, WorkQuery, Worker, WorkerReport};
 

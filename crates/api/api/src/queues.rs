@@ -117,6 +117,12 @@ pub struct QueueTally {
     pub removals: u64,
     /// Messages that it left out for newer ones when it delivered those.
     pub conflated: u64,
+    /// The part of `appended` that it planned.
+    pub planned_pushes: u64,
+    /// Messages that it completed, or made dead letters.
+    pub planned_completions: u64,
+    /// The part of `partitions_made` that it planned.
+    pub planned_partitions: u64,
 }
 
 /// When the partitions of a queue were written to.

@@ -7,9 +7,9 @@ use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
 
-use queen_model::Failure;
+use queen_model::{Failure, Partitions, RefusalKind};
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant};
-use queen_state::QueueNumber;
+use queen_state::{QueueNumber, State};
 
 use crate::{Demand, LastPoll, PartitionFilter};
 
@@ -51,7 +51,7 @@ pub struct GroupWorkers {
     pub is_whole: bool,
     /// Whether any worker holds a lease, listed or not.
     pub has_leases: bool,
-    /// The live ones first, and otherwise by name.
+    /// The busy ones first, then the other live ones, and otherwise by name.
     pub workers: Vec<Worker>,
 }
 
@@ -61,30 +61,42 @@ impl GroupWorkers {
         self.workers.iter().filter(|worker| worker.is_live).count()
     }
 
+    /// Whether a worker holds a lease, or a listed one runs a job without a lease.
+    pub fn is_busy(&self) -> bool {
+        self.has_leases || self.workers.iter().any(|worker| worker.running > 0)
+    }
+
+    /// The messages of the listed jobs that are still a part of the backlog.
+    pub fn unacknowledged(&self) -> u64 {
+        self.jobs().filter(|(_, job)| !job.is_acknowledged).map(|(_, job)| job.messages).sum()
+    }
+
     /// The listed jobs of all workers.
     pub fn jobs(&self) -> impl Iterator<Item = (&Worker, &RunningJob)> {
         self.workers.iter().flat_map(|worker| worker.jobs.iter().map(move |job| (worker, job)))
     }
 }
 
-/// A consumer that has recently polled, or that holds a lease.
+/// A consumer that has recently polled or reported, or that holds a lease.
 #[derive(Clone, Debug, Default)]
 pub struct Worker {
     /// The name that it gives itself, or else its subject and IP address.
     pub name: String,
-    /// Its latest poll, lease or renewal.
+    /// Its latest poll, report, lease or renewal.
     pub last_contact: Micros,
     /// Whether one of its pops is waiting.
     pub has_open_poll: bool,
-    /// Whether it holds a lease, or has polled in the last 30 seconds.
+    /// Whether it holds a lease, or has polled or reported in the last 30 seconds.
     pub is_live: bool,
-    /// The batches that it holds.
-    pub leases: u64,
+    /// Whether it reports its jobs. Its leases then do not count as running.
+    pub is_reporting: bool,
+    /// The batches that it holds, or the jobs that it reports.
+    pub running: u64,
     /// The oldest of them, oldest first.
     pub jobs: Vec<RunningJob>,
 }
 
-/// A leased batch of one partition.
+/// A leased batch of one partition, or a job that its worker reports.
 #[derive(Clone, Debug, Default)]
 pub struct RunningJob {
     /// Partition name.
@@ -95,8 +107,58 @@ pub struct RunningJob {
     pub offset: Offset,
     /// The number of such messages.
     pub messages: u64,
-    /// When it was leased.
+    /// When it was leased, or started if it is reported.
     pub started: Micros,
+    /// Whether it was acknowledged before its start. It is then not delivered again.
+    pub is_acknowledged: bool,
+}
+
+/// What a worker says about its jobs in one queue, because its leases and acks do not show it.
+#[derive(Clone, Debug)]
+pub struct JobReport {
+    /// The tenant that owns the queue.
+    pub tenant: Tenant,
+    /// Queue name.
+    pub queue: String,
+    /// Group name.
+    pub group: String,
+    /// Describes the worker, as in its pops.
+    pub holder: Arc<str>,
+    /// The length of the name at the start of `holder`.
+    pub holder_name_bytes: usize,
+    /// All jobs that are running.
+    pub running: Vec<StartedJob>,
+    /// The jobs that have ended since its previous report.
+    pub ended: Vec<EndedJob>,
+}
+
+impl JobReport {
+    /// A report counts for this long.
+    pub const VALID_US: i64 = 30_000_000;
+}
+
+/// A running job in a [`JobReport`].
+#[derive(Clone, Debug)]
+pub struct StartedJob {
+    /// Partition name.
+    pub partition: String,
+    /// The offset of its message.
+    pub offset: Offset,
+    /// The time since its start.
+    pub elapsed_us: i64,
+    /// Whether it was acknowledged before its start.
+    pub is_acknowledged: bool,
+}
+
+/// A finished job in a [`JobReport`].
+#[derive(Clone, Debug)]
+pub struct EndedJob {
+    /// Partition name.
+    pub partition: String,
+    /// The time from its start to its end.
+    pub elapsed_us: i64,
+    /// Whether it has ended with an error.
+    pub has_failed: bool,
 }
 
 /// The state of the work in the selected queues.
@@ -127,6 +189,8 @@ pub struct QueueWork {
     pub whole: Option<WholeQueue>,
     /// The partitions to which a cap or quota has refused a push in the last minute.
     pub refused: Vec<String>,
+    /// Those of them in which due timers wait for room.
+    pub held_timers: Vec<String>,
     /// Its consumer groups.
     pub groups: Vec<GroupWork>,
 }
@@ -159,9 +223,9 @@ pub struct GroupWork {
     pub demand: Demand,
     /// When the group last polled.
     pub last_poll: LastPoll,
-    /// The age of the oldest pending message whose wait is not excused.
+    /// The longest wait of a message that is not running, and whose wait is not excused.
     pub wait_seconds: u64,
-    /// The age of the oldest message that a pop would get.
+    /// The longest time for which a pop could have got a message.
     pub ready_seconds: u64,
     /// Whether the oldest job that waits for a retry after a failure is as old as `wait_seconds`.
     pub waits_for_retry: bool,
@@ -220,6 +284,8 @@ pub struct GroupResults {
     pub last_result: Option<Micros>,
     /// Of all its keys together.
     pub attempts: RecentAttempts,
+    /// Whether the latest results are from the workers' reports, instead of their acks.
+    pub is_reported: bool,
 }
 
 /// The upper bounds of the histogram of job times.
@@ -300,8 +366,20 @@ impl RecentAttempts {
 /// The leased partitions of each tenant, queue and group.
 pub type LeasedPartitions = BTreeMap<(Tenant, Arc<str>, Arc<str>), Vec<PartitionId>>;
 
+/// When the jobs of one group were last freed.
+#[derive(Clone, Debug, Default)]
+pub struct GroupReleases {
+    /// The pauses that have ended, each with its end.
+    pub resumed: Vec<(Partitions, Micros)>,
+    /// The end of each key's latest delay, by the hash of the key.
+    pub keys: BTreeMap<[u8; 16], Micros>,
+}
+
 /// What the leader remembers of pushes and acks.
 pub trait ResultLog: Debug + Send + Sync {
+    /// Counts the ended jobs. While the report is valid, the group's acks count only as failures.
+    fn add_report(&self, state: &State, report: &JobReport, now: Micros);
+
     /// The results of a group's jobs.
     fn of_group(&self, queue: QueueNumber, group: &str, now: Micros) -> GroupResults;
 
@@ -313,6 +391,12 @@ pub trait ResultLog: Debug + Send + Sync {
 
     /// The messages that were recently stored, and the seconds that this covers.
     fn pushed(&self, queue: QueueNumber, now: Micros) -> (u64, u64);
+
+    /// The latest pauses and key delays of a group.
+    fn releases(&self, queue: QueueNumber, group: &str) -> GroupReleases;
+
+    /// The partitions whose due timers wait for room, each with the cap that has none.
+    fn held_timers(&self, tenant: Tenant, queue: &str, now: Micros) -> Vec<(String, RefusalKind)>;
 }
 
 #[cfg(test)]

@@ -132,3 +132,21 @@ fn a_step_that_has_only_begun_shows_its_true_rate() {
         assert!(rate() > Some(least), "{route}: {:?}", rate());
     }
 }
+
+#[test]
+fn the_counters_of_queues_and_groups_begin_at_zero() {
+    let node = Program::fresh(&[]);
+    node.post("/api/v1/push", &json!({"items": [{"queue": "q", "payload": 1}]}));
+    node.get("/api/v1/pop/queue/q?consumerGroup=g&subscriptionMode=all&autoAck=true");
+    let node = node.restarted(&[]);
+    let of_group =
+        ["failed_attempts_total", "completed_messages_total", "job_duration_seconds_count"]
+            .map(|name| format!(r#"queen_group_{name}{{queue="q",group="g"}}"#));
+    let of_queue = ["pushed", "delivered", "completed", "failed", "dead_lettered"]
+        .map(|name| format!(r#"queen_queue_{name}_messages_total{{queue="q"}}"#));
+    let refused = ["backlog_full", "quota_exceeded"]
+        .map(|code| format!(r#"queen_queue_refused_messages_total{{queue="q",reason="{code}"}}"#));
+    for series in of_group.iter().chain(&of_queue).chain(&refused) {
+        assert_eq!(node.metric(series), Some(0.0), "{series}");
+    }
+}

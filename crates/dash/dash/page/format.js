@@ -87,14 +87,42 @@ export const QUEUE_MODE = "__QUEUE_MODE__";
 export const group = (name) => (name === QUEUE_MODE ? "queue mode" : name);
 
 const TRACEBACK = "Traceback (most recent call last):";
+const PYTHON_FRAME = '  File "';
+const JAVASCRIPT_FRAME = "    at ";
+/** The lines with which Python, Go and Rust begin a stack that follows the message. */
+const STACK_STARTS = [TRACEBACK, PYTHON_FRAME, "goroutine ", "[signal ", "stack backtrace:", "note: run with `RUST_BACKTRACE"];
 
-/** An error's class and message. A Python traceback has them at its end, and other errors at their start. */
+/**
+ * An error's class and message, without its stack. The broker groups the top errors by the same rule (`error_summary`).
+ * @param {string} error
+ */
 export function errorSummary(error) {
-  if (!error.trimStart().startsWith(TRACEBACK)) return error;
-  // Of chained exceptions, the last was raised.
-  const lines = error.slice(error.lastIndexOf(TRACEBACK)).split("\n").slice(1);
-  const start = lines.findIndex((line) => /^\S/.test(line));
-  return start < 0 ? error : lines.slice(start).join("\n").trim();
+  // `queen work` writes how the command ended, a colon, and the end of its standard error.
+  const [, end, output] = /^(the command .*?): (.*)$/s.exec(error) ?? [];
+  if (end) return `${end}: ${pythonException(output) ?? lastMessage(output) ?? output}`;
+  if (error.trimStart().startsWith(TRACEBACK)) return pythonException(error) ?? error;
+  // JavaScript has causes between its frames.
+  return beforeStack(error).filter((line) => !line.startsWith(JAVASCRIPT_FRAME)).join("\n");
+}
+
+const isMessage = (/** @type {string} */ line) => /^\S/.test(line) && /\p{Alphabetic}/u.test(line);
+
+/** The text after the last frame. Of chained exceptions, the last was raised. */
+function pythonException(/** @type {string} */ text) {
+  const lines = text.split("\n");
+  const lastFrame = lines.findLastIndex((line) => line.startsWith(PYTHON_FRAME));
+  const start = lines.findIndex((line, at) => at > lastFrame && isMessage(line));
+  return lastFrame < 0 || start < 0 ? undefined : lines.slice(start).join("\n").trim();
+}
+
+/** The last line before any stack. The lines before it are usually the program's log. */
+const lastMessage = (/** @type {string} */ output) => beforeStack(output.split(`\n${JAVASCRIPT_FRAME}`)[0]).findLast(isMessage);
+
+/** The first line is always kept. */
+function beforeStack(/** @type {string} */ text) {
+  const lines = text.split("\n");
+  const stack = lines.findIndex((line, at) => at > 0 && STACK_STARTS.some((start) => line.startsWith(start)));
+  return stack < 0 ? lines : lines.slice(0, stack);
 }
 
 /** JSON for people. */

@@ -48,6 +48,7 @@ export const members = ({ members: rows, voters }, changed) =>
         cell: (row) => [
           h("b", null, String(row.nodeId)),
           row.local && " (this node)",
+          row.hostname && h("small", null, row.hostname),
           h("small", null, row.httpAddr ?? ""),
         ],
       },

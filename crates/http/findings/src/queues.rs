@@ -52,7 +52,7 @@ fn state(report: &WorkReport, queue: &QueueWork, first: Option<&Finding>) -> Opt
         workers.extend(group.workers.workers.iter().filter(|it| it.is_live).map(|it| &it.name));
     }
     let attempts = recent.completed + recent.failed;
-    let is_working = attempts > 0 || queue.groups.iter().any(|it| it.workers.has_leases);
+    let is_working = attempts > 0 || queue.groups.iter().any(|it| it.workers.is_busy());
     let state = match first {
         Some(finding) => finding.code.to_string(),
         None if is_working => "working".to_owned(),

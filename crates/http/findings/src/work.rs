@@ -137,37 +137,44 @@ fn add_caps(queue: &QueueWork, evidence: &Evidence<'_>, found: &mut Vec<Finding>
                 || is_stop && own == key
         };
         let Some(cause) = found.iter_mut().find(is_cause) else { return false };
-        if !cause.effect.ends_with(effect) {
+        if !cause.effect.contains(effect) {
             (cause.firing, cause.effect) = (true, format!("{} {effect}", cause.effect));
         }
         true
     };
     let (name, noun) = (quoted(&queue.name), key_noun(queue));
     let next = "Let the workers drain the backlog, or raise the limit.";
+    let held: BTreeSet<_> = queue.held_timers.iter().map(|it| key_of(queue, it)).collect();
+    let with_timers = |effect: &str, are_held: bool| {
+        if are_held { format!("{effect} Due timers wait for room.") } else { effect.to_owned() }
+    };
     let mut caps = Vec::new();
     if queue.whole.is_some_and(|it| it.is_full) {
         let key = evidence.filled_by.as_deref();
-        if !blame(key, "The backlog fills the queue's cap, so pushes of all keys are refused.") {
+        let effect = "The backlog fills the queue's cap, so pushes of all keys are refused.";
+        if !blame(key, &with_timers(effect, !held.is_empty())) {
             let cause = match key {
                 Some(key) => format!("Key {} fills the cap of queue {name}.", quoted(key)),
                 None => format!("Queue {name} is at its cap."),
             };
-            let finding = Finding::new(Code::Cap, Warning, [&cause, "Pushes are refused.", next]);
+            let effect = with_timers("Pushes are refused.", !held.is_empty());
+            let finding = Finding::new(Code::Cap, Warning, [&cause, &effect, next]);
             let command = command_line("limits get", &[], &queue.name);
             caps.push(Finding { key: key.map(str::to_owned), ..finding.with_command(command) });
         }
     } else {
         let keys: BTreeMap<_, _> = queue.refused.iter().map(|it| (key_of(queue, it), it)).collect();
         let effect = "Pushes are refused, because the backlog is at a cap.";
-        let keys: Vec<_> = keys.into_iter().filter(|(key, _)| !blame(Some(key), effect)).collect();
+        let mut is_effect = |key: &str| blame(Some(key), &with_timers(effect, held.contains(key)));
+        let keys: Vec<_> = keys.into_iter().filter(|(key, _)| !is_effect(key)).collect();
         let findings = keys.into_iter().map(|(key, partition)| {
             let cause = format!(
                 "{} {} of queue {name} is at a cap or quota.",
                 capitalized(noun),
                 quoted(key)
             );
-            let finding =
-                Finding::new(Code::Cap, Warning, [&cause, "Its pushes are refused.", next]);
+            let effect = with_timers("Its pushes are refused.", held.contains(key));
+            let finding = Finding::new(Code::Cap, Warning, [&cause, &effect, next]);
             at(queue, partition, finding.with_command(command_line("limits get", &[], &queue.name)))
         });
         caps = named(findings, noun);

@@ -25,7 +25,7 @@ routes! {
         access: ReadOnly, scope: Granted, effect: Reads, retry: Safe, locality: AnyNode, load: Light,
     }
     demand(queue).await {
-        access: ReadOnly, scope: Granted, effect: Reads, retry: Safe, locality: AnyNode, load: HeavyRead,
+        access: ReadOnly, scope: Granted, effect: Reads, retry: Safe, locality: Leader, load: HeavyRead,
     }
 }
 
@@ -248,7 +248,8 @@ pub(crate) struct LimitsRow {
 /// are paused, held, delayed or waiting for a retry do not count. A group that has not popped yet is counted from where it would
 /// start: with `new` that gives 0, and a warning. See [Autoscaling](autoscaling.md).
 ///
-/// Each [unordered job](unordered.md) that could be leased counts as a partition.
+/// Each [unordered job](unordered.md) that could be leased counts as a partition. So does each job that a worker
+/// [reports](status.md#reported-jobs) as running and has already acknowledged.
 #[utoipa::path(
     get, path = "/api/v1/resources/queues/{queue}/demand", tag = "consumer groups", operation_id = "Demand",
     params(
@@ -298,7 +299,7 @@ async fn demand(call: &Call<'_>, queue: String) -> Handled {
 pub(crate) struct DemandResponse<'a> {
     queue: &'a str,
     consumer_group: &'a str,
-    /// The leased partitions, and the others that the limits would allow now. A rate counts with its burst.
+    /// The leased partitions, the acknowledged jobs that still run, and the partitions that the limits would allow now. A rate counts with its burst.
     deliverable_partitions: u64,
     leased_partitions: u64,
     /// Partitions with a deliverable message that limits keep back.

@@ -259,7 +259,7 @@ fn block<'a>(call: &Call<'_>, members: &'a Members) -> MemberStatus<'a> {
     let reports = node.map(|api| api.monitoring.member_reports()).unwrap_or_default();
     MemberStatus {
         node_id: members.node,
-        hostname: Null,
+        hostname: node.and(call.options.history.get()).map(|history| history.server.clone()),
         raft_addr: own.map(|own| &*own.raft),
         http_addr: own.map(|own| &*own.http),
         role: own.map_or(MemberRole::Learner, role),
@@ -304,7 +304,8 @@ fn block<'a>(call: &Call<'_>, members: &'a Members) -> MemberStatus<'a> {
 #[serde(rename_all = "camelCase")]
 pub(crate) struct MemberStatus<'a> {
     node_id: u64,
-    hostname: Null,
+    #[schema(required)]
+    hostname: Option<String>,
     #[schema(required)]
     raft_addr: Option<&'a str>,
     #[schema(required)]

@@ -13,6 +13,7 @@ use queen_http_core::scope::{Purpose, ScopeFields, ScopeParameters};
 use queen_http_core::shared::{MessageStatus, shown_status};
 use queen_http_core::wire::{ErrorResponse, Id, TimeMicros};
 use queen_http_core::{routes, warning};
+use queen_model::RefusalKind;
 use queen_record::ids::{Micros, PartitionId};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -142,7 +143,9 @@ fn row<'a>(
         created_at: job.created.map(TimeMicros),
         scheduled_for: timer.map(|timer| TimeMicros(timer.due)),
         timer_key: timer.and_then(|timer| timer.key.as_deref()),
-        warning: timer.and_then(|timer| timer.duplicate_of).map(duplicate_warning),
+        warning: timer.and_then(|timer| {
+            timer.held_by.map(cap_warning).or(timer.duplicate_of.map(duplicate_warning))
+        }),
         groups: groups::rows(api, query.tenant, job, busy),
         timeline: job.timeline.iter().map(timeline::row).collect::<Result<_, _>>()?,
         timeline_enabled: job.records_events,
@@ -165,6 +168,17 @@ fn explanation(job: &JobMatch) -> String {
         }
         _ => String::new(),
     }
+}
+
+fn cap_warning(cap: RefusalKind) -> String {
+    let cap = match cap {
+        RefusalKind::BacklogFull { is_whole_queue: true, .. } => {
+            "its queue is at its cap (maxBacklog)"
+        }
+        RefusalKind::BacklogFull { .. } => "its key is at its cap (maxBacklog)",
+        _ => "its tenant is at its quota",
+    };
+    format!("This timer is due, but {cap}. It fires when there is room.")
 }
 
 fn duplicate_warning(original: DuplicateOf) -> String {
@@ -216,7 +230,7 @@ pub(crate) struct JobRow<'a> {
     scheduled_for: Option<TimeMicros>,
     #[schema(required)]
     timer_key: Option<&'a str>,
-    /// Set if deduplication will drop a timer's message.
+    /// Set if a cap keeps a due timer back, or if deduplication will drop a timer's message.
     #[schema(required)]
     warning: Option<String>,
     groups: Vec<JobGroupRow<'a>>,

@@ -183,7 +183,7 @@ impl App {
         (matched, caller): (&Matched, &Caller),
         link: Link,
     ) -> Handled {
-        if matched.route.rules.leases
+        if (matched.route.rules.leases || matched.route.rules.names_worker)
             && !attempt::is_forwarded(&parts.headers)
             && let Some(client) = link.activity.client.get()
         {

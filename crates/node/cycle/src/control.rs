@@ -177,6 +177,9 @@ fn plan_pause(
     let mut found = PauseChanged::default();
     if let Some(row) = state.queue(tenant, &queue).filter(|_| !view.in_flight) {
         found.was_paused = row.pauses.contains(&scope);
+        if found.was_paused && !is_paused {
+            cx.tallies.lock_releases().resume(row.number, &scope, draft.now());
+        }
         found.is_group_unknown = scope.group.as_ref().is_some_and(|name| row.group(name).is_none());
         found.is_partition_unknown = scope.prefix.is_none()
             && scope

@@ -41,6 +41,7 @@ mod pipeline;
 mod pops;
 mod pushes;
 mod refusals;
+mod releases;
 mod replay;
 mod requests;
 mod restore;

@@ -12,6 +12,8 @@ use queen_record::ids::{Micros, Tenant};
 /// are forgotten.
 const REMEMBERED_MAX: usize = 1000;
 const LOG_EVERY_S: i64 = 10;
+/// Waiting timers are reported every second. An older report than this has ended.
+const HELD_S: i64 = 5;
 
 /// The refusals of all queues.
 #[derive(Debug, Default)]
@@ -19,6 +21,8 @@ pub(crate) struct Refusals {
     queues: BTreeMap<(Tenant, Arc<str>), QueueRefusals>,
     /// When a cap or quota last refused a push, by tenant, queue and partition.
     full: BTreeMap<(Tenant, Arc<str>, String), Micros>,
+    /// When a cap or quota last kept a due timer back, by the same names.
+    held: BTreeMap<(Tenant, Arc<str>, String), (Micros, RefusalKind)>,
     logged: Option<Micros>,
     /// Refused messages since the last log line.
     unlogged: u64,
@@ -70,6 +74,38 @@ impl Refusals {
         );
     }
 
+    /// Notes that a due timer waits for room. A push of its message would be refused.
+    pub(crate) fn hold(
+        &mut self,
+        (tenant, queue, partition): (Tenant, &str, &str),
+        kind: RefusalKind,
+        now: Micros,
+    ) {
+        let name = (tenant, Arc::<str>::from(queue), partition.to_owned());
+        if matches!(kind, RefusalKind::BacklogFull { is_whole_queue: true, .. }) {
+            let refusals = self.queues.entry((tenant, name.1.clone())).or_default();
+            (refusals.last, refusals.full_at) = (now, Some(now));
+            forget_oldest(&mut self.queues, |refusals| refusals.last);
+        }
+        self.full.insert(name.clone(), now);
+        forget_oldest(&mut self.full, |time| *time);
+        self.held.insert(name, (now, kind));
+        forget_oldest(&mut self.held, |(time, _)| *time);
+    }
+
+    /// The partitions of a queue whose due timers wait for room.
+    pub(crate) fn held_of(
+        &self,
+        tenant: Tenant,
+        queue: &str,
+        now: Micros,
+    ) -> Vec<(String, RefusalKind)> {
+        let own = self.held.range((tenant, queue.into(), String::new())..);
+        let own = own.take_while(|((of, name, _), _)| *of == tenant && **name == *queue);
+        let current = own.filter(|(_, (at, _))| at.plus_seconds(HELD_S) > now);
+        current.map(|((.., partition), (_, kind))| (partition.clone(), *kind)).collect()
+    }
+
     /// Each queue with its counts.
     pub(crate) fn counts(
         &self,
@@ -91,7 +127,7 @@ impl Refusals {
 }
 
 /// Halves a full map, so that the cost is constant for each insertion.
-fn forget_oldest<K: Ord, V>(map: &mut BTreeMap<K, V>, time_of: impl Fn(&V) -> Micros) {
+pub(crate) fn forget_oldest<K: Ord, V>(map: &mut BTreeMap<K, V>, time_of: impl Fn(&V) -> Micros) {
     if map.len() > 2 * REMEMBERED_MAX {
         let mut entries: Vec<_> = std::mem::take(map).into_iter().collect();
         entries.sort_by_key(|(_, value)| time_of(value));

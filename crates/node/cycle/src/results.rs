@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
-use queen_api::{GroupResults, JOB_TIME_BOUNDS_US, RecentAttempts, ResultCounts};
+use queen_api::{GroupResults, JOB_TIME_BOUNDS_US, JobReport, RecentAttempts, ResultCounts};
 use queen_model::DeliveryLimits;
 use queen_planner::consume::{Engine, JobResult};
-use queen_record::ids::{Micros, PartitionId};
+use queen_record::ids::{Micros, PartitionId, Tenant};
 use queen_state::{QueueNumber, State};
 
 const SLOT_S: i64 = 10;
@@ -24,6 +24,8 @@ const KEYS_MAX: usize = 200_000;
 /// The failing keys that one group lists, and for how long after their last failure.
 const FAILING_MAX: usize = 1000;
 const FAILING_S: i64 = 300;
+/// The groups whose workers report their jobs. The acks of further ones count beside the reports.
+const REPORTING_MAX: usize = 10_000;
 
 /// The sum of about the last minute.
 #[derive(Clone, Copy, Debug, Default)]
@@ -63,6 +65,7 @@ struct Group {
     recent: Window<ResultCounts>,
     attempts: RecentAttempts,
     last_result: Micros,
+    is_reported: bool,
     /// In the current period, and in the last one that had any.
     longest_us: [u64; 2],
     period: i64,
@@ -98,41 +101,122 @@ fn key_hash(queue: QueueNumber, group: &str, key: &str) -> u64 {
     FixedState::default().hash_one((queue, group, key))
 }
 
+/// How some jobs of one partition have ended.
+#[derive(Clone, Copy)]
+struct Outcome {
+    /// `None` if it has been deleted.
+    partition: Option<PartitionId>,
+    counts: ResultCounts,
+}
+
+/// The time of each group's last report. The key is the hash of the tenant, the queue's name and
+/// the group's, because a worker's first report precedes the pop that creates them.
+#[derive(Debug, Default)]
+struct Reporting(BTreeMap<u64, Micros>);
+
+impl Reporting {
+    fn is_valid(report: Micros, now: Micros) -> bool {
+        now.0 - report.0 < JobReport::VALID_US
+    }
+
+    fn add(&mut self, names: (Tenant, &str, &str), now: Micros) {
+        let key = FixedState::default().hash_one(names);
+        if !self.0.contains_key(&key) {
+            self.0.retain(|_, at| Self::is_valid(*at, now));
+            if self.0.len() >= REPORTING_MAX {
+                return;
+            }
+        }
+        self.0.insert(key, now);
+    }
+
+    fn contains(&self, names: (Tenant, &str, &str), now: Micros) -> bool {
+        let last = || self.0.get(&FixedState::default().hash_one(names));
+        !self.0.is_empty() && last().is_some_and(|at| Self::is_valid(*at, now))
+    }
+}
+
 /// The results of all groups.
 #[derive(Debug, Default)]
 pub(crate) struct Results {
     groups: BTreeMap<QueueNumber, BTreeMap<Arc<str>, Group>>,
     keys: Keys,
+    reporting: Reporting,
 }
 
 impl Results {
     /// Adds those of a plan.
     pub(crate) fn add(&mut self, engine: &Engine, state: &State, now: Micros) {
-        let period = now.0 / (PERIOD_S * 1_000_000);
         for results in
             engine.job_results().chunk_by(|a, b| (a.queue, a.group) == (b.queue, b.group))
         {
             let Some(&JobResult { queue, group, .. }) = results.first() else { continue };
-            let (.., name) = engine.names(group);
-            let group = self.groups.entry(queue).or_default().entry(name.clone()).or_default();
-            group.count(results, period, now);
-            if group.rule.1.0.abs_diff(now.0) >= 1_000_000 {
-                let rule = state.queue_by_number(queue).map(|queue| state.key_rule(queue));
-                group.rule = (rule.unwrap_or_default(), now);
-            }
-            // Without a separator there can be millions of keys, so each starts with a failure.
-            let has_all = group.rule.0.separator.is_some();
-            if !has_all && group.last_failure.is_none_or(|at| at.plus_seconds(2 * PERIOD_S) < now) {
+            let (tenant, queue_name, name) = engine.names(group);
+            let is_reported = self.reporting.contains((tenant, &queue_name, &name), now);
+            let outcomes = results.iter().map(|result| {
+                let &JobResult { partition, completed, failed, timed, lease_us, .. } = result;
+                let time_us = lease_us.max(0).unsigned_abs();
+                let counts = if is_reported {
+                    // Such a worker rejects a message that it cannot run, and does not report it.
+                    ResultCounts { failed, ..ResultCounts::default() }
+                } else {
+                    ResultCounts { completed, failed, timed, time_us }
+                };
+                Outcome { partition: Some(partition), counts }
+            });
+            self.add_outcomes(state, (queue, &name), outcomes, now).is_reported = is_reported;
+        }
+    }
+
+    pub(crate) fn add_report(&mut self, state: &State, report: &JobReport, now: Micros) {
+        self.reporting.add((report.tenant, &report.queue, &report.group), now);
+        let queue = state.queue(report.tenant, &report.queue).filter(|_| !report.ended.is_empty());
+        let Some((queue, group)) = queue.and_then(|it| Some((it, it.group(&report.group)?))) else {
+            return;
+        };
+        let outcomes = report.ended.iter().map(|job| Outcome {
+            partition: state.partition_named(queue, &job.partition),
+            counts: ResultCounts {
+                completed: (!job.has_failed).into(),
+                failed: job.has_failed.into(),
+                timed: 1,
+                time_us: job.elapsed_us.unsigned_abs(),
+            },
+        });
+        self.add_outcomes(state, (queue.number, &group.name), outcomes, now).is_reported = true;
+    }
+
+    fn add_outcomes(
+        &mut self,
+        state: &State,
+        (queue, name): (QueueNumber, &Arc<str>),
+        outcomes: impl Iterator<Item = Outcome> + Clone,
+        now: Micros,
+    ) -> &mut Group {
+        let period = now.0 / (PERIOD_S * 1_000_000);
+        let group = self.groups.entry(queue).or_default().entry(name.clone()).or_default();
+        group.count(outcomes.clone().map(|it| it.counts), period, now);
+        if group.rule.1.0.abs_diff(now.0) >= 1_000_000 {
+            let rule = state.queue_by_number(queue).map(|queue| state.key_rule(queue));
+            group.rule = (rule.unwrap_or_default(), now);
+        }
+        // Without a separator there can be millions of keys, so each starts with a failure.
+        let has_all = group.rule.0.separator.is_some();
+        if !has_all && group.last_failure.is_none_or(|at| at.plus_seconds(2 * PERIOD_S) < now) {
+            return group;
+        }
+        for Outcome { partition, counts } in
+            outcomes.filter(|it| it.counts.completed + it.counts.failed > 0)
+        {
+            let Some((id, row)) = partition.and_then(|id| Some((id, state.partition(id)?))) else {
                 continue;
-            }
-            for result in results.iter().filter(|it| it.completed + it.failed > 0) {
-                let Some(row) = state.partition(result.partition) else { continue };
-                let key = key_hash(queue, &name, group.rule.0.key_of(state.partition_name(row)));
-                if has_all || result.failed > 0 || self.keys.get(key).is_some() {
-                    group.add_attempt(key, self.keys.entry(key, period), result, now);
-                }
+            };
+            let key = key_hash(queue, name, group.rule.0.key_of(state.partition_name(row)));
+            if has_all || counts.failed > 0 || self.keys.get(key).is_some() {
+                group.add_attempt((key, id), self.keys.entry(key, period), counts, now);
             }
         }
+        group
     }
 
     fn group(&self, queue: QueueNumber, group: &str) -> Option<&Group> {
@@ -150,6 +234,7 @@ impl Results {
             longest_lease: Duration::from_micros(group.longest_us[0].max(group.longest_us[1])),
             last_result: Some(group.last_result),
             attempts: group.attempts,
+            is_reported: group.is_reported,
         }
     }
 
@@ -185,7 +270,7 @@ fn is_recent(failure: Micros, now: Micros) -> bool {
 }
 
 impl Group {
-    fn count(&mut self, results: &[JobResult], period: i64, now: Micros) {
+    fn count(&mut self, results: impl Iterator<Item = ResultCounts>, period: i64, now: Micros) {
         if std::mem::replace(&mut self.period, period) != period && self.longest_us[0] > 0 {
             self.longest_us = [0, self.longest_us[0]];
         }
@@ -196,7 +281,7 @@ impl Group {
             if result.completed + result.failed > 0 {
                 self.attempts.add(result.failed > result.completed);
             }
-            let lease_us = result.lease_us.max(0).unsigned_abs();
+            let lease_us = result.time_us;
             let Some(job_us) = lease_us.checked_div(result.timed) else { continue };
             sum.timed += result.timed;
             sum.time_us += lease_us;
@@ -219,9 +304,9 @@ impl Group {
     /// A batch is one attempt, so that one error which fails all its jobs is not a streak.
     fn add_attempt(
         &mut self,
-        key: u64,
+        (key, partition): (u64, PartitionId),
         attempts: &mut RecentAttempts,
-        result: &JobResult,
+        result: ResultCounts,
         now: Micros,
     ) {
         let was_failing = attempts.is_failing();
@@ -242,7 +327,7 @@ impl Group {
                 let Some((&oldest, _)) = next.min_by_key(|(_, (_, at))| *at) else { return };
                 self.failing.remove(&oldest);
             }
-            self.failing.insert(key, (result.partition, now));
+            self.failing.insert(key, (partition, now));
         }
     }
 }

@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use parking_lot::Mutex;
-use queen_api::{GroupResults, QueueCounters, QueueTally, RecentAttempts, ResultLog};
+use parking_lot::{Mutex, MutexGuard};
+use queen_api::{
+    GroupReleases, GroupResults, JobReport, QueueCounters, QueueTally, RecentAttempts, ResultLog,
+};
 use queen_model::{Effect, Entry, RefusalKind};
 use queen_ops::consume::Flow;
 use queen_planner::consume::Engine;
@@ -14,6 +16,7 @@ use queen_record::ids::{Micros, PartitionId, Tenant};
 use queen_state::{QueueNumber, State};
 
 use crate::refusals::Refusals;
+use crate::releases::Releases;
 use crate::results::{Results, Window};
 
 /// Counts of one queue.
@@ -27,6 +30,7 @@ struct Done {
     removals: u64,
     conflated: u64,
     pushed: u64,
+    partitions_made: u64,
     recently_pushed: Window<u64>,
     flow: Flow,
 }
@@ -38,6 +42,7 @@ pub struct Tallies(
     Mutex<TimersFired>,
     Mutex<Refusals>,
     Mutex<Results>,
+    Mutex<Releases>,
 );
 
 /// The timers that this node has fired as the leader.
@@ -92,8 +97,15 @@ impl Tallies {
         } += messages;
     }
 
-    /// Counts the messages of an entry that this node has planned.
+    /// Counts the messages and the new partitions of an entry that this node has planned.
     pub(crate) fn applied(&self, state: &State, entry: &Entry) {
+        for effect in &entry.effects {
+            if let Effect::PartitionCreate(created) = effect
+                && let Some(partition) = state.partition(created.id)
+            {
+                self.0.lock().entry(partition.queue).or_default().partitions_made += 1;
+            }
+        }
         let appends = entry.effects.iter().filter_map(|effect| match effect {
             Effect::Append(append) => Some((state.partition(append.id)?.queue, append.count())),
             _ => None,
@@ -135,6 +147,14 @@ impl Tallies {
         self.2.lock().add(part, kind, now);
     }
 
+    pub(crate) fn timer_held(&self, place: (Tenant, &str, &str), kind: RefusalKind, now: Micros) {
+        self.2.lock().hold(place, kind, now);
+    }
+
+    pub(crate) fn lock_releases(&self) -> MutexGuard<'_, Releases> {
+        self.4.lock()
+    }
+
     /// The queue, the partition and the time of a tenant's latest refusals by a cap or quota.
     pub fn full_partitions(&self, tenant: Tenant) -> Vec<(Arc<str>, String, Micros)> {
         self.2.lock().full_of(tenant)
@@ -150,17 +170,14 @@ impl Tallies {
         self.0.lock().entry(queue).or_default().flow.delivered += messages;
     }
 
-    /// The counters of the queues that have any.
+    /// The counters of all queues, and of the missing queues to which a push was refused.
     pub fn counters(&self, state: &State) -> Vec<QueueCounters> {
         let mut queues: BTreeMap<(Tenant, Arc<str>), QueueCounters> = BTreeMap::new();
-        for (number, done) in self.0.lock().iter() {
-            let live =
-                state.queue_by_number(*number).and_then(|it| state.queue(it.tenant, &it.name));
-            let Some(queue) = live.filter(|live| live.number == *number) else {
-                continue;
-            };
+        for queue in state.catalog().all_queues() {
             let counters = queues.entry((queue.tenant, queue.name.clone())).or_default();
-            (counters.pushed, counters.flow) = (done.pushed, done.flow);
+            if let Some(done) = self.0.lock().get(&queue.number) {
+                (counters.pushed, counters.flow) = (done.pushed, done.flow);
+            }
         }
         for (queue, counts) in self.2.lock().counts() {
             queues.entry(queue.clone()).or_default().refused = counts.clone().into_iter().collect();
@@ -172,6 +189,7 @@ impl Tallies {
     /// The counts of all queues that there are.
     pub fn all(&self, state: &State) -> Vec<QueueTally> {
         self.3.lock().prune(state);
+        self.4.lock().prune(state);
         let mut all = self.0.lock();
         all.retain(|queue, _| state.queue_by_number(*queue).is_some());
         let tally = |queue: &queen_state::Queue| {
@@ -190,6 +208,9 @@ impl Tallies {
                 evicted: done.evicted,
                 removals: done.removals,
                 conflated: done.conflated,
+                planned_pushes: done.pushed,
+                planned_completions: done.flow.completed + done.flow.dead_lettered,
+                planned_partitions: done.partitions_made,
             }
         };
         state.catalog().all_queues().map(tally).collect()
@@ -197,6 +218,10 @@ impl Tallies {
 }
 
 impl ResultLog for Tallies {
+    fn add_report(&self, state: &State, report: &JobReport, now: Micros) {
+        self.3.lock().add_report(state, report, now);
+    }
+
     fn of_group(&self, queue: QueueNumber, group: &str, now: Micros) -> GroupResults {
         self.3.lock().of_group(queue, group, now)
     }
@@ -211,5 +236,13 @@ impl ResultLog for Tallies {
 
     fn pushed(&self, queue: QueueNumber, now: Micros) -> (u64, u64) {
         self.0.lock().get(&queue).map(|done| done.recently_pushed.sum(now)).unwrap_or_default()
+    }
+
+    fn releases(&self, queue: QueueNumber, group: &str) -> GroupReleases {
+        self.4.lock().of_group(queue, group)
+    }
+
+    fn held_timers(&self, tenant: Tenant, queue: &str, now: Micros) -> Vec<(String, RefusalKind)> {
+        self.2.lock().held_of(tenant, queue, now)
     }
 }

@@ -297,6 +297,12 @@ pub(super) fn store_key_delays(cx: &mut Context, state: &State, draft: &mut Draf
         let view = cx.overlay.queue(state, tenant, &queue);
         // This plan may have deleted the queue since, and created it again.
         let Some(view) = view.filter(|view| !view.in_flight) else { continue };
+        if let Some(row) = state.queue(tenant, &queue) {
+            let was_delayed = || state.key_delay(row, &name, key) > Some(draft.now());
+            if let Some(end) = until.or_else(|| was_delayed().then(|| draft.now())) {
+                cx.tallies.lock_releases().delay(row.number, name.clone(), key, end);
+            }
+        }
         let key = key_delay_row(view.id, &name, key);
         let action = match until {
             Some(until) => KvAction::Put {

@@ -3,7 +3,7 @@
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::RwLock;
-use queen_api::{CallError, PopRequest, ResultLog};
+use queen_api::{CallError, JobReport, PopRequest, ResultLog};
 use queen_clock::LeaderClock;
 use queen_lookup::Reader;
 use queen_model::Entry;
@@ -83,6 +83,15 @@ impl Views {
     /// Records that the holder of a lease is alive.
     pub fn note_renewal(&self, lease: Uuid) {
         self.polls.note_renewal(lease);
+    }
+
+    /// Records what a worker says about its jobs.
+    pub fn note_report(&self, report: JobReport) {
+        let _fatal = queen_api::panic::fatal();
+        if let Some(results) = self.results.get() {
+            results.add_report(&self.state.read(), &report, self.clock.now());
+        }
+        self.polls.note_report(report);
     }
 
     /// Sets where the results of jobs come from. Only the first call has an effect.

@@ -1,6 +1,6 @@
 //! Delivery limits as they are stored, and the number of leases that a group's workers could hold at once.
 //!
-//! The count uses only replicated state. A rate counts with its burst, not with the tokens that are left, so the count does not
+//! The count uses only replicated state, apart from the acknowledged jobs that workers report. A rate counts with its burst, not with the tokens that are left, so the count does not
 //! drop to zero between two tokens.
 
 mod keys;
@@ -22,6 +22,7 @@ use super::parts::{CursorPart, CursorParts};
 use super::walk::{At, Target};
 use super::{backlog, sampled};
 use crate::Views;
+use crate::polls::acknowledged_jobs;
 
 /// Scopes and named keys after which a listing ends.
 const LISTED_MAX: usize = 20_000;
@@ -332,7 +333,10 @@ pub fn demand(
     })?;
     let mut sum = sum.unwrap_or_default();
     sum.confirm(views, target.route(), LOOKUPS_MAX)?;
-    let (mut demand, state) = (sum.finish(&numbers), views.state.read());
+    let mut demand = sum.finish(&numbers);
+    let group = (tenant, target.name.clone(), name.into());
+    demand.acknowledged = acknowledged_jobs(&views.polls.reports(), &group);
+    let state = views.state.read();
     demand.is_new_group =
         target.queue(&state).and_then(|it| it.group(name)).is_none_or(|it| !it.is_consumer());
     demand.is_recommended = target
@@ -344,6 +348,7 @@ pub fn demand(
 /// The demand of every group of all tenants, for the metrics. That of a very large queue is from its last background scan.
 pub fn demands(views: &Arc<Views>) -> Result<Vec<GroupDemand>, CallError> {
     let mut rows = Vec::new();
+    let reports = views.polls.reports();
     for queue in sampled::of_queues(views, super::lag_report::reported_queues)? {
         let now = views.clock.now();
         let state = views.state.read();
@@ -356,7 +361,9 @@ pub fn demands(views: &Arc<Views>) -> Result<Vec<GroupDemand>, CallError> {
             let all = &queue.figures.groups;
             let at = all.binary_search_by_key(&group.number, |figures| figures.number).ok();
             let figures = at.and_then(|at| all.get(at));
-            let counts = figures.map(|it| it.demand).unwrap_or_default();
+            let mut counts = figures.map(|it| it.demand).unwrap_or_default();
+            counts.acknowledged =
+                acknowledged_jobs(&reports, &(row.tenant, row.name.clone(), group.name.clone()));
             let mut demand =
                 GroupDemand::new(row.tenant, row.name.clone(), group.name.clone(), counts);
             demand.is_polling = views.polls.last(row, &group.name, None).is_polling;

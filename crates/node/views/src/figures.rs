@@ -82,7 +82,7 @@ pub(crate) struct GroupFigures {
     pub(crate) demand: Demand,
     /// The oldest message that it has not consumed.
     pub(crate) oldest: Option<Micros>,
-    /// The oldest that no pause, limit or delay keeps back.
+    /// The oldest that no pause, limit or delay keeps back, or the time when that was freed.
     pub(crate) unexcused: Option<Micros>,
     pub(crate) waits: Waits,
 }
@@ -208,16 +208,24 @@ impl Gathering {
             sum.lag += left.pending;
             if let Some(parts) = parts {
                 let head = Head::new(group, left.first);
-                let mut first = None;
+                let mut is_unexcused = false;
                 self.reasons.each(views, (at, head), parts, |offset, wait| {
-                    first = first.or((!wait.is_excused()).then_some(offset));
                     sum.waits.visit(at, offset, wait, &mut self.key_rule);
+                    let is_plain = !wait.is_excused() && wait.freed_since.is_none();
+                    if !(is_unexcused || is_plain && offset == left.first) {
+                        sum.unexcused.get_or_insert_with(|| sum.oldest.clone());
+                    }
+                    if let Some(unexcused) = sum.unexcused.as_mut()
+                        && !is_unexcused
+                        && !wait.is_excused()
+                    {
+                        unexcused.add_since(id, offset, row, wait.freed_since);
+                    }
+                    // The later jobs of the partition are younger.
+                    is_unexcused |= is_plain;
                 });
-                if first != Some(left.first) {
+                if !is_unexcused {
                     sum.unexcused.get_or_insert_with(|| sum.oldest.clone());
-                }
-                if let Some((unexcused, first)) = sum.unexcused.as_mut().zip(first) {
-                    unexcused.add(id, first, row);
                 }
                 sum.with_lag += 1;
                 sum.oldest.add(id, left.first, row);

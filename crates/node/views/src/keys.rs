@@ -327,11 +327,19 @@ impl<'a> Entry<'a> {
         };
         row.worker_share = keyed.share_of(key, query);
         let prefix = format!("{key}{}", row.separator);
+        // The leases of workers that report their jobs do not last as long as those jobs.
+        let is_reported = |group: &str| {
+            views
+                .results
+                .get()
+                .is_some_and(|it| it.of_group(target.number(), group, now).is_reported)
+        };
         row.job_time = keyed.workers.job_time(key, |group| {
-            query
-                .filter
-                .as_ref()
-                .is_none_or(|it| it.may_consume(&target.name, Some(&prefix), group))
+            !is_reported(group)
+                && query
+                    .filter
+                    .as_ref()
+                    .is_none_or(|it| it.may_consume(&target.name, Some(&prefix), group))
         });
         row.attempts =
             keyed.attempts(views, key, |it| shows_group(query, &target.name, &prefix, &it.name));

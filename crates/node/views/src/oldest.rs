@@ -17,7 +17,8 @@ use crate::Views;
 /// Partitions of each kind that the log is asked about.
 const ASKED_EACH: usize = 8;
 
-type Wanted = (PartitionId, Offset);
+/// A message, and the earliest time that it counts from.
+type Wanted = (PartitionId, Offset, Option<Micros>);
 
 /// What is known so far.
 #[derive(Clone, Default)]
@@ -30,18 +31,31 @@ pub(crate) struct Oldest {
 impl Oldest {
     /// Adds a partition of which `wanted` and everything after it is not consumed.
     pub(crate) fn add(&mut self, id: PartitionId, wanted: Offset, row: &Partition) {
+        self.add_since(id, wanted, row, None);
+    }
+
+    /// The same, where a message that is older than `since` counts from that time.
+    pub(crate) fn add_since(
+        &mut self,
+        id: PartitionId,
+        wanted: Offset,
+        row: &Partition,
+        since: Option<Micros>,
+    ) {
         let wanted = wanted.max(row.log_start());
         if wanted >= row.next_offset() {
             return;
         }
-        let known = row.time_of(wanted);
+        let known = since.filter(|since| *since >= row.last_created);
+        let known = known.or_else(|| Some(not_before(row.time_of(wanted)?, since)));
         let at_most = known.unwrap_or(row.last_created);
         self.at_most = Some(self.at_most.map_or(at_most, |oldest| oldest.min(at_most)));
         if known.is_some() {
             return;
         }
-        keep_least(&mut self.stale, (row.last_created, (id, wanted)));
-        keep_least(&mut self.behind, Reverse((row.next_offset().0 - wanted.0, (id, wanted))));
+        let message = (id, wanted, since);
+        keep_least(&mut self.stale, (row.last_created, message));
+        keep_least(&mut self.behind, Reverse((row.next_offset().0 - wanted.0, message)));
     }
 
     /// The oldest time; asks the log at most `lookups` times and takes off what it used.
@@ -55,15 +69,20 @@ impl Oldest {
         let stale = self.stale.into_iter().map(|(_, wanted)| wanted);
         let behind = self.behind.into_iter().map(|Reverse((_, wanted))| wanted);
         let asked: BTreeSet<Wanted> = stale.chain(behind).collect();
-        for (id, wanted) in asked {
+        for (id, wanted, since) in asked {
             let Some(left) = lookups.checked_sub(1) else { break };
             *lookups = left;
             if let Some(found) = ask(views, route, id, wanted)? {
+                let found = not_before(found, since);
                 oldest = Some(oldest.map_or(found, |oldest| oldest.min(found)));
             }
         }
         Ok(oldest)
     }
+}
+
+fn not_before(time: Micros, since: Option<Micros>) -> Micros {
+    since.map_or(time, |since| since.max(time))
 }
 
 fn keep_least<T: Ord>(heap: &mut BinaryHeap<T>, item: T) {

@@ -4,13 +4,14 @@
 //! pop allocates nothing after the first.
 
 mod pollers;
+mod reports;
 
 use std::convert::Infallible;
 use std::hash::{BuildHasher, Hash, RandomState};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU32, Ordering::Relaxed};
 
-use queen_api::{ConsumerActivity, GroupActivity, LastPoll, PopRequest, PopTarget};
+use queen_api::{ConsumerActivity, GroupActivity, JobReport, LastPoll, PopRequest, PopTarget};
 use queen_clock::LeaderClock;
 use queen_record::ids::{Micros, Tenant, Uuid};
 use queen_state::Queue;
@@ -19,6 +20,8 @@ use quick_cache::sync::{Cache, DefaultLifecycle};
 
 use self::pollers::Pollers;
 pub(crate) use self::pollers::{Poller, without_port};
+use self::reports::Reports;
+pub(crate) use self::reports::{Report, ReportsByGroup, acknowledged_jobs};
 use crate::oldest::seconds_since;
 use crate::{Views, walk};
 
@@ -70,6 +73,7 @@ pub(crate) struct Polls {
     /// Separate, so that pops of many partitions by name do not evict the groups.
     partitions: Slots,
     pollers: Pollers,
+    reports: Reports,
     /// When each lease was last renewed.
     renewals: Cache<Uuid, Micros, UnitWeighter, RandomState>,
     observed_since_us: AtomicI64,
@@ -100,6 +104,7 @@ impl Polls {
             groups: cache(),
             partitions: cache(),
             pollers: Pollers::new(),
+            reports: Reports::new(),
             renewals: cache(),
         }
     }
@@ -124,6 +129,14 @@ impl Polls {
         };
         let worker = holder.and_then(|holder| self.pollers.enter(request, holder, &self.clock));
         Poll { clock: &self.clock, slots: [first, second, worker] }
+    }
+
+    pub(crate) fn note_report(&self, report: JobReport) {
+        self.reports.add(report, self.clock.monotonic_us());
+    }
+
+    pub(crate) fn reports(&self) -> ReportsByGroup {
+        self.reports.valid(self.clock.monotonic_us())
     }
 
     pub(crate) fn note_renewal(&self, lease: Uuid) {
@@ -159,6 +172,7 @@ impl Polls {
     /// Ignores earlier pops: another leader may have served later ones.
     pub(crate) fn restart(&self) {
         self.observed_since_us.store(self.clock.monotonic_us(), Relaxed);
+        self.reports.clear();
     }
 
     /// The group's last pop that could take from the partition, or from any partition of the queue.

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use queen_api::{LagReason, RecentAttempts, Throttle, kafka};
+use queen_api::{GroupReleases, LagReason, RecentAttempts, Throttle, kafka};
 use queen_model::{DeliveryLimits, Failure, Failures};
 use queen_record::hash::tx_hash;
 use queen_record::ids::{Micros, Offset};
@@ -73,6 +73,13 @@ pub(crate) struct Wait<'s> {
     is_stopped: bool,
     /// Whether `failure` is more than a request for a wait.
     has_error: bool,
+    /// When an excused wait of its jobs last ended. Older jobs have waited only since then. Like
+    /// `due_since`, it is the timestamp of a message that became deliverable at that time.
+    pub(crate) freed_since: Option<Micros>,
+    /// The same, or the end of its backoff after an error if that is later.
+    pub(crate) due_since: Option<Micros>,
+    /// The first job of its part that is not running.
+    pub(crate) queued: Option<Offset>,
 }
 
 impl Wait<'_> {
@@ -192,7 +199,17 @@ impl Reasons {
         };
         let request = failure.and(progress.failures).and_then(Failures::request);
         let is_request = request.is_some();
+        let lease = part.live_lease(self.now);
+        let retried = lease.map(|it| it.acquired).or(progress.retry.not_before);
+        let retried = retried.filter(|at| *at <= self.now && failure.is_some());
+        let freed = throttles.released(at, self.now).max(retried.filter(|_| is_request));
+        let delay_us = terms.delay_us.max(terms.window_us);
+        let timestamp = |time: Micros| at.state.timestamp_at(Micros(time.0 - delay_us));
+        let behind = lease.map(|it| part.log.first(Offset(it.batch_end.0 + 1)));
         Wait {
+            freed_since: freed.map(timestamp),
+            due_since: freed.max(retried).map(timestamp),
+            queued: Some(behind.unwrap_or(first)).filter(|it| *it < part.log.end()),
             reason,
             failure,
             expired_leases: progress.expired_leases(first, self.now),
@@ -214,6 +231,7 @@ struct Throttles {
     /// By the hash of the key.
     delays: BTreeMap<[u8; 16], Micros>,
     reached: Arc<Reached>,
+    releases: GroupReleases,
 }
 
 impl Throttles {
@@ -228,9 +246,20 @@ impl Throttles {
         let delays = state.key_delays(queue, group).filter(|(_, until)| *until > now);
         let delays: BTreeMap<_, _> = delays.map(|(key, until)| (key.0, until)).collect();
         let reached = views.reached.of(queue, group);
-        let has_keys = !(delays.is_empty() && reached.keys.is_empty());
+        let releases = views.results.get().map(|it| it.releases(queue.number, group));
+        let releases = releases.unwrap_or_default();
+        let has_keys = !(delays.is_empty() && reached.keys.is_empty() && releases.keys.is_empty());
         let limits = has_keys.then(|| limits.of(at, group));
-        Self { is_kafka: false, limits, delays, reached }
+        Self { is_kafka: false, limits, delays, reached, releases }
+    }
+
+    /// When a pause of the partition, or a delay of its key, last ended.
+    fn released(&self, at: At<'_>, now: Micros) -> Option<Micros> {
+        let GroupReleases { resumed, keys } = &self.releases;
+        let resumed = resumed.iter().filter(|(it, _)| it.covers(at.name())).map(|(_, at)| at);
+        let limits = self.limits.as_ref().filter(|_| !keys.is_empty());
+        let delayed = limits.and_then(|it| keys.get(&tx_hash(it.key_of(at.name())).0));
+        resumed.chain(delayed).copied().filter(|end| *end <= now).max()
     }
 
     fn of(&self, at: At<'_>) -> Option<Throttle> {

@@ -27,8 +27,10 @@ impl KeyRule {
 /// What the jobs of one group wait for.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Waits {
-    /// The oldest job that a pop would get.
+    /// The job that a pop could have got for longest.
     pub(crate) ready: Option<Micros>,
+    /// The job that has waited for longest without an excuse, and is not running.
+    pub(crate) queued: Option<Micros>,
     /// The oldest that waits for a retry that is not excused, or for its failing partition.
     pub(crate) retrying: Option<Micros>,
     /// A partition of each key that has a job which keeps failing.
@@ -42,19 +44,23 @@ pub(crate) struct Waits {
 #[derive(Default)]
 pub(crate) struct WaitSum {
     ready: Oldest,
+    queued: Oldest,
     retrying: Oldest,
     found: Waits,
 }
 
 impl WaitSum {
     pub(crate) fn visit(&mut self, at: At<'_>, job: Offset, wait: Wait<'_>, rule: &mut KeyRule) {
+        if let Some(queued) = wait.queued.filter(|_| !wait.is_excused()) {
+            self.queued.add_since(at.id, queued, at.row, wait.freed_since);
+        }
         match wait.reason {
             LagReason::Held | LagReason::Paused => return,
-            LagReason::Ready => self.ready.add(at.id, job, at.row),
+            LagReason::Ready => self.ready.add_since(at.id, job, at.row, wait.due_since),
             LagReason::Backoff(_) | LagReason::WaitingForRoom(_) | LagReason::Stopped(_)
                 if !wait.is_excused() =>
             {
-                self.retrying.add(at.id, job, at.row);
+                self.retrying.add_since(at.id, job, at.row, wait.freed_since);
             }
             LagReason::Limited(Throttle::KeyDelay(until)) => {
                 keep(&mut self.found.delayed, rule.key_of(at), (at.id, until));
@@ -79,6 +85,7 @@ impl WaitSum {
     ) -> Result<Waits, CallError> {
         Ok(Waits {
             ready: self.ready.find(views, route, &mut lookups)?,
+            queued: self.queued.find(views, route, &mut lookups)?,
             retrying: self.retrying.find(views, route, &mut lookups)?,
             ..self.found
         })

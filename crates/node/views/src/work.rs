@@ -1,6 +1,6 @@
 //! Collects what the findings are made from: backlogs, workers, results and refusals.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use queen_api::{
@@ -14,6 +14,7 @@ use queen_state::{Group, QUEUE_MODE, Queue, State, Terms};
 use crate::figures::{GroupFigures, QueueFigures};
 use crate::keys::{RefusedPushes, is_recent};
 use crate::oldest::seconds_since;
+use crate::polls::acknowledged_jobs;
 use crate::workers::{self, shows};
 use crate::{Views, sampled};
 
@@ -29,6 +30,7 @@ pub fn work(
 ) -> Result<WorkReport, CallError> {
     let figured = sampled::of_queues(views, |state| workers::selected(state, query))?;
     let report = workers::workers(views, query, leased);
+    let job_reports = views.polls.reports();
     let mut rosters = BTreeMap::<_, Vec<_>>::new();
     for group in report.groups {
         rosters.entry((group.tenant, group.queue.clone())).or_default().push(group);
@@ -50,6 +52,10 @@ pub fn work(
                 && shows(query, queue, Some(partition), QUEUE_MODE)
         });
         row.refused = partitions.map(|(_, partition, _)| partition.clone()).collect();
+        let held = views.results.get().map(|it| it.held_timers(row.tenant, &row.name, now));
+        let held = held.into_iter().flatten().map(|(partition, _)| partition);
+        let shown: BTreeSet<_> = row.refused.iter().collect();
+        row.held_timers = held.filter(|it| shown.contains(it)).collect();
         for workers in rosters.remove(&(target.tenant, target.name.clone())).unwrap_or_default() {
             let state = views.state.read();
             let Some(queue) = target.queue(&state) else { break };
@@ -57,7 +63,12 @@ pub fn work(
             let at = figures.groups.binary_search_by_key(&group.number, |it| it.number);
             let figures = at.ok().and_then(|at| figures.groups.get(at));
             let subject = Subject { views, state: &state, queue, group, rule: &rule, now };
-            row.groups.push(subject.work(workers, figures, query));
+            let mut work = subject.work(workers, figures, query);
+            if work.workers.is_whole {
+                let names = (target.tenant, target.name.clone(), group.name.clone());
+                work.demand.acknowledged = acknowledged_jobs(&job_reports, &names);
+            }
+            row.groups.push(work);
         }
         row.separator = rule.separator;
         queues.push(row);
@@ -134,7 +145,7 @@ impl Subject<'_> {
             let overdue =
                 |at: Option<Micros>| at.map_or(0, |at| seconds_since(state.real_time(at), due));
             (work.lag, work.demand) = (figures.lag, figures.demand);
-            work.wait_seconds = overdue(figures.unexcused);
+            work.wait_seconds = overdue(figures.waits.queued);
             work.ready_seconds = overdue(figures.waits.ready);
             work.postponed = figures.waits.postponed.and_then(|(since, id, offset)| {
                 let partition = state.partition_name(state.partition(id)?).to_owned();

@@ -1,5 +1,5 @@
 //! The workers of consumer groups: who polls, from the leader's memory, and who holds each lease,
-//! from the state.
+//! from the state. A worker that reports its jobs is listed with those, instead of its leases.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -10,11 +10,11 @@ use queen_record::ids::{Micros, Offset, PartitionId, Tenant};
 use queen_state::{Queue, State};
 
 use crate::Views;
-use crate::polls::{POLLING_US, Poller, without_port};
+use crate::polls::{POLLING_US, Poller, Report, without_port};
 use crate::walk::Target;
 
 /// The jobs that one worker lists.
-const JOBS_MAX: usize = 100;
+pub(crate) const JOBS_MAX: usize = 100;
 const PARTITIONS_PER_HOLD: usize = 1024;
 /// The worker of a lease that was taken without a description.
 const UNNAMED: &str = "(unnamed)";
@@ -46,6 +46,7 @@ pub fn workers(views: &Views, query: &WorkQuery, mut leased: LeasedPartitions) -
         let Poller { tenant, queue, group, .. } = &seen.0;
         pollers.entry((*tenant, queue.clone(), group.clone())).or_default().push(seen);
     }
+    let mut reports = views.polls.reports();
     let targets: Vec<_> =
         selected(&views.state.read(), query).into_iter().map(Target::of).collect();
     let mut groups = Vec::new();
@@ -65,8 +66,15 @@ pub fn workers(views: &Views, query: &WorkQuery, mut leased: LeasedPartitions) -
             (state.key_rule(queue), rosters.collect::<Vec<_>>())
         };
         for (group, seen) in rosters {
-            let ids = leased.remove(&(target.tenant, target.name.clone(), group.clone()));
+            let names = (target.tenant, target.name.clone(), group.clone());
+            let ids = leased.remove(&names);
+            let reported = reports.remove(&names).unwrap_or_default();
             let mut roster = Roster::new(&seen, now);
+            for report in &reported {
+                roster.add_report(views, report, &rule, |partition| {
+                    shows(query, &target.name, partition, &group)
+                });
+            }
             roster.add_leases(views, (&target, &group), ids.unwrap_or_default(), (query, &rule));
             let is_whole = shows(query, &target.name, None, &group);
             groups.push(GroupWorkers {
@@ -115,6 +123,32 @@ impl<'a> Roster<'a> {
         worker
     }
 
+    /// `shows` tells whether the caller may see a partition, or with `None` all of them.
+    fn add_report(
+        &mut self,
+        views: &Views,
+        report: &'a Report,
+        rule: &DeliveryLimits,
+        shows: impl Fn(Option<&str>) -> bool,
+    ) {
+        let at = Micros(self.now.0 - (views.clock.monotonic_us() - report.at_us).max(0));
+        self.names.insert(&report.origin, report.name());
+        let worker = self.worker(report.name(), at);
+        worker.is_live = true;
+        worker.is_reporting = true;
+        let shown: Vec<_> = report.jobs.iter().filter(|job| shows(Some(&job.partition))).collect();
+        worker.running += if shows(None) { report.running } else { shown.len() as u64 };
+        worker.jobs.extend(shown.into_iter().map(|job| RunningJob {
+            partition: job.partition.clone(),
+            key: rule.separator.as_ref().map(|_| rule.key_of(&job.partition).to_owned()),
+            offset: job.offset,
+            messages: 1,
+            started: Micros(at.0 - job.elapsed_us),
+            is_acknowledged: job.is_acknowledged,
+        }));
+    }
+
+    /// Call it after the reports have been added.
     fn add_leases(
         &mut self,
         views: &Views,
@@ -149,21 +183,24 @@ impl<'a> Roster<'a> {
                         offset: log.first(offset).min(lease.batch_end),
                         messages: log.count(offset..Offset(lease.batch_end.0 + 1)),
                         started: lease.acquired,
+                        is_acknowledged: false,
                     };
                     let origin = cursor.holder().map_or(UNNAMED, |holder| without_port(holder));
                     let name = self.names.get(origin).copied().unwrap_or(origin);
                     let contact = views.polls.last_renewal(lease.worker).unwrap_or(lease.acquired);
                     let worker = self.worker(name, contact);
                     worker.is_live = true;
-                    worker.leases += 1;
-                    worker.jobs.push(job);
+                    if !worker.is_reporting {
+                        worker.running += 1;
+                        worker.jobs.push(job);
+                    }
                 }
             }
         }
     }
 
     fn finish(self, is_whole: bool) -> Vec<Worker> {
-        let shown = self.by_name.into_iter().filter(|(_, worker)| is_whole || worker.leases > 0);
+        let shown = self.by_name.into_iter().filter(|(_, worker)| is_whole || worker.running > 0);
         let named = shown.map(|(name, mut worker)| {
             worker.name = name;
             worker.jobs.sort_by_key(|job| job.started);
@@ -171,7 +208,7 @@ impl<'a> Roster<'a> {
             worker
         });
         let mut workers: Vec<_> = named.collect();
-        workers.sort_by_key(|worker| !worker.is_live);
+        workers.sort_by_key(|worker| (worker.running == 0, !worker.is_live));
         workers
     }
 }

@@ -75,6 +75,11 @@ impl Settings {
             settings.jwt_skip_paths = "/health,/".to_owned().into();
         }
         settings.check(environment)?;
+        if settings.server_id.0 == "auto" {
+            let is_alone = settings.replicator == Replicator::Local;
+            let node = if is_alone { 1 } else { settings.node_number()? };
+            settings.server_id.0 = format!("node-{node}");
+        }
         Ok(settings)
     }
 
@@ -385,6 +390,7 @@ mod tests {
         assert!(read(&[]).unwrap().http_threads.0 >= 1);
         assert_eq!(read(&[("QUEEN_BIND_ADDR", "[::1]")]).unwrap().bind_addr.0, "::1");
         assert_eq!(read(&[("HOSTNAME", "node-3")]).unwrap().server_id.0, "node-3");
+        assert_eq!(read(&[]).unwrap().server_id.0, "node-1");
     }
 
     #[test]

@@ -120,8 +120,8 @@ settings! {
             "Maximum number of values of one `in` of a filter; more get 400";
         Advanced filtered_groups_max: u64 = ["QUEEN_MAX_READERS_PER_QUEUE"], "64", (1, 4096), "groups",
             "Maximum number of filtered groups of one queue; a further one gets 400";
-        Advanced server_id: ServerId = ["QUEEN_SERVER_ID", "HOSTNAME"], "random", ANY, "",
-            "Node name in logs and in the dashboard";
+        Advanced server_id: ServerId = ["QUEEN_SERVER_ID", "HOSTNAME"], "auto", ANY, "",
+            "Node name in logs and in the dashboard; auto is `node-` and the node ID";
         Advanced statement_timeout_ms: u64 = ["QUEEN_STMT_TIMEOUT_MS"], "30000", (1, 60_000), "ms",
             "Timeout for acks, lease extensions, configuration changes and deletes";
         Advanced default_timeout_ms: u64 = ["DEFAULT_TIMEOUT", "POP_DEFAULT_TIMEOUT_MS"], "30000",

@@ -2,6 +2,7 @@
 
 pub mod queues;
 
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,6 +21,9 @@ use crate::metrics::NodeMetrics;
 
 /// Between two looks at how late timers are.
 const LOOK: Duration = Duration::from_secs(1);
+/// After a longer delay of a timer, the process counts as having been suspended.
+const SUSPENDED: Duration = Duration::from_secs(2);
+const MINUTE_US: i64 = 60_000_000;
 
 /// What the rows are made of.
 pub struct Sampler {
@@ -46,23 +50,34 @@ impl Sampler {
         let (mut all_looks, mut all_late) = (0_u32, Duration::ZERO);
         // A row from the future would expire the whole history.
         let clock = LeaderClock::new(Arc::new(SystemClock::new()));
+        let mut period = period_at(now_us(&clock), self.every);
+        if let Some(queues) = &mut queues {
+            queues.look(false).await;
+        }
         loop {
+            let left = u64::try_from(period.end - now_us(&clock)).unwrap_or(0);
+            let pause = LOOK.min(Duration::from_micros(left));
             let asked = Instant::now();
-            let is_last = tokio::time::timeout(LOOK, &mut stop).await.is_ok();
+            let is_last = tokio::time::timeout(pause, &mut stop).await.is_ok();
+            let lag = asked.elapsed().saturating_sub(pause);
+            let now = now_us(&clock);
+            if let Some(queues) = &mut queues {
+                queues.look(lag > SUSPENDED).await;
+            }
             if !is_last {
-                let lag = asked.elapsed().saturating_sub(LOOK);
                 (all_looks, all_late) = (all_looks.saturating_add(1), all_late + lag);
                 self.metrics.lags((all_late / all_looks).as_secs_f64() * 1000.0);
                 let lag = u64::try_from(lag.as_micros()).unwrap_or(u64::MAX);
                 (looks, late, latest) = (looks + 1, late.saturating_add(lag), latest.max(lag));
-                if since.elapsed() < self.every {
+                if period.contains(&now) {
                     continue;
                 }
             }
             let late_each = late.checked_div(looks).unwrap_or(0);
             let gauges = [(Gauge::LoopLagUs, late_each), (Gauge::LoopLagMostUs, latest)];
-            let minute = minute(&clock);
-            self.keep(minute, self.row(&mut before, since.elapsed(), &gauges)).await;
+            let minute = minute_at(now.min(period.end - 1));
+            let took = std::mem::replace(&mut since, Instant::now()).elapsed();
+            self.keep(minute, self.row(&mut before, took, &gauges)).await;
             if let Some(queues) = &mut queues {
                 queues.keep(minute).await;
             }
@@ -70,9 +85,10 @@ impl Sampler {
                 return;
             }
             if let Some(queues) = &queues {
-                queues.sample_backlog(minute).await;
+                queues.sample_backlog(minute_at(now)).await;
             }
-            (since, looks, late, latest) = (Instant::now(), 0, 0, 0);
+            period = period_at(now, self.every);
+            (looks, late, latest) = (0, 0, 0);
         }
     }
 
@@ -138,10 +154,23 @@ impl Sampler {
     }
 }
 
-/// Minutes since 1970.
-fn minute(clock: &LeaderClock) -> u32 {
+fn now_us(clock: &LeaderClock) -> i64 {
     clock.follow_wall();
-    u32::try_from(clock.own().0 / 60_000_000).unwrap_or(u32::MAX)
+    clock.own().0
+}
+
+/// Minutes since 1970.
+fn minute_at(time_us: i64) -> u32 {
+    u32::try_from(time_us / MINUTE_US).unwrap_or(u32::MAX)
+}
+
+/// The time that a row covers, in microseconds. It follows the clock and not the start of the
+/// process, so a minute has the same events on every node, and across a restart.
+fn period_at(time_us: i64, every: Duration) -> Range<i64> {
+    let end_of = |length: i64| (time_us - time_us % length).saturating_add(length);
+    let every = i64::try_from(every.as_micros()).unwrap_or(i64::MAX).max(1);
+    let end = if every < MINUTE_US { end_of(every).min(end_of(MINUTE_US)) } else { end_of(every) };
+    time_us - time_us % every..end
 }
 
 /// The value of a series, summed over the Raft groups; 0 when it is not there.
@@ -161,6 +190,16 @@ fn figure(text: &str, series: &str) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_row_ends_with_its_minute_whenever_it_began() {
+        let end = |at_s: i64, every_s| {
+            period_at(at_s * 1_000_000, Duration::from_secs(every_s)).end / 1_000_000
+        };
+        assert_eq!([60, 61, 119].map(|at| end(at, 60)), [120; 3]);
+        assert_eq!([0, 45, 60].map(|at| end(at, 45)), [45, 60, 90]);
+        assert_eq!(end(61, 300), 300);
+    }
 
     #[test]
     fn figures_are_found_in_the_text() {

@@ -68,6 +68,12 @@ def _callers() -> Iterator[tuple[str, str]]:
             return
 
 
+def is_task_consumer(callback: object) -> bool:
+    """Whether a callback of kombu's `Consumer` passes its messages to a worker's pool."""
+    on_message = getattr(getattr(callback, "__self__", None), "on_message", None)
+    return getattr(on_message, "__name__", None) == "on_task_received"
+
+
 def is_event_exchange(exchange: str) -> bool:
     if exchange == "celeryev":
         return True

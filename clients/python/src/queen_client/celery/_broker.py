@@ -15,6 +15,7 @@ from ._bindings import Bindings
 from ._names import Names
 from ._outbox import Outbox
 from ._replies import CommandReplies, TaskResults
+from ._reports import Reporter
 from ._settings import Settings
 
 T = TypeVar("T")
@@ -22,6 +23,7 @@ T = TypeVar("T")
 # Longer than an election. Celery's own retries come on top of it.
 _DEADLINE = 20
 _EPHEMERAL_DEADLINE = 5
+_REPORT_DEADLINE = 2
 # Each call can have another timeout.
 _VIEWS_MAX = 16
 
@@ -41,8 +43,16 @@ class Broker:
         self.replies = CommandReplies(self.control, self.names.replies)
         self.results = TaskResults(self.client, self.names.results)
         self.bindings = Bindings(self.client, settings.namespace)
+        self._report_client = client(_REPORT_DEADLINE)
+        self._reporters: dict[str, Reporter] = {}
         self.has_checked_ephemeral = False
         self.warnings: set[str] = set()
+
+    def reporter(self, queue: str) -> Reporter:
+        if queue not in self._reporters:
+            self._reporters[queue] = Reporter(self._report_client, queue)
+            self._reporters[queue].start()
+        return self._reporters[queue]
 
     def call(self, timeout: float | None, function: Callable[["Broker"], T]) -> T:
         """Runs a call of the application on a view of this object, whose clients obey `timeout`.

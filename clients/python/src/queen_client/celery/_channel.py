@@ -26,6 +26,7 @@ from ._fetcher import Fetcher
 from ._listener import Listener
 from ._options import refuse_prefix, shortest
 from ._replies import ReplySource
+from ._reports import Reporter
 from ._slots import Slots
 from ._source import Received, Source
 
@@ -52,6 +53,7 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         self._timeout: float | None = connection.timeouts.call
         self._fetcher = Fetcher(self._settings)
         self._slots = Slots()
+        self._reporters: set[Reporter] = set()
         self._subscriptions: deque[_Subscription] = deque()
         # Weak, because Celery never acks a task that has lost its lease.
         self._unacked: WeakValueDictionary[str, Received] = WeakValueDictionary()
@@ -150,7 +152,10 @@ class Channel(virtual.Channel):  # type: ignore[misc]
         broker, bindings = self._broker, self._bindings.get(queue, [])
         if self._is_task_queue(queue):
             refuse_prefix(self.connection.client)
-            add(Feed(broker, queue, self._slots, self._wake))
+            reporter = broker.reporter(queue) if _apps.is_task_consumer(callback) else None
+            if reporter:
+                self._reporters.add(reporter)
+            add(Feed(broker, queue, self._slots, self._wake, reporter))
             if _apps.uses_rpc_backend():
                 _setup.check_results(broker)
         elif self._is_reply_queue(queue):
@@ -212,6 +217,8 @@ class Channel(virtual.Channel):  # type: ignore[misc]
             for feed in list(self._slots.feeds):
                 feed.close()
             self._fetcher.close()
+            for reporter in self._reporters:
+                reporter.flush()
         super().close()
 
     def _call(self, function: Callable[[Broker], T]) -> T:

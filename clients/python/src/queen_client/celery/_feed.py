@@ -26,6 +26,7 @@ from ._early_acks import EarlyAcks
 from ._lookups import Lookup, keys_of
 from ._names import GROUP
 from ._releases import Releases
+from ._reports import Reporter
 from ._setup import QueueCheck
 from ._slots import Slots
 from ._source import POLL_INTERVAL, Wake
@@ -40,13 +41,14 @@ _SWEEP_PAUSE = 0.01
 
 
 class Feed:
-    def __init__(self, broker: Broker, queue: str, slots: Slots, wake: Wake) -> None:
+    def __init__(self, broker: Broker, queue: str, slots: Slots, wake: Wake, reporter: Reporter | None) -> None:
         self.deliveries: dict[Claim, Delivery] = {}
         self._namespace = broker.names.kv
         self.slots = slots
         self.wake = wake
         self.check = QueueCheck(broker, queue)
         self.traces = Traces(broker.settings)
+        self.reporter = reporter
         self._missing_hooks = _versions.missing_order_hooks()
         self._core = core = broker.client._cores.available()
         self._settings = WorkerSettings(queue, GROUP, lease=broker.settings.lease, start="earliest")
@@ -76,6 +78,8 @@ class Feed:
         self._drained = threading.Event()
         self._error: BaseException | None = None
         slots.feeds.append(self)
+        if reporter:
+            reporter.feeds.add(self)
         threading.Thread(target=core.runtime.run, args=(self._run(),), name="queen-feed", daemon=True).start()
 
     # Called by Celery's threads.
@@ -99,6 +103,8 @@ class Feed:
         """Ends the pops. The tasks that Celery has keep their leases."""
         self._stopped_at = self._stopped_at or monotonic()
         self._is_stopped = True
+        if self.reporter:
+            self.reporter.feeds.discard(self)
         self._has_room.set()
         self._wakeup.set()
 

@@ -15,7 +15,7 @@ from billiard.einfo import ExceptionWithTraceback
 from celery import VERSION
 from celery.concurrency.prefork import TaskPool as PreforkPool
 from celery.concurrency.solo import TaskPool as SoloPool
-from celery.exceptions import Reject, TaskPredicate, TaskRevokedError, Terminated
+from celery.exceptions import Reject, Retry, TaskPredicate, TaskRevokedError, Terminated
 from celery.worker import state
 
 from .._job import DeadLetter, WaitForRoom
@@ -24,6 +24,7 @@ from . import _apps
 from ._delivery import Abandon, AckEarly, Delivery
 from ._gate import Gate
 from ._placement import order_refusal
+from ._reports import Start
 
 # The fraction of a lease for which a kill waits for Celery's loop.
 _LOOP_WAIT = 0.05
@@ -34,12 +35,11 @@ def on_received(sender: Any, request: Any, **_: object) -> None:
     """Handles the signal `task_received`, whose sender is the worker's consumer."""
     delivery = getattr(request.message, "received", None)
     if isinstance(delivery, Delivery):
-        delivery.execution = _Execution(sender, request, delivery)
+        execution = delivery.execution = _Execution(sender, request, delivery)
         delivery.feed.check.check_task(request.task, delivery.envelope["properties"])
         # Weak, so that a request and its arguments are freed without the garbage collector.
-        request.on_failure = partial(_on_failure, weakref.ref(request))
-        if sender.pool.is_green and request.task.acks_late:
-            request.on_success = partial(_on_success, weakref.ref(request))
+        request.on_failure = partial(_on_failure, weakref.ref(request), weakref.ref(execution))
+        request.on_success = partial(_on_success, weakref.ref(request), weakref.ref(execution), sender.pool.is_green)
 
 
 def note_revocation(delivery: Delivery) -> None:
@@ -55,26 +55,43 @@ def is_terminating() -> bool:
     return VERSION < (5, 6) and _apps.is_in_cold_shutdown()
 
 
-def _on_failure(reference: Any, exc_info: Any, *arguments: object, **options: object) -> Any:
+def _on_failure(reference: Any, run: Any, exc_info: Any, *arguments: object, **options: object) -> Any:
     request, error = reference(), exc_info.exception
     delivery: Delivery = request.message.received
     if isinstance(error, ExceptionWithTraceback):
         error = error.exc
     delivery.has_raised_reject = isinstance(error, Reject)
-    result = type(request).on_failure(request, exc_info, *arguments, **options)
     # A retry has the exception that caused it, if any.
     cause = getattr(error, "exc", None) if isinstance(error, TaskPredicate) else error
+    if isinstance(error, Reject):
+        # The broker counts the rejection of a message that still has its lease.
+        _report_end(delivery, run(), has_failed=None if request.task.acks_late else True)
+    elif isinstance(error, Retry) and cause is None:
+        _report_end(delivery, run(), has_failed=None)
+    else:
+        _report_end(delivery, run(), has_failed=cause is not None)
+    result = type(request).on_failure(request, exc_info, *arguments, **options)
     if isinstance(cause, BaseException) and not isinstance(cause, Terminated):
         delivery.feed.traces.add(delivery.job, request.hostname, cause)
     return result
 
 
-def _on_success(reference: Any, result: Any, **options: object) -> Any:
+def _on_success(reference: Any, run: Any, is_green: bool, result: Any, **options: object) -> Any:
     """gevent's pool reports a task that a shutdown has killed as a success, which Celery would ack."""
     request = reference()
-    if result == (False, None, None) and result[0] is False and request.id not in state.revoked:
-        return request.message.received.end(Abandon())
+    delivery: Delivery = request.message.received
+    is_killed = is_green and result == (False, None, None) and result[0] is False
+    # Celery passes a failure on to `on_failure`.
+    if not result[0]:
+        _report_end(delivery, run(), has_failed=None if is_killed else False)
+    if is_killed and request.task.acks_late and request.id not in state.revoked:
+        return delivery.end(Abandon())
     return type(request).on_success(request, result, **options)
+
+
+def _report_end(delivery: Delivery, run: "_Execution | None", *, has_failed: bool | None) -> None:
+    if run and delivery.feed.reporter:
+        delivery.feed.reporter.end(run, has_failed=has_failed)
 
 
 def _keep_once_written(job: Any) -> Any:
@@ -247,6 +264,9 @@ class _Execution:
                 time_accepted = monotonic()
         self.has_started = True
         request.on_accepted(pid, time_accepted)
+        if reporter := self._delivery.feed.reporter:
+            job = self._delivery.job
+            reporter.add(self, Start(job.partition, job.offset, time_accepted, not request.task.acks_late))
         if self._is_prefork and request.task.acks_late:
             self._kill()
             if is_terminating() and self.is_running():

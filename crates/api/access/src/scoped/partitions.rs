@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use queen_api::{JobReport, WorkQuery, WorkReport, WorkerReport};
 use queen_api::{KeyPage, KeyQuery, LimitScope, Limited, PartitionFilter, Retried, Selection};
-use queen_api::{WorkQuery, WorkReport, WorkerReport};
 use queen_model::Partitions;
 use queen_record::ids::{Micros, Tenant};
 
@@ -103,6 +103,13 @@ impl Scoped<'_> {
         let mut report = self.api.monitoring.workers(query).await?;
         report.groups.retain(|it| self.sees_any_cursor(&it.queue, &it.group));
         Ok(report)
+    }
+
+    /// Needs `consume` for the group on the whole queue.
+    pub fn report_jobs(self, report: JobReport) -> Result<(), Error> {
+        self.require(Consume, Resource::queue(&report.queue).group(&report.group))?;
+        self.api.monitoring.report_jobs(report);
+        Ok(())
     }
 
     /// Has only what the caller may read or consume. The grants replace the query's filter.

@@ -4,9 +4,9 @@ use async_trait::async_trait;
 use queen_record::ids::Tenant;
 
 use crate::{
-    CallError, ClusterStats, ConsumerActivity, Demand, GroupDemand, GroupResults, LagRequest,
-    Limited, MemberReport, PartitionLag, QueueCounters, QueueTally, WorkQuery, WorkReport,
-    WorkerReport,
+    CallError, ClusterStats, ConsumerActivity, Demand, GroupDemand, GroupResults, JobReport,
+    LagRequest, Limited, MemberReport, PartitionLag, QueueCounters, QueueTally, WorkQuery,
+    WorkReport, WorkerReport,
 };
 
 /// The figures behind the metrics and the findings.
@@ -17,6 +17,9 @@ pub trait Monitoring: Send + Sync {
 
     /// The workers of consumer groups, with their running jobs. Only the leader knows.
     async fn workers(&self, query: WorkQuery) -> Result<WorkerReport, CallError>;
+
+    /// Records a worker's report in this node's memory. Call it on the leader.
+    fn report_jobs(&self, report: JobReport);
 
     /// What the findings are made from. Only the leader knows.
     async fn work(&self, query: WorkQuery) -> Result<WorkReport, CallError>;

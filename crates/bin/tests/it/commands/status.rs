@@ -76,6 +76,26 @@ fn only_the_key_whose_jobs_all_fail_needs_attention() {
     assert_eq!(codes(&rig.node.get("/api/v1/resources/findings")), ["dead_letters"]);
 }
 
+#[test]
+fn a_cap_that_keeps_due_timers_back_is_named() {
+    for (scope, cap) in
+        [("q", "its queue is at its cap"), ("q --key acme", "its key is at its cap")]
+    {
+        let rig = keyed();
+        rig.cli(&format!("limits set {scope} --max-backlog 1")).printed();
+        let timer = json!({"op": "schedule", "queue": "q", "timerKey": "k", "txn": "late",
+            "partition": "acme/1", "delayMs": 0, "payload": "MQ=="});
+        rig.push("q", "acme/1", &["1"]);
+        rig.node.post("/api/v1/timers", &json!([timer]));
+        eventually(|| rig.cli("status").out.contains("Due timers wait for room."));
+        assert!(codes(&rig.node.get("/api/v1/resources/findings")).contains(&"cap"));
+        assert!(rig.cli("job q late").out.contains(cap));
+
+        rig.settle("acme/1", json!({}));
+        eventually(|| !rig.cli("job q late").out.contains(cap));
+    }
+}
+
 fn fail_all(rig: &Fresh, partition: &str, count: usize) {
     rig.push("q", partition, &vec!["1"; count]);
     for _ in 0..count {
@@ -174,15 +194,75 @@ fn a_worker_is_listed_once_with_its_jobs_and_its_last_renewal() {
     let before = group();
     let shown =
         rows(&before["workers"]).map(|it| json!([it["name"], it["state"], it["runningJobs"]]));
-    assert_eq!(shown.collect::<Value>(), json!([["127.0.0.1", "polling", 0], ["w1", "busy", 2]]));
-    assert_eq!(before["workers"][1]["jobs"][0]["key"], "acme");
+    assert_eq!(shown.collect::<Value>(), json!([["w1", "busy", 2], ["127.0.0.1", "polling", 0]]));
+    assert_eq!(before["workers"][0]["jobs"][0]["key"], "acme");
     let path = format!("/api/v1/lease/{}/extend", leases[0].as_str().unwrap());
-    let contact = |group: &Value| group["workers"][1]["lastContactAt"].as_str().unwrap().to_owned();
+    let contact = |group: &Value| group["workers"][0]["lastContactAt"].as_str().unwrap().to_owned();
     // The time of a poll is derived from the monotonic clock, so it can vary by a millisecond.
     eventually(|| {
         rig.node.post(&path, &json!({"seconds": 600}));
         contact(&group())[..21] > contact(&before)[..21]
     });
+}
+
+const REPORT: &str = "/api/v1/workers/report";
+
+fn report(address: &str, running: &Value, ended: &Value) -> u16 {
+    let body = json!({"queue": "q", "consumerGroup": "g", "running": running, "ended": ended});
+    worker(address, "w1").send("POST", REPORT, &body.to_string()).0
+}
+
+#[test]
+fn a_long_job_is_the_reported_one_and_not_a_prefetched_lease() {
+    let rig = keyed();
+    rig.push("q", "prefetched/1", &["1"]);
+    worker(rig.node.address(), "w1").get(POP);
+    for (acknowledged, advice) in [(true, "is lost if its worker is killed"), (false, "end only")] {
+        let job = json!({"partition": "hung/1", "offset": 0, "seconds": 90, "acknowledged": acknowledged});
+        assert_eq!(report(rig.node.address(), &json!([job]), &json!([])), 204);
+        let found = rig.node.get("/api/v1/resources/findings");
+        assert_eq!(
+            (codes(&found), &found["findings"][0]["key"]),
+            (vec!["long_job"], &json!("hung"))
+        );
+        let text = found.to_string();
+        assert!(text.contains(advice) && !text.contains("restart"), "{text}");
+    }
+    let group = rig.node.get("/api/v1/resources/workers")["groups"][0].take();
+    assert_eq!((&group["liveWorkers"], &group["runningJobs"]), (&json!(1), &json!(1)));
+}
+
+#[test]
+fn a_report_to_a_follower_adds_to_the_demand_on_every_node() {
+    let trio = Trio::start(&[]);
+    let nodes = trio.leader_first();
+    let push = json!({"items": [{"queue": "q", "payload": 1}]}).to_string();
+    trio.json(nodes[0], "POST", "/api/v1/push", &push);
+    worker(&trio.http(nodes[1]), "w1").get(POP);
+    let job = |acknowledged: bool| json!({"partition": "Default", "offset": 0, "seconds": 1, "acknowledged": acknowledged});
+    for (running, expected) in [(json!([job(true), job(true), job(false)]), 3), (json!([]), 1)] {
+        assert_eq!(report(&trio.http(nodes[1]), &running, &json!([])), 204);
+        for node in nodes {
+            let demand =
+                trio.json(node, "GET", "/api/v1/resources/queues/q/demand?consumerGroup=g", "");
+            assert_eq!(demand["deliverablePartitions"], expected);
+        }
+    }
+}
+
+#[test]
+fn an_invalid_report_is_refused() {
+    let rig = keyed();
+    let job = |seconds: f64| json!({"partition": "p", "offset": 0, "seconds": seconds});
+    for (running, ended) in [
+        (json!([job(-1.0)]), json!([])),
+        (json!([]), json!([job(1e300)])),
+        (json!([]), json!(vec![job(1.0); 1001])),
+        (json!(vec![job(1.0); 30_000]), json!([])),
+        (json!([7]), json!([])),
+    ] {
+        assert_eq!(report(rig.node.address(), &running, &ended), 400);
+    }
 }
 
 #[test]

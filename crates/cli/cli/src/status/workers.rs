@@ -21,7 +21,7 @@ const JOBS_MAX: usize = 3;
   queen workers
   queen workers orders --group billing --json
 
-A worker is busy while it holds a lease, and gone 30 seconds after its last poll. It is then listed for 15 minutes.
+A worker is busy while it holds a lease or reports a job, and gone 30 seconds after its last poll. It is then listed for 15 minutes.
 JOBS names its oldest jobs by partition and offset, with their start times. --json has up to 100.")]
 pub struct Args {
     /// Only this queue.

@@ -47,6 +47,14 @@ const COUNTS: usize = QueueCount::Removals as usize + 1;
 /// The last count that comes to the same on every node.
 const SHARED: usize = QueueCount::PartitionsGone as usize;
 
+impl QueueCount {
+    /// Whether every node counts the same events, so that the nodes' counts must not be added.
+    #[must_use]
+    pub fn is_shared(self) -> bool {
+        self as usize <= SHARED
+    }
+}
+
 /// Figures of a queue over a time.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QueueRow {

@@ -23,6 +23,10 @@ const FAILURES_MIN: u64 = 10;
 const KEYS_MIN: usize = 5;
 /// A job is named once its handler has asked for waits for so long.
 const POSTPONED_S: u64 = 3600;
+/// The group of the Celery transport, whose leases can be those of prefetched tasks.
+const CELERY: &str = "celery";
+/// The advice for reported failures, whose errors only the workers have.
+const READ_LOGS: &str = "Read the errors in the workers' logs, and fix their cause.";
 
 fn error_of(key: &TroubledKey) -> Option<&str> {
     key.failure.as_ref().map(|it| &*it.error).or(key.letter_error.as_deref())
@@ -79,6 +83,11 @@ impl<'a> Judge<'a> {
         command_line(verb, &options, &self.queue.name)
     }
 
+    /// Whether the key's failures are known only from the reports of its workers.
+    fn has_no_error(self, key: &TroubledKey) -> bool {
+        self.group.results.is_reported && error_of(key).is_none()
+    }
+
     fn key_command(self, key: &TroubledKey) -> String {
         // `--key` cannot be empty.
         let scope = if key.key.is_empty() {
@@ -87,7 +96,7 @@ impl<'a> Judge<'a> {
             (key_noun(self.queue), &*key.key)
         };
         // If no job of a failing key waits, its errors are in its dead letters.
-        if key.is_failing && key.failure.is_none() {
+        if key.is_failing && key.failure.is_none() && !self.has_no_error(key) {
             let options = [("group", Some(self.name())), (scope.0, Some(scope.1))];
             return super::list_letters(&self.queue.name, &options);
         }
@@ -165,7 +174,11 @@ impl<'a> Judge<'a> {
             "It has jobs that keep failing.".to_owned()
         };
         let effect = evidence + &error_sentence(error_of(key));
-        let next = "Read its errors, and fix their cause. Pause it meanwhile to save its retries.";
+        let next = if self.has_no_error(key) {
+            READ_LOGS
+        } else {
+            "Read its errors, and fix their cause. Pause it meanwhile to save its retries."
+        };
         Finding {
             size: failed.into(),
             ..Finding::new(Code::FailingKey, Warning, [&cause, &effect, next])
@@ -213,12 +226,17 @@ impl<'a> Judge<'a> {
         let error = error_sentence(newest.and_then(|it| error_of(it)));
         let effect =
             format!("{failed} of {attempts} attempts have failed in the last minute.{error}");
-        let next = if self.is_paused() {
+        let is_only_reported = self.group.results.is_reported && newest.is_none();
+        let next = if is_only_reported {
+            READ_LOGS
+        } else if self.is_paused() {
             "Check the workers and what they depend on, before you resume the group."
         } else {
             "Check the workers and what they depend on. Pause the group meanwhile to save its retries."
         };
-        let command = if newest.map_or(self.group.lag == 0, |it| it.failure.is_none()) {
+        let command = if is_only_reported {
+            self.command("workers", None)
+        } else if newest.map_or(self.group.lag == 0, |it| it.failure.is_none()) {
             super::list_letters(&self.queue.name, &[("group", Some(self.name()))])
         } else {
             self.command("lag", None)
@@ -241,7 +259,10 @@ impl<'a> Judge<'a> {
     }
 
     fn has_worker(self) -> bool {
-        self.group.workers.has_leases || self.silent_seconds().is_some_and(|it| it < QUIET_S)
+        let workers = &self.group.workers;
+        workers.has_leases
+            || workers.workers.iter().any(|it| it.is_reporting)
+            || self.silent_seconds().is_some_and(|it| it < QUIET_S)
     }
 
     /// A consumer that reads by offset never polls.
@@ -279,9 +300,10 @@ impl<'a> Judge<'a> {
         let GroupWork { workers, results, lag, .. } = self.group;
         let since = |at| seconds_between(at, self.evidence.now);
         let limit = QUIET_S.max(LONG_FACTOR * results.longest_lease.as_secs());
-        let (worker, job) = workers.jobs().min_by_key(|(_, job)| job.started)?;
+        let known = || workers.jobs().filter(|(it, _)| it.is_reporting || self.name() != CELERY);
+        let (worker, job) = known().min_by_key(|(_, job)| job.started)?;
         let seconds = Some(since(job.started)).filter(|seconds| *seconds >= limit)?;
-        let long = workers.jobs().filter(|(_, job)| since(job.started) >= limit).count();
+        let long = known().filter(|(_, job)| since(job.started) >= limit).count();
         let key = job.key.as_deref().unwrap_or(&job.partition);
         let (noun, subject) = (key_noun(self.queue), self.subject());
         let cause = format!(
@@ -290,9 +312,9 @@ impl<'a> Judge<'a> {
             span(seconds)
         );
         let others = (long > 1).then(|| format!(" {long} jobs are running unusually long."));
-        let running: u64 = workers.jobs().map(|(_, job)| job.messages).sum();
+        let running = workers.unacknowledged();
         // A new leader has not seen the renewals.
-        let contact = if self.evidence.are_workers_known {
+        let contact = if self.evidence.are_workers_known || worker.is_reporting {
             format!("was last heard from {} ago", span(since(worker.last_contact)))
         } else {
             "holds the lease".to_owned()
@@ -303,7 +325,13 @@ impl<'a> Judge<'a> {
             others.unwrap_or_default(),
             waiting(lag.saturating_sub(running))
         );
-        let next = "If the job hangs, restart that worker, and the job is delivered again. A time limit in the worker prevents this.";
+        let next = if job.is_acknowledged {
+            "The job was acknowledged at its start, so it is lost if its worker is killed. If it hangs, end only that job, and send it again. A time limit in the worker prevents this."
+        } else if worker.is_reporting {
+            "If the job hangs, end only that job: killing its worker loses any others that were acknowledged at their start. A time limit in the worker prevents this."
+        } else {
+            "If the job hangs, restart that worker, and the job is delivered again. A time limit in the worker prevents this."
+        };
         let finding = Finding::of_wait(Code::LongJob, seconds, [&cause, &effect, next]);
         let finding = finding.with_command(self.command("workers", None));
         Some((at(self.queue, &job.partition, finding), 2 * long >= workers.jobs().count()))
@@ -353,7 +381,7 @@ impl<'a> Judge<'a> {
         let cause = format!("{} is {} behind.", capitalized(&self.subject()), span(wait_seconds));
         let (why, next) = if waits_for_retry {
             ("The oldest waits for a retry.", "Read its error.")
-        } else if self.group.workers.has_leases {
+        } else if self.group.workers.is_busy() {
             (
                 "The jobs of one partition run one at a time.",
                 "Make them faster, or spread them over more partitions.",
@@ -361,7 +389,8 @@ impl<'a> Judge<'a> {
         } else {
             ("None is running.", "See what they wait for.")
         };
-        let effect = format!("{}. {why}", waiting(lag));
+        let running = self.group.workers.unacknowledged();
+        let effect = format!("{}. {why}", waiting(lag.saturating_sub(running)));
         let finding = Finding::of_wait(Code::Lagging, wait_seconds, [&cause, &effect, next]);
         Some(finding.with_command(self.command("lag", None)))
     }

@@ -37,7 +37,7 @@ fn running(mut group: GroupWork, seconds: i64) -> GroupWork {
     };
     group.workers.workers.push(Worker {
         is_live: true,
-        leases: 1,
+        running: 1,
         jobs: vec![job],
         ..Worker::default()
     });
@@ -96,6 +96,22 @@ fn a_wait_fires_only_after_15_minutes() {
     ] {
         assert_eq!(judged(&queue(group), &known()), expected);
     }
+}
+
+#[test]
+fn a_lease_of_celery_is_no_long_job_unless_its_worker_reports_it() {
+    let mut group = running(seen(backlog(0), 1), 60);
+    group.workers.group = "celery".into();
+    assert_eq!(judged(&queue(group.clone()), &known()), "");
+    group.workers.workers[0].is_reporting = true;
+    assert_eq!(judged(&queue(group), &known()), "long_job Info");
+}
+
+#[test]
+fn a_worker_that_reports_and_does_not_poll_is_not_missing() {
+    let mut group = seen(backlog(600), 600);
+    group.workers.workers.push(Worker { is_live: true, is_reporting: true, ..Worker::default() });
+    assert_eq!(judged(&queue(group), &known()), "too_few_workers Warning");
 }
 
 #[test]

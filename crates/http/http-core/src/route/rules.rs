@@ -30,6 +30,8 @@ pub struct Rules {
     pub refusals: Option<Refusals>,
     /// Whether a response can carry a lease, which is given back if the response is not delivered.
     pub leases: bool,
+    /// Whether it names its caller as a lease names its holder, although it takes no lease.
+    pub names_worker: bool,
     pub long_poll: Option<LongPoll>,
     /// Reads the request's own timeout, which also limits the wait for a leader. Without one,
     /// [`Locality::LeaderIfAny`] does not wait for an election.
@@ -184,6 +186,7 @@ impl Rules {
             switch: None,
             refusals: None,
             leases: false,
+            names_worker: false,
             long_poll: None,
             timeout: None,
             any_query: false,

@@ -13,6 +13,8 @@ use queen_record::ids::Uuid;
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use super::errors::error_summary;
+
 const LETTERS: i64 = 200;
 const LETTERS_MAX: i64 = 1000;
 const SIGNATURES_MAX: usize = 8;
@@ -148,11 +150,11 @@ fn counted<'l, K: Ord>(
     counts.into_iter().collect()
 }
 
-/// An error without what differs from one message to the next.
+/// An error without its stack, and without what differs from one message to the next.
 fn signature(error: &str) -> String {
     let mut text = String::new();
     let mut word = String::new();
-    for c in error.trim().chars().chain([' ']) {
+    for c in error_summary(error).trim().chars().chain([' ']) {
         if c.is_alphanumeric() || c == '-' {
             word.push(c);
             continue;

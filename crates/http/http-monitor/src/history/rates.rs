@@ -1,6 +1,8 @@
 //! Rates per second, also of a step that the range cuts or that has only begun.
 //!
-//! Nodes take their samples at different times, so each one's count is divided by its own time.
+//! A step that has ended is divided by the longest time that a node has sampled in it. Clients move
+//! to another node during a restart, so one node's missing time does not raise the rate.
+//! In a step that is cut, each node's count is divided by its own time.
 
 use queen_history::queues::QueueCount;
 use queen_history::{Count, Row};
@@ -10,6 +12,9 @@ use super::{QueuesTold, Range, Told, at, now};
 
 /// What one node has counted in a step, and the milliseconds that its samples cover.
 type Sampled = (u64, u64);
+
+/// A rate over a shorter part of an ended step would be mostly noise, and would stay in the chart.
+const COVERED_MS_MIN: u64 = 5000;
 
 impl Range {
     /// The rate of one figure of the nodes.
@@ -25,13 +30,17 @@ impl Range {
         (minute, queue): (u32, &str),
         count: QueueCount,
     ) -> Decimal {
-        self.rate(minute, told, |node, minute| {
+        let sampled = |node: &QueuesTold, minute| {
             let row = find(&node.steps, minute).and_then(|rows| rows.get(queue));
             // Without the node's own row of this step, the whole step counts.
             let whole = || row.map(|_| 1000 * self.seconds());
             let sampled_ms = find(&node.sampled_ms, minute).copied().or_else(whole)?;
             Some((row.map_or(0, |row| row.count(count)), sampled_ms))
-        })
+        };
+        // Of the nodes that count the same events, the one that has seen most stands for all.
+        let fullest = told.iter().max_by_key(|node| sampled(node, minute));
+        let nodes = fullest.filter(|_| count.is_shared()).map_or(told, std::slice::from_ref);
+        self.rate(minute, nodes, sampled)
     }
 
     fn rate<N>(
@@ -42,29 +51,23 @@ impl Range {
     ) -> Decimal {
         let (start, end) = (at(minute), at(minute.saturating_add(self.width)));
         let is_open = end > self.to.min(now());
-        let whole = |node| {
-            let Some((count, sampled_ms)) = of(node, minute) else {
-                // Its next sample may still be in this step.
-                let before = minute.checked_sub(self.width).filter(|_| is_open)?;
-                return of(node, before).map(|sampled| self.extended(sampled));
-            };
-            Some(if is_open || start < self.from {
-                self.extended((count, sampled_ms))
-            } else {
-                count
-            })
-        };
-        Decimal::ratio(nodes.iter().filter_map(whole).sum(), self.seconds())
-    }
-
-    /// The count of a whole step at the same rate.
-    fn extended(&self, (count, sampled_ms): Sampled) -> u64 {
+        let sampled = nodes.iter().filter_map(|node| {
+            // Its next sample may still be in this step.
+            let before = || of(node, minute.checked_sub(self.width).filter(|_| is_open)?);
+            of(node, minute).or_else(before)
+        });
         let step_ms = 1000 * self.seconds();
-        if !(1..step_ms).contains(&sampled_ms) {
-            return count;
-        }
-        let whole = u128::from(count) * u128::from(step_ms) / u128::from(sampled_ms);
-        u64::try_from(whole).unwrap_or(u64::MAX)
+        let longest_ms = sampled.clone().map(|(_, ms)| ms).max().filter(|ms| *ms > 0);
+        let covered_ms = longest_ms.unwrap_or(step_ms).clamp(COVERED_MS_MIN, step_ms);
+        let whole = |(count, sampled_ms): Sampled| {
+            // A row of an earlier release, or of a long interval, can cover more than its step.
+            let has_own_time = is_open || start < self.from || sampled_ms > step_ms;
+            let ms = if has_own_time && sampled_ms > 0 { sampled_ms } else { covered_ms };
+            let whole =
+                (u128::from(count) * u128::from(step_ms) + u128::from(ms / 2)) / u128::from(ms);
+            u64::try_from(whole).unwrap_or(u64::MAX)
+        };
+        Decimal::ratio(sampled.map(whole).fold(0, u64::saturating_add), self.seconds())
     }
 }
 
@@ -76,6 +79,25 @@ fn find<T>(rows: &[(u32, T)], minute: u32) -> Option<&T> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_restart_does_not_change_a_steady_rate() {
+        let range = Range { from: at(0), to: at(9), width: 1 };
+        let node = |&(pushes, seconds): &(u64, u64)| {
+            let counts = [(Count::PushMessages, pushes), (Count::SampledMs, 1000 * seconds)];
+            Told { server: String::new(), port: 0, rows: vec![(5, Row::of(&counts, &[]))] }
+        };
+        // In the last case, the clients of a node have moved to another.
+        for nodes in [&[(100, 20)][..], &[(535, 107)], &[(150, 30), (150, 60)]] {
+            let told: Vec<Told> = nodes.iter().map(node).collect();
+            let rate = range.node_rate(&told, 5, Count::PushMessages);
+            assert_eq!(
+                serde_json::json!(rate),
+                serde_json::json!(Decimal::ratio(5, 1)),
+                "{nodes:?}"
+            );
+        }
+    }
 
     #[test]
     fn a_node_without_a_sample_in_the_new_step_keeps_its_last_rate() {

@@ -2,10 +2,14 @@
 //! continues through a leader change.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 use queen_api::{Api, QueueCounters};
 
 use super::queues::Series;
+
+/// The refusals that a correct client can meet. Their series exist before the first one.
+const CAPS: [&str; 2] = ["backlog_full", "quota_exceeded"];
 
 pub(super) fn add(series: &mut Series, api: &Api) {
     let mut queues = api.monitoring.queue_counters();
@@ -32,12 +36,10 @@ pub(super) fn add(series: &mut Series, api: &Api) {
         it.flow.dead_lettered
     });
     let refused = queues.iter().flat_map(|it| {
-        it.refused.iter().map(|(code, count)| {
-            (
-                it.tenant,
-                vec![("queue", it.queue.to_string()), ("reason", (*code).to_owned())],
-                *count,
-            )
+        let caps = CAPS.into_iter().map(|code| (code, 0));
+        let counts: BTreeMap<&str, u64> = caps.chain(it.refused.iter().copied()).collect();
+        counts.into_iter().map(|(code, count)| {
+            (it.tenant, vec![("queue", it.queue.to_string()), ("reason", code.to_owned())], count)
         })
     });
     series.counter(

@@ -108,7 +108,9 @@ fn demand(series: &mut Series, groups: &[GroupDemand]) {
 fn unexplained(series: &mut Series, api: &Api, groups: &[GroupDemand]) {
     let has_consumer = |row: &&GroupDemand| {
         let kafka = || Scoped::new(api, None).kafka_group(row.tenant, &row.group);
-        row.is_polling || row.demand.leased > 0 || kafka().is_some_and(|it| it.live_members > 0)
+        row.is_polling
+            || row.demand.leased + row.demand.acknowledged > 0
+            || kafka().is_some_and(|it| it.live_members > 0)
     };
     let rows = groups.iter().filter(has_consumer).filter_map(|row| {
         let labels = vec![("queue", row.queue.to_string()), ("group", row.group.to_string())];

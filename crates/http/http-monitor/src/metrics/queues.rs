@@ -47,7 +47,7 @@ impl Series {
 
     /// Adds a family of counters.
     pub(super) fn counter(&mut self, name: &str, help: &str, series: Vec<One<u64>>) {
-        self.family(name, "counter", help, series);
+        self.family(name, "counter", help, used_first(series, |count| *count > 0));
     }
 
     /// Adds a gauge without labels.
@@ -62,6 +62,7 @@ impl Series {
     /// Adds a family of histograms in seconds.
     pub(super) fn histogram(&mut self, name: &str, help: &str, series: Vec<One<Histogram>>) {
         let seconds = |us| Duration::from_micros(us).as_secs_f64();
+        let series = used_first(series, |histogram| histogram.count > 0);
         for (labels, histogram) in self.begin(name, "histogram", help, series) {
             let Histogram { buckets, count, sum_us } = histogram;
             let mut below = 0;
@@ -133,6 +134,16 @@ impl Series {
     }
 }
 
+/// Prometheus sees a counter's first increase only if it has seen the counter at 0. Such series
+/// fill the room that the others leave, and those without room do not count as left out.
+fn used_first<V>(series: Vec<One<V>>, is_used: impl Fn(&V) -> bool) -> Vec<One<V>> {
+    let (mut used, unused): (Vec<_>, Vec<_>) =
+        series.into_iter().partition(|(.., value)| is_used(value));
+    let room = SERIES_MAX.saturating_sub(used.len());
+    used.extend(unused.into_iter().take(room));
+    used
+}
+
 fn escaped(label: &str) -> String {
     label.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
 }
@@ -142,6 +153,17 @@ mod tests {
     use queen_record::ids::Uuid;
 
     use super::*;
+
+    #[test]
+    fn counters_at_zero_displace_no_other() {
+        let mut series = Series::default();
+        let row = |n: u64| (Tenant::DEFAULT, vec![("queue", format!("q{n}"))], n / 1500);
+        series.counter("c", "Counts.", (0..=1500).map(row).collect());
+        let text = series.into_text();
+        assert!(text.contains("\nc{queue=\"q1500\"} 1\nc{queue=\"q0\"} 0\n"), "{text}");
+        assert_eq!(text.matches("\nc{").count(), SERIES_MAX);
+        assert!(text.ends_with("\nqueen_queue_series_left_out 0\n"), "{text}");
+    }
 
     #[test]
     fn labels_are_escaped_and_counted() {

@@ -32,7 +32,7 @@ pub(super) fn add_results(series: &mut Series, api: &Api) {
         "Messages that the group has acknowledged with failed or dlq, or with retry and an error",
         rows().map(|(tenant, labels, it)| (tenant, labels, it.total.failed)).collect(),
     );
-    let times = rows().filter(|(.., it)| it.total.timed > 0).map(|(tenant, labels, it)| {
+    let times = rows().map(|(tenant, labels, it)| {
         let buckets = JOB_TIME_BOUNDS_US.into_iter().zip(it.job_times).collect();
         (tenant, labels, Histogram { buckets, count: it.total.timed, sum_us: it.total.time_us })
     });
@@ -41,6 +41,14 @@ pub(super) fn add_results(series: &mut Series, api: &Api) {
         "Time from the start of a lease to the ack that ends it, divided among its messages",
         times.collect(),
     );
+}
+
+/// Kafka clients do not poll, so they are not among the workers.
+fn has_kafka_members(api: &Api, group: &queen_api::GroupWorkers) -> bool {
+    let row = api.topics.kafka_row(group.tenant, &queen_api::kafka::group_key(&group.group));
+    let row =
+        row.and_then(|row| queen_access::KafkaGroup::read(&row, std::time::SystemTime::now()));
+    row.is_some_and(|it| it.live_members > 0)
 }
 
 /// Only for the leader.
@@ -61,11 +69,15 @@ pub(super) async fn add_state(series: &mut Series, api: &Api) {
     series.gauge(
         "queen_group_workers",
         "Workers that hold a lease or have polled in the last 30 seconds",
-        of_groups(&|group| report.are_workers_known.then(|| group.workers.live() as u64)),
+        of_groups(&|group| {
+            let live = group.workers.live() as u64;
+            let is_known = live > 0 || !has_kafka_members(api, &group.workers);
+            (report.are_workers_known && is_known).then_some(live)
+        }),
     );
     series.gauge(
         "queen_group_longest_job_seconds",
-        "Age of the oldest lease, for each group that has any",
+        "Age of the oldest running job, for each group that has any",
         of_groups(&|group| {
             let started = group.workers.jobs().map(|(_, job)| job.started).min()?;
             Some((report.now.0 - started.0).max(0).unsigned_abs() / 1_000_000)

@@ -74,10 +74,9 @@ impl Broker {
             .catalog()
             .all_queues()
             .flat_map(|queue| queue.groups().map(move |it| (queue, it)));
-        let rows = groups.filter_map(|(queue, group)| {
+        let rows = groups.map(|(queue, group)| {
             let results = self.shared.tallies.of_group(queue.number, &group.name, Micros(0));
-            let names = || (queue.name.to_string(), group.name.to_string());
-            results.last_result.map(|_| names()).map(|it| (queue.tenant, it.0, it.1, results))
+            (queue.tenant, queue.name.to_string(), group.name.to_string(), results)
         });
         rows.collect()
     }

@@ -39,4 +39,5 @@ mod support;
 mod timers;
 mod together;
 mod transactions;
+mod waits;
 mod wide;

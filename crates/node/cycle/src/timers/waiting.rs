@@ -38,6 +38,8 @@ pub(super) struct Waiting {
     /// The last partition that had its turn, and the time of the next turns.
     last: Option<Name>,
     next_turns: Micros,
+    /// When the findings are next told which partitions wait.
+    next_report: Micros,
 }
 
 impl Waiting {
@@ -74,6 +76,8 @@ impl Waiting {
 /// The timers that fit the caps, with the messages and bytes that they add to each partition.
 struct Admitted<'s, 'v> {
     vault: &'v Vault,
+    /// The current time, if this plan reports the timers that wait.
+    reports_at: Option<Micros>,
     timers: Vec<Due<'s>>,
     sizes: Table<(Tenant, &'s str, &'s str), (u64, u64)>,
 }
@@ -100,12 +104,15 @@ impl<'s> Admitted<'s, '_> {
         let bytes = payload + stored.options.bytes() + texts + FRAME_BYTES;
         let size = self.sizes.entry(place).or_default();
         let wanted = (size.0 + 1, size.1 + bytes as u64);
-        let has_room = cx.push_context(state).has_room(place, wanted);
-        if has_room {
-            *size = wanted;
-            self.timers.push((tenant, queue, stored));
+        if let Err(refusal) = cx.push_context(state).check_room(place, wanted) {
+            if let Some(now) = self.reports_at {
+                cx.tallies.timer_held(place, refusal.kind(), now);
+            }
+            return false;
         }
-        has_room
+        *size = wanted;
+        self.timers.push((tenant, queue, stored));
+        true
     }
 }
 
@@ -121,7 +128,9 @@ pub(super) fn admit<'s>(
         return (None, false);
     }
     let mut waiting = std::mem::take(&mut cx.timers.waiting);
-    let mut admitted = Admitted { vault, timers: Vec::new(), sizes: Table::default() };
+    let reports_at = (now >= waiting.next_report.max(waiting.next_turns)).then_some(now);
+    waiting.next_report = reports_at.map_or(waiting.next_report, |now| now.plus_seconds(1));
+    let mut admitted = Admitted { vault, reports_at, timers: Vec::new(), sizes: Table::default() };
     if now >= waiting.next_turns {
         take_turns(cx, state, &mut waiting, &mut admitted);
         waiting.next_turns = Micros(now.0 + if admitted.timers.is_empty() { PAUSE_US } else { 0 });

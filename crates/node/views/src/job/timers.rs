@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use queen_api::{CallError, DuplicateOf, JobMatch, JobTimer};
-use queen_model::QueueOptions;
+use queen_model::{QueueOptions, RefusalKind};
 use queen_record::hash::tx_hash;
 use queen_record::ids::{Micros, Offset};
 use queen_state::StoredTimer;
@@ -99,9 +99,17 @@ impl Step<'_> {
     ) -> Result<(), CallError> {
         found.sort_by_key(|(_, timer)| timer.due);
         let mut allowance = COMPARED_MAX;
+        let now = self.views.clock.now();
+        let held = self.views.results.get().map(|it| it.held_timers(self.query.tenant, queue, now));
+        let held = held.unwrap_or_default();
         // When the last timer fires that is not dropped, by partition and ID.
         let mut pushes = BTreeMap::new();
         for (mut job, mut timer) in found {
+            let cap = held.iter().find(|(partition, cap)| {
+                *partition == job.partition
+                    || matches!(cap, RefusalKind::BacklogFull { is_whole_queue: true, .. })
+            });
+            timer.held_by = cap.map(|(_, cap)| *cap).filter(|_| timer.due <= now);
             let state = self.views.state.read();
             let stored = state.queue(self.query.tenant, queue);
             let window_s = stored.map_or_else(
@@ -116,7 +124,7 @@ impl Step<'_> {
             });
             job.partition_uuid = partition.as_ref().and_then(|(it, _)| it.blank.partition_uuid);
             if window_s > 0 {
-                let fires = timer.due.max(self.views.clock.now());
+                let fires = timer.due.max(now);
                 let since = Micros(fires.0.saturating_sub(i64::from(window_s) * 1_000_000));
                 let since = self.views.state.read().timestamp_at(since);
                 let place = (job.partition.clone(), timer.transaction_id.clone());

@@ -80,17 +80,21 @@ impl PushContext<'_> {
         }
     }
 
-    /// Whether the caps allow so many more messages, whose frames have at most so many bytes.
-    pub fn has_room(
+    /// Checks that the caps allow so many more messages, whose frames have at most so many bytes.
+    ///
+    /// # Errors
+    ///
+    /// The refusal of the cap or quota that has no room.
+    pub fn check_room(
         &mut self,
         (tenant, queue, partition): (Tenant, &str, &str),
         size: (u64, u64),
-    ) -> bool {
-        self.overlay.caps.is_empty() || {
-            let addition =
-                addition(self.place_of(tenant, queue, partition), (tenant, partition), size);
-            self.overlay.caps.check(self.state, &addition, None).is_ok()
+    ) -> Result<(), Refusal> {
+        if self.overlay.caps.is_empty() {
+            return Ok(());
         }
+        let addition = addition(self.place_of(tenant, queue, partition), (tenant, partition), size);
+        self.overlay.caps.check(self.state, &addition, None)
     }
 }
 

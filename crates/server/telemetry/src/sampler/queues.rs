@@ -1,32 +1,77 @@
 //! Writes what happened to queues since the last time.
+//!
+//! Every member counts the pushes and acks of the entries that it applies, so the history survives
+//! the loss of a node. But a node also applies old entries: when it starts, and when it catches up.
+//! Until it is current, it therefore counts only what it has planned itself, as the leader.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
-use queen_api::QueueTally;
+use queen_api::{Health, QueueTally};
 use queen_groups::Gate;
 use queen_history::queues::{QueueCount, QueueHistory, QueueRow, QueueRows};
 use queen_record::ids::Tenant;
 use queen_traffic::HttpStats;
 use tracing::warn;
 
+/// A member that has not heard from a majority for longer may lack entries.
+const CONTACT_MAX: Duration = Duration::from_secs(2);
+
 /// What the rows are made of.
 pub struct QueueSampler {
     history: Arc<QueueHistory>,
     gate: Arc<Gate>,
     stats: Arc<HttpStats>,
-    /// Counts as they were at the last row.
+    /// Counts as they were when they were last read.
     before: BTreeMap<(Tenant, Arc<str>), QueueTally>,
+    /// Whether the entries that were applied since `before` belong to the current row.
+    counts_applied: bool,
+    /// Whether the node was in contact with its leader at the last look.
+    was_in_contact: bool,
+    /// Whether it had caught up at the last look.
+    is_current: bool,
+    /// What has been counted for the current row.
+    counted: Vec<(Tenant, String, QueueRow)>,
 }
 
 impl QueueSampler {
     /// A sampler that has taken no sample yet.
     pub fn new(history: Arc<QueueHistory>, gate: Arc<Gate>, stats: Arc<HttpStats>) -> Self {
-        Self { history, gate, stats, before: BTreeMap::new() }
+        Self {
+            history,
+            gate,
+            stats,
+            before: BTreeMap::new(),
+            counts_applied: false,
+            was_in_contact: false,
+            is_current: false,
+            counted: Vec::new(),
+        }
     }
 
-    /// Keeps the rows of a minute.
-    pub(crate) async fn keep(&mut self, minute: u32) {
+    /// Notes whether the node is current. To be called every second, and before each row.
+    pub(crate) async fn look(&mut self, was_suspended: bool) {
+        let Ok(groups) = self.gate.all() else { return };
+        let health: Vec<Health> = groups.iter().map(|api| api.cluster.health()).collect();
+        if health.iter().any(|health| health.is_clustered) {
+            let is_in_contact = !was_suspended && health.iter().all(is_in_contact);
+            // A member serves before it has quite caught up, so it gets the time of one more look.
+            self.is_current = is_in_contact && self.was_in_contact;
+            self.was_in_contact = is_in_contact;
+            self.counts_applied &= !was_suspended;
+        } else {
+            self.is_current = health.iter().all(|health| health.serving);
+        }
+        if self.is_current && !self.counts_applied {
+            self.count().await;
+        }
+    }
+
+    /// Adds what has happened since the last call to the current row.
+    async fn count(&mut self) {
+        // After a failure, the next call may be in a later minute.
+        let counts_applied = std::mem::take(&mut self.counts_applied);
         let Ok(groups) = self.gate.all() else { return };
         let mut tallies = Vec::new();
         for api in groups {
@@ -34,8 +79,15 @@ impl QueueSampler {
             let Ok(more) = api.monitoring.queue_tallies().await else { return };
             tallies.extend(more);
         }
-        let rows = self.rows(tallies);
-        let served = self.stats.queues.take(rows);
+        let rows = self.rows(tallies, counts_applied);
+        self.counted.extend(rows);
+        self.counts_applied = self.is_current;
+    }
+
+    /// Keeps the rows of a minute.
+    pub(crate) async fn keep(&mut self, minute: u32) {
+        self.count().await;
+        let served = self.stats.queues.take(std::mem::take(&mut self.counted));
         let named = served.into_iter().map(|(tenant, queue, row)| ((tenant.0.0, queue), row));
         let rows: QueueRows = named.collect();
         let history = Arc::clone(&self.history);
@@ -59,7 +111,12 @@ impl QueueSampler {
     }
 
     /// What happened since the last time; queues without anything are left out.
-    fn rows(&mut self, tallies: Vec<QueueTally>) -> Vec<(Tenant, String, QueueRow)> {
+    fn rows(
+        &mut self,
+        tallies: Vec<QueueTally>,
+        counts_applied: bool,
+    ) -> Vec<(Tenant, String, QueueRow)> {
+        let counts = |tally: &QueueTally| counts(tally, counts_applied);
         let (mut rows, mut now) = (Vec::new(), BTreeMap::new());
         for tally in tallies {
             let key = (tally.tenant, tally.queue.clone());
@@ -80,11 +137,20 @@ impl QueueSampler {
     }
 }
 
-fn counts(tally: &QueueTally) -> [(QueueCount, u64); 11] {
+fn is_in_contact(health: &Health) -> bool {
+    health.serving && health.quorum_ack.is_some_and(|age| age <= CONTACT_MAX)
+}
+
+fn counts(tally: &QueueTally, counts_applied: bool) -> [(QueueCount, u64); 11] {
+    let [pushed, consumed, made] = if counts_applied {
+        [tally.appended, tally.consumed, tally.partitions_made]
+    } else {
+        [tally.planned_pushes, tally.planned_completions, tally.planned_partitions]
+    };
     [
-        (QueueCount::PushMessages, tally.appended),
-        (QueueCount::Consumed, tally.consumed),
-        (QueueCount::PartitionsMade, tally.partitions_made),
+        (QueueCount::PushMessages, pushed),
+        (QueueCount::Consumed, consumed),
+        (QueueCount::PartitionsMade, made),
         (QueueCount::PartitionsGone, tally.partitions_gone),
         (QueueCount::AckRequests, tally.ack_requests),
         (QueueCount::AckFailed, tally.ack_failed),

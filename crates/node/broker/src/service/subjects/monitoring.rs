@@ -5,9 +5,9 @@ use std::sync::atomic::Ordering;
 
 use queen_api::subjects::Monitoring;
 use queen_api::{
-    CallError, ClusterStats, ConsumerActivity, Demand, GroupDemand, GroupResults, LagRequest,
-    Limited, MemberReport, PartitionLag, QueueCounters, QueueTally, WorkQuery, WorkReport,
-    WorkerReport, async_trait,
+    CallError, ClusterStats, ConsumerActivity, Demand, GroupDemand, GroupResults, JobReport,
+    LagRequest, Limited, MemberReport, PartitionLag, QueueCounters, QueueTally, WorkQuery,
+    WorkReport, WorkerReport, async_trait,
 };
 use queen_record::ids::Tenant;
 use queen_views as views;
@@ -26,6 +26,10 @@ impl Monitoring for Broker {
 
     async fn workers(&self, query: WorkQuery) -> Result<WorkerReport, CallError> {
         self.list_workers(query).await
+    }
+
+    fn report_jobs(&self, report: JobReport) {
+        self.shared.data.views.note_report(report);
     }
 
     async fn work(&self, query: WorkQuery) -> Result<WorkReport, CallError> {
