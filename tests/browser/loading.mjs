@@ -2,6 +2,7 @@
 // so they start a node of their own. `tokens.test.mjs` runs them.
 
 import assert from "node:assert/strict";
+import { join } from "node:path";
 import { after, afterEach, before, describe, test } from "node:test";
 
 import axe from "axe-core";
