@@ -5,7 +5,7 @@ import inspect
 import threading
 from concurrent.futures import Future
 
-from queen_client import AsyncClient, Client
+from queen_client import AsyncClient, Client, KindHandler
 
 
 async def in_thread(function, *arguments, **options):
@@ -31,6 +31,8 @@ class Threaded:
 
     def __getattr__(self, name):
         found = getattr(self.inner, name)
+        if found is None or isinstance(found, str):
+            return found
         if not inspect.ismethod(found):
             return Threaded(found)
         if name in ("stop", "transaction"):
@@ -53,6 +55,15 @@ class ThreadedClient(Threaded):
     def batch_worker(self, *arguments, **options):
         return Threaded(self.inner.batch_worker(*arguments, **options))
 
+    def worker_for(self, *arguments, **options):
+        return Threaded(self.inner.worker_for(*arguments, **options))
+
+    async def enqueue(self, *arguments, **options):
+        return Threaded(await in_thread(self.inner.enqueue, *arguments, **options))
+
+    def job(self, *arguments, **options):
+        return Threaded(self.inner.job(*arguments, **options))
+
 
 class PlainHandlerClient(AsyncClient):
     """An `AsyncClient` that also takes plain handlers, and calls them on the event loop."""
@@ -63,10 +74,14 @@ class PlainHandlerClient(AsyncClient):
     def batch_worker(self, queue, group, handler, **options):
         return super().batch_worker(queue, group, awaiting(handler), **options)
 
+    def worker_for(self, group, handlers, *, without_kind=None, **options):
+        handlers = [KindHandler(kind, awaiting(function)) for kind, function in handlers]
+        return super().worker_for(group, handlers, without_kind=without_kind and awaiting(without_kind), **options)
+
 
 def awaiting(handler):
-    async def handle(job):
-        result = handler(job)
+    async def handle(*arguments):
+        result = handler(*arguments)
         return await result if inspect.isawaitable(result) else result
 
     return handle

@@ -17,26 +17,30 @@ from ._errors import (
     Unauthorized,
     Unavailable,
 )
-from ._job import Cancelled, DeadLetter, Job, Retry, TimeLimitExceeded
+from ._job import CancelCause, Cancelled, DeadLetter, Job, Retry, TimeLimitExceeded
+from ._job_handle import AsyncJobHandle, JobState
 from ._keys import KeyBacklog, KeyLimits, KeySettings, Purged
+from ._kinds import JobKind, KindHandler
 from ._message import Json, Message, Middleware
 from ._options import ClientOptions, WorkerOptions
 from ._pushes import Pushed
 from ._reports import BlockingJob, GroupReport, JobEvent, JobReport, LastError
 from ._state import AsyncDeadLetters, AsyncKv, AsyncLock, AsyncLocks, AsyncTimers, Entry, FailedMessage
-from ._sync import Client, DeadLetters, Kv, Lock, Locks, Timers
+from ._sync import Client, DeadLetters, JobHandle, Kv, Lock, Locks, Timers
 from ._sync_worker import Worker
 from ._transaction import TimerKey, Transaction
 
 __all__ = [
     "AsyncClient",
     "AsyncDeadLetters",
+    "AsyncJobHandle",
     "AsyncKv",
     "AsyncLock",
     "AsyncLocks",
     "AsyncTimers",
     "AsyncWorker",
     "BlockingJob",
+    "CancelCause",
     "Cancellation",
     "Cancelled",
     "Client",
@@ -54,11 +58,15 @@ __all__ = [
     "Job",
     "JobEvent",
     "JobFailed",
+    "JobHandle",
+    "JobKind",
     "JobReport",
+    "JobState",
     "Json",
     "KeyBacklog",
     "KeyLimits",
     "KeySettings",
+    "KindHandler",
     "Kv",
     "LastError",
     "Lock",

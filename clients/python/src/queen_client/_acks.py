@@ -11,13 +11,14 @@ from . import _permits, _results, _state, _transaction
 from ._core import Core
 from ._encoding import array, encode, milliseconds, present, route
 from ._errors import QueenError, Unauthorized, Unavailable
-from ._job import DeadLetter, Job, Retry, SplitBatch, WaitForRoom
+from ._job import DeadLetter, Job, Retry, SplitBatch, UnknownKind, WaitForRoom
 from ._lease import Claim
 from ._lost_pops import LostPops
 from ._options import WorkerSettings
 from ._pops import PARTITIONS_MAX, POP_HEADERS, Popped, Pops
 from ._runtime import Tasks, Work, warn
 from ._transport import Backoff, Progress, Request, Response, failure
+from ._version import VersionCheck
 
 T = TypeVar("T")
 
@@ -140,10 +141,15 @@ class Acks:
             self._acks.add(ack, _ERROR_BYTES_MAX + len(ack.repeats) * (256 + _REPEATED_ERROR_BYTES_MAX))
         elif drops_writes or not _transaction.has_writes(job):
             self._acks.add(ack, 256)
-        elif not job._permits and (size := _transaction.size(job)) < _SHARED_BYTES_MAX:
+        elif self._may_share(job) and (size := _transaction.size(job)) < _SHARED_BYTES_MAX:
             self._commits.add(ack, size)
         else:
             self._tasks.queue(self._commit(ack))
+
+    def _may_share(self, job: Job) -> bool:
+        """Whether the commit needs no request before it, and holds up no renewal of a lock."""
+        is_checked = job._version_check < VersionCheck.JOBS or self._core.transport.has_passed(VersionCheck.JOBS)
+        return is_checked and not job._permits and self._core.separators.is_placed(job)
 
     def failure_of(self, claim: Claim, error: BaseException) -> dict[str, object]:
         """The ack that would fail the claim's running job."""
@@ -174,7 +180,7 @@ class Acks:
         try:
             body = encode({"consumerGroup": self._settings.group, "acknowledgments": items})
             response = await self._send_and_pop(Request("POST", _ACK_PATH, body, parse), "ack", batch)
-            if response and self._settings.result_ttl:
+            if response and (self._settings.result_ttl or self._settings.result_ttls):
                 dead = [ack for ack, (_, is_dead) in zip(batch, response.value[0], strict=True) if is_dead]
                 await self._store_failures(dead)
         except QueenError as error:
@@ -211,16 +217,21 @@ class Acks:
             body = _transaction.body(ack.job, ack=[ack.fields])
             timeout = _permits.attempt_timeout(self._core.transport, ack.job._permits)
             request = Request("POST", _TRANSACTION_PATH, body, _transaction.parse, timeout)
+            if ack.job._version_check is VersionCheck.JOBS:
+                request.version_check = VersionCheck.JOBS
             return await self._send_and_pop(request, "transaction", [ack])
 
         result: object
         try:
+            await self._core.separators.place(ack.job)
             if ack.job._permits:
                 async with _permits.unchanging(self._core.runtime, ack.job._permits):
                     response = await send()
             else:
                 response = await send()
             result = response and response.value[0]
+        except Unavailable:
+            response, result = None, None
         except QueenError as error:
             response, result = None, error
         self._decide(ack, result)
@@ -241,9 +252,11 @@ class Acks:
         """Tells those who wait for the results of these jobs."""
         for ack in dead:
             job, writes = ack.job, _transaction.Transaction()
+            if not (ttl := self._settings.result_ttl_of(job.kind)):
+                continue
             value = {"error": _final_error(ack.fields)}
             key = _results.key(self._settings.group, job.message_id)
-            writes.put(_results.NAMESPACE, key, value, ttl=self._settings.result_ttl)
+            writes.put(_results.NAMESPACE, key, value, ttl=ttl)
             try:
                 await _state.commit(self._core.transport, writes)
             except QueenError as error:
@@ -272,6 +285,7 @@ class Acks:
             # Only the first attempt pops, because each repetition could lease more.
             attempt = Request("POST", path, request.body, parse_both, timeout, then=plain, headers=POP_HEADERS)
             attempt.on_lost_pop = self._lost.release
+        attempt.version_check = plain.version_check = request.version_check
         while True:
             try:
                 return await transport.send(attempt, monotonic() + lease, Backoff(min(lease / 4, 5)), progress)
@@ -295,6 +309,8 @@ def _outcome(status: int, body: Any) -> object:
 def _failure(outcome: BaseException, has_traceback: bool) -> dict[str, object]:
     if isinstance(outcome, Retry):
         delay = milliseconds("delay", outcome.delay)
+        if isinstance(outcome, UnknownKind):
+            return {"status": "retry", "delayMs": delay, "unknownKind": outcome.kind}
         if isinstance(outcome, WaitForRoom):
             return {"status": "retry", "delayMs": delay, "waitingForRoom": True, "error": outcome.refusal}
         # As in a traceback, the exception that was being handled counts, except after `from None`.
@@ -317,6 +333,8 @@ def _repeat(retry: dict[str, object], jobs: Sequence[Job]) -> list[dict[str, obj
 def _final_error(fields: dict[str, object]) -> object:
     """The error of a job that this ack has made a dead letter."""
     limit = "the message has reached maxDeliveries"
+    if "unknownKind" in fields:
+        return "no worker has a handler for the job's kind"
     if "error" not in fields:
         return limit
     return f"{limit}; last error: {fields['error']}" if fields["status"] == "retry" else fields["error"]

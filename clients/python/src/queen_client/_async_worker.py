@@ -4,6 +4,7 @@ import asyncio
 import contextvars
 import threading
 import time
+from collections.abc import Sequence
 
 from ._blocking import BlockingRuntime
 from ._core import Core, Cores
@@ -23,6 +24,9 @@ _HANDLING: contextvars.ContextVar[tuple[object, object] | None] = contextvars.Co
 class AsyncWorker:
     """Processes a queue for a consumer group. `AsyncClient.worker` creates it."""
 
+    # The workers of further queues, which run and stop with this one.
+    _others: Sequence["AsyncWorker"] = ()
+
     def __init__(self, cores: Cores, running: set["AsyncWorker"], settings: WorkerSettings, handler: Handler) -> None:
         self._cores = cores
         self._running = running
@@ -41,6 +45,13 @@ class AsyncWorker:
         """
         if self._consumer:
             raise RuntimeError("a worker can run only once")
+        if not self._others:
+            return await self._run(self)
+        runs = [worker._run(self) for worker in (self, *self._others)]
+        for error in filter(None, await asyncio.gather(*runs, return_exceptions=True)):
+            raise error
+
+    async def _run(self, first: "AsyncWorker") -> None:
         core, self._loop = self._cores(), asyncio.get_running_loop()
         self._consumer = Consumer(core, self._settings, self._invoke, self._supervision)
         if self._is_stopped:
@@ -49,6 +60,10 @@ class AsyncWorker:
         reserve = _Reserve(core, self._consumer, self._settings.lease)
         try:
             await self._consumer.run()
+        except Exception:
+            # Not for a cancellation, which reaches each worker, and would abort one that is already stopping.
+            first.stop()
+            raise
         finally:
             reserve.end()
             self._running.discard(self)
@@ -57,6 +72,8 @@ class AsyncWorker:
     def stop(self) -> None:
         """Starts a graceful stop: `run` returns when running handlers have finished and the rest is released."""
         self._is_stopped = True
+        for worker in self._others:
+            worker.stop()
         if self._consumer is None or self._ended.is_set() or self._loop.is_closed():
             return
         self._consumer.start_no_handler()

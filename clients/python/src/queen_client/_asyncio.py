@@ -4,11 +4,12 @@ import asyncio
 import contextvars
 import inspect
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from typing import Any
 
+from ._errors import Invalid
 from ._http import IDLE_MAX, Endpoint, HttpResponse, announcement, continue_timeout
-from ._runtime import Attempt, Work
+from ._runtime import Attempt, T, Work
 
 # How long handlers may keep the event loop from its next turn before the next one waits.
 _TURN_MAX = 0.02
@@ -41,6 +42,12 @@ class AsyncioRuntime:
     async def call(self, function: Callable[[], Any]) -> Any:
         result = function()
         return await result if inspect.isawaitable(result) else result
+
+    def run(self, work: Coroutine[Any, Any, T]) -> T:
+        if asyncio._get_running_loop() is self.loop:
+            work.close()
+            raise Invalid("this call would block the event loop: await the method that ends with _async")
+        return asyncio.run_coroutine_threadsafe(work, self.loop).result()
 
     def later(self, function: Callable[[], object]) -> None:
         function()

@@ -13,6 +13,7 @@ from ._errors import Invalid, NotFound, QueenError
 from ._http import consumer_name, escape
 from ._job import Job
 from ._keys import KeyCalls
+from ._kinds import Draft, JobKind, P
 from ._pushes import Pushed
 from ._reports import JobReport, parse_step
 from ._runtime import warn
@@ -29,6 +30,10 @@ class Cancellation:
     completed_by: list[str]
     held_by: list[str]
 
+    @classmethod
+    def _parse(cls, body: Any) -> "Cancellation":
+        return cls(list(body["completedBy"]), list(body["heldBy"]))
+
 
 class Calls(KeyCalls):
     async def push_later(
@@ -39,6 +44,7 @@ class Calls(KeyCalls):
         delay: float | None = None,
         at: datetime | None = None,
         debounce: str | None = None,
+        max_wait: float | None = None,
         partition: str = DEFAULT_PARTITION,
         headers: Mapping[str, str] | None = None,
         spread: bool = False,
@@ -48,7 +54,8 @@ class Calls(KeyCalls):
     ) -> TimerKey:
         """Stores a message that is pushed after `delay` seconds or `at` a time. Returns the key of its timer.
 
-        It replaces a pending message that has the same queue, partition and `debounce` name.
+        It replaces a pending message that has the same queue, partition and `debounce` name. With `max_wait`, it is
+        pushed at most that many seconds after the first of those.
         """
         writes = self._writes()
         timer = writes.push_later(
@@ -57,6 +64,7 @@ class Calls(KeyCalls):
             delay=delay,
             at=at,
             debounce=debounce,
+            max_wait=max_wait,
             partition=partition,
             headers=headers,
             spread=spread,
@@ -66,6 +74,16 @@ class Calls(KeyCalls):
         )
         await _state.commit(self._transport, writes)
         return timer
+
+    async def schedule(
+        self, kind: JobKind[P, Any], payload: P, *, name: str, cron: str, timezone: str | None = None
+    ) -> datetime:
+        """Sets or replaces the recurring job whose timer has the key `name`. Returns when it is due."""
+        draft = Draft(self._cores().settings.hooks, kind, payload, {"id": name})
+        partition = await self._cores().separators.partition(draft)
+        return await _state.AsyncTimers(self._cores).schedule(
+            kind.queue, name, payload, cron=cron, timezone=timezone, partition=partition, headers=draft.headers
+        )
 
     async def flush(self) -> None:
         """Waits until no push is buffered. Raises the first failure of a `submit` since the previous `flush`."""
@@ -137,16 +155,12 @@ class Calls(KeyCalls):
     async def cancel(self, queue: str, partition: str, transaction_id: str) -> Cancellation | None:
         """Cancels a message for all groups. Returns None if the partition retains no message with this ID.
 
-        A worker that holds the message cancels its handler at the next renewal, unless that finishes first.
+        A worker that holds the message cancels its handler within 2 seconds, unless that finishes first.
         """
-
-        def parse(body: Any) -> Cancellation:
-            return Cancellation(list(body["completedBy"]), list(body["heldBy"]))
-
         place = {"queue": name("queue", queue), "partition": name("partition", partition)}
         body = encode(place | {"transactionId": name("transaction_id", transaction_id)})
         try:
-            return await self._transport.call(Request("POST", route("cancel"), body, parse))
+            return await self._transport.call(Request("POST", route("cancel"), body, Cancellation._parse))
         except NotFound as error:
             if error.code == "message_not_found":
                 return None
@@ -157,6 +171,7 @@ class Calls(KeyCalls):
         if isinstance(transaction, Job):
             raise Invalid("a job is committed with its ack, when its handler returns")
         if _transaction.has_writes(transaction):
+            await self._cores().separators.place(transaction)
             await _state.commit(self._transport, transaction, idempotency_key)
 
     async def configure(self, queue: str, options: Mapping[str, object] | None = None) -> dict[str, Any]:

@@ -2,15 +2,18 @@
 
 import asyncio
 import weakref
-from collections.abc import Awaitable, Callable, Generator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Generator, Mapping, Sequence
 from typing import Any, Self, Unpack
 
 from . import _environment, _state
 from ._async_worker import AsyncWorker
 from ._calls import CLOSE_IN_HANDLER, Calls
+from ._dispatch import Dispatch
 from ._encoding import DEFAULT_PARTITION
 from ._handlers import Handler
 from ._job import Job
+from ._job_handle import AsyncJobHandle
+from ._kinds import Draft, EnqueueOptions, JobKind, KindHandler, P, R
 from ._loops import Loops
 from ._message import chosen_id, new_message
 from ._options import ClientOptions, ClientSettings, WorkerOptions, WorkerSettings
@@ -85,6 +88,32 @@ class AsyncClient(Calls):
             result = await self._add(push)
             binding.keep()
             return result
+
+    async def enqueue(self, kind: JobKind[P, R], payload: P, **options: Unpack[EnqueueOptions]) -> AsyncJobHandle[R]:
+        """Stores a job of a kind, like `push` or `push_later`. A new queue gets the preset `jobs`."""
+        draft = Draft(self._settings.hooks, kind, payload, options)
+        partition = await self._cores().separators.partition(draft)
+        send = self.push_later if draft.later else self.push
+        stored = await send(kind.queue, payload, **draft.arguments(partition))
+        return AsyncJobHandle(self, kind, draft.id, None, partition, stored)
+
+    def job(self, kind: JobKind[Any, R] | str, id: str, *, key: str | None = None) -> AsyncJobHandle[R]:
+        """The job with this ID, of a kind or in the queue with that name. Its `key` narrows the search."""
+        return AsyncJobHandle(self, kind, id, key)
+
+    def worker_for(
+        self,
+        group: str,
+        handlers: Sequence[KindHandler],
+        *,
+        skip: Collection[str] = (),
+        without_kind: Callable[[Job], Awaitable[object]] | None = None,
+        **options: Unpack[WorkerOptions],
+    ) -> AsyncWorker:
+        """Creates a worker for all queues of the kinds. It completes the kinds in `skip`, and returns unknown ones."""
+        each = Dispatch(handlers, skip, without_kind).workers(group, options, self._settings.hooks, is_async=True)
+        first, *first._others = (AsyncWorker(self._cores, self._workers, *it) for it in each)
+        return first
 
     def transaction(self) -> Transaction:
         """Creates a transaction that uses the client's encoder and middleware."""

@@ -6,8 +6,9 @@ from ._lost_locks import LostLocks
 from ._options import ClientSettings
 from ._pushes import Pushes
 from ._results import Results
+from ._running import Running
 from ._runtime import Runtime
-from ._transport import Transport
+from ._separators import Separators
 from ._unread import Unread
 
 
@@ -15,14 +16,18 @@ class Core:
     def __init__(self, runtime: Runtime, settings: ClientSettings, unread: Unread) -> None:
         self.runtime = runtime
         self.settings = settings
-        self.transport = Transport(runtime, settings.endpoints, settings.token, settings.timeout, settings.deadline)
+        connect = settings.new_transport
+        self.transport = connect(runtime, settings.endpoints, settings.token, settings.timeout, settings.deadline)
         self.pushes = Pushes(self.transport, settings.batch_size, settings.buffer_size, settings.buffer_bytes, unread)
         self.results = Results(self.transport)
         self.lost_locks = LostLocks(self.transport)
+        self.separators = Separators(self.transport)
+        self.running = Running(self.transport)
 
     async def close(self) -> None:
         await self.pushes.close()
         await self.lost_locks.close()
+        self.running.tasks.close()
         self.transport.close()
 
 

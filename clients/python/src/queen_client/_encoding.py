@@ -28,6 +28,8 @@ def _convert(value: object) -> object:
         return value.value
     if dataclasses.is_dataclass(value) and not isinstance(value, type):
         return {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
+    if hasattr(type(value), "model_dump"):
+        return value.model_dump(mode="json", by_alias=True, round_trip=True)  # type: ignore[attr-defined]
     raise TypeError(f"the type {type(value).__name__} needs the client's `encoder` option")
 
 

@@ -125,7 +125,9 @@ class Handler:
             return result
         if result is not None and (inspect.isgenerator(result) or inspect.isasyncgen(result)):
             raise TypeError(_GENERATOR)
-        if ttl := self._settings.result_ttl:
+        if job._doubt:
+            raise job._doubt
+        if ttl := self._settings.result_ttl_of(job.kind):
             key = _results.key(self._settings.group, job.message_id)
             job.put(_results.NAMESPACE, key, {"value": result}, ttl=ttl)
         return None

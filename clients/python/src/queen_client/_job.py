@@ -3,14 +3,23 @@
 import threading
 from collections.abc import Sequence
 from contextvars import ContextVar
-from typing import Any
+from typing import TYPE_CHECKING, Any, Literal
 
 from ._encoding import milliseconds
-from ._errors import Invalid
+from ._errors import Invalid, QueenError
 from ._permits import Permit
+from ._runtime import log
 from ._transaction import Transaction
 
+if TYPE_CHECKING:
+    from ._checkpoints import Checkpoints
+
+CancelCause = Literal["cancelled", "stopped", "time_limit", "lease_lost"]
+
 _DELAY_MS_MAX = 2**32 - 1
+_UNKNOWN_KIND_DELAY = 5
+_PROGRESS_BYTES_MAX = 4096
+_CHECKPOINT_BYTES_MAX = 65_536
 
 # The job whose handler this thread or task runs. Each handler has a context of its own.
 RUNNING: ContextVar["Job | None"] = ContextVar("job", default=None)
@@ -48,6 +57,14 @@ class WaitForRoom(Retry):
         self.refusal = refusal
 
 
+class UnknownKind(Retry):
+    """Returns a job for which the worker has no handler. It uses no attempt."""
+
+    def __init__(self, kind: str) -> None:
+        super().__init__(_UNKNOWN_KIND_DELAY)
+        self.kind = kind
+
+
 class DeadLetter(Exception):
     """Makes the message a dead letter at once."""
 
@@ -75,6 +92,13 @@ class Job(Transaction):
     _group = ""
     _partition_id = ""
     _is_unordered = False
+    _link: "Checkpoints | None" = None
+    # The newest progress, the last that was sent, and when the next may be.
+    _progress = _sent_progress = b""
+    _progress_at = 0.0
+    # Set while a checkpoint has no known outcome. The job then cannot succeed.
+    _doubt: QueenError | None = None
+    cancel_cause: CancelCause | None = None
 
     def __init__(self, queue: str, message: Any) -> None:
         super().__init__()
@@ -89,8 +113,48 @@ class Job(Transaction):
         self._is_cancelled = False
 
     @property
+    def kind(self) -> str | None:
+        return self.headers.get("kind")
+
+    def progress(self, value: object) -> None:
+        """Shows a value of up to 4 KiB in the job's lookup. It does not wait, and a failure is only logged."""
+        self._linked()
+        try:
+            self._progress = self._encoded(value, _PROGRESS_BYTES_MAX)
+        except Invalid as error:
+            log.warning("cannot write the progress of %r: %s", self, error)
+
+    def checkpoint(self, value: object) -> None:
+        """Commits the job's writes so far, with a value of up to 64 KiB for the next attempt's `last_checkpoint`."""
+        self._linked().run(self._linked().save(self, self._encoded(value, _CHECKPOINT_BYTES_MAX)))
+
+    async def checkpoint_async(self, value: object) -> None:
+        """`checkpoint` for the handlers of an `AsyncClient`."""
+        await self._linked().save(self, self._encoded(value, _CHECKPOINT_BYTES_MAX))
+
+    def last_checkpoint(self) -> Any:
+        """Reads the JSON value of the job's latest checkpoint in this group, or None."""
+        return self._linked().run(self._linked().last(self))
+
+    async def last_checkpoint_async(self) -> Any:
+        return await self._linked().last(self)
+
+    def _linked(self) -> "Checkpoints":
+        if self._link is None:
+            raise Invalid("the jobs of a batch have no progress and no checkpoints: use a worker for single jobs")
+        return self._link
+
+    def _encoded(self, value: object, limit: int) -> bytes:
+        if value is None or len(encoded := self._hooks.encode(value)) > limit:
+            raise Invalid(f"the value must not be None, and can have at most {limit} bytes of JSON")
+        return encoded
+
+    def _address(self) -> dict[str, object]:
+        return {"queue": self.queue, "partition": self.partition, "consumerGroup": self._group, "offset": self.offset}
+
+    @property
     def cancelled(self) -> threading.Event:
-        """Set when the handler must stop. An async handler's task is cancelled as well."""
+        """Set when the handler must stop, and `cancel_cause` says why. An async handler's task is cancelled as well."""
         # Created on demand, because that takes longer than the rest of a job.
         event: threading.Event = vars(self).get("_event") or vars(self).setdefault("_event", threading.Event())
         if self._is_cancelled:
@@ -106,18 +170,19 @@ class Job(Transaction):
         if self.cancelled.is_set():
             raise Cancelled(f"{self} was cancelled")
 
-    def _cancel(self) -> None:
+    def _cancel(self, cause: CancelCause) -> None:
+        self.cancel_cause = self.cancel_cause or cause
         self._is_cancelled = True
         self.cancelled.set()
         for follower in self._followers:
-            follower._cancel()
+            follower._cancel(cause)
 
     def _lead(self, followers: Sequence["Job"]) -> None:
         """The jobs of a batch share one list of writes, which keeps the order of the handler's calls."""
         self._followers = followers
         for job in followers:
             job._operations, job._kv, job._timers = self._operations, self._kv, self._timers
-            job._permits = self._permits
+            job._permits, job._drafts = self._permits, self._drafts
 
     def _defer_release(self, permit: Permit) -> bool:
         """Returns whether the worker will release the lock, because the job's commit needs it."""

@@ -13,7 +13,7 @@ from typing import Any
 
 from ._encoding import encode, route
 from ._errors import Closed, QueenError
-from ._job import Job
+from ._job import CancelCause, Job
 from ._lease_table import Slot
 from ._permits import Permit
 from ._runtime import warn
@@ -64,15 +64,15 @@ class Claim:
         are_ordered = not (self.is_unordered or other.is_unordered)
         return are_ordered or (self.first <= other.last and other.first <= self.last)
 
-    def cancel(self) -> None:
+    def cancel(self, cause: CancelCause = "lease_lost") -> None:
         if not self.is_cancelled:
             self.is_cancelled = True
             self.lease.has_cancelled_handler |= self.running is not None
-            self.cancel_handler()
+            self.cancel_handler(cause)
 
-    def cancel_handler(self) -> None:
+    def cancel_handler(self, cause: CancelCause) -> None:
         if self.running and not self.running._is_cancelled:
-            self.running._cancel()
+            self.running._cancel(cause)
             if self.interrupt:
                 self.interrupt()
 
@@ -127,14 +127,25 @@ class Lease:
         withdrawn = self._withdrawn
         return bool(withdrawn) and any((it.partition, it.offset) in withdrawn for it in (job, *job._followers))
 
+    def revoke(self, job: Job, *, is_cancelled: bool) -> None:
+        """Another request than a renewal has reported that the job is cancelled, or else that its partition is lost."""
+        if is_cancelled:
+            self._withdrawn.add((job.partition, job.offset))
+        else:
+            self._lost.add(job._partition_id)
+        self.cancel_withdrawn()
+
+    def _cause(self, job: Job | None) -> CancelCause:
+        return "cancelled" if job and self.is_withdrawn(job) else "lease_lost"
+
     def cancel_withdrawn(self) -> None:
         for claim in self.claims if self._withdrawn or self._lost else ():
             if claim.partition_id in self._lost:
                 # Its attempt is over, so the other partitions' messages may still be released.
                 claim.is_cancelled = True
-                claim.cancel_handler()
+                claim.cancel_handler(self._cause(claim.running))
             elif claim.running and self.is_withdrawn(claim.running):
-                claim.cancel_handler()
+                claim.cancel_handler("cancelled")
 
     def add_leftover(self, partition_id: str) -> None:
         if not self._leftovers:
@@ -149,7 +160,7 @@ class Lease:
         due, self._leftovers = self._leftovers, []
         return due
 
-    def end(self) -> None:
+    def end(self, cause: CancelCause = "lease_lost") -> None:
         """Stops the renewals, and cancels the handlers."""
         self.is_ended = True
         if slot := self.slot:
@@ -159,7 +170,7 @@ class Lease:
         if self._renewal and self._renewal.connection:
             self._renewal.connection.abort()
         for claim in self.claims:
-            claim.cancel()
+            claim.cancel(cause)
 
     async def renew(self, transport: Transport) -> None:
         """Continues until the broker has renewed the lease, or the lease has ended."""
@@ -192,6 +203,7 @@ class Lease:
             # A handler that blocks the event loop can see only its event.
             if (job := claim.running) and (self.is_withdrawn(job) or claim.partition_id in self._lost):
                 for member in (job, *job._followers):
+                    member.cancel_cause = member.cancel_cause or self._cause(job)
                     member.cancelled.set()
         if not held:
             return False

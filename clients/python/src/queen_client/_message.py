@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from ._job import Job
 
 _SPREAD_PARTITIONS = 1024
-_KEY_PARTITIONS = 64
+KEY_PARTITIONS = 64
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,7 +80,7 @@ class Hooks:
     def encode_message(self, fields: dict[str, object]) -> bytes:
         if isinstance(payload := fields["payload"], Json):
             others = self.encode({key: value for key, value in fields.items() if key != "payload"})
-            return b'%s,"payload":%s}' % (others[:-1], payload._encoded())
+            return b'%s%s"payload":%s}' % (others[:-1], b"," if len(fields) > 1 else b"", payload._encoded())
         return self.encode(fields)
 
     def sending(self, message: Message, transaction_id: str) -> "AbstractContextManager[None, None]":
@@ -91,7 +91,7 @@ class Hooks:
 
     @contextmanager
     def _sending(self, message: Message, transaction_id: str) -> Iterator[None]:
-        with self.pushing(message), _tracing.producer_span(message.queue, message.partition, transaction_id):
+        with self.pushing(message), _tracing.producer_span(message, transaction_id):
             yield
 
     def pushing(self, message: Message) -> "AbstractContextManager[None, None]":
@@ -150,7 +150,7 @@ def new_message(
     if spread:
         if partition != DEFAULT_PARTITION:
             raise Invalid("give either partition or spread")
-        partition = _spread(transaction_id, key, partitions)
+        partition = spread_partition(transaction_id, key, partitions)
     elif key is not None or partitions is not None:
         raise Invalid('key and partitions need spread=True: for jobs in order, use partition="KEY/NAME"')
     return Message(queue, data, partition, dict(headers) if headers else {})
@@ -160,12 +160,12 @@ def chosen_id(transaction_id: str | None) -> str:
     return new_id() if transaction_id is None else name("transaction_id", transaction_id)
 
 
-def _spread(transaction_id: str, key: str | None = None, partitions: int | None = None) -> str:
+def spread_partition(transaction_id: str, key: str | None = None, partitions: int | None = None) -> str:
     """FNV-1a, as in the other libraries, so that every push of an ID reaches the partition that deduplicates it."""
     if key is not None and "/" in name("key", key):
         raise Invalid(f'invalid key {key!r}: it cannot contain "/", which ends a key')
     if partitions is None:
-        partitions = _SPREAD_PARTITIONS if key is None else _KEY_PARTITIONS
+        partitions = _SPREAD_PARTITIONS if key is None else KEY_PARTITIONS
     state = 0x811C9DC5
     for byte in transaction_id.encode(errors="replace"):
         state = (state ^ byte) * 0x01000193 & 0xFFFFFFFF

@@ -1,7 +1,7 @@
 """The options of clients and workers, and their validation."""
 
 import ssl
-from collections.abc import Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 from typing import Any, Literal, TypedDict
@@ -11,6 +11,7 @@ from ._errors import Invalid
 from ._http import Endpoint
 from ._message import Hooks, Middleware
 from ._tokens import Token
+from ._transport import Transport
 
 Start = Literal["earliest", "latest"] | datetime
 
@@ -93,6 +94,7 @@ class ClientSettings:
         self.buffer_size = count("buffer_size", buffer_size)
         self.buffer_bytes = count("buffer_bytes", buffer_bytes, 2**53)
         self.hooks = Hooks(encoder, middleware)
+        self.new_transport: Callable[..., Transport] = Transport
 
 
 @dataclass(slots=True)
@@ -111,6 +113,8 @@ class WorkerSettings:
     poll_timeout: float = 3
     stop_timeout: float | None = None
     is_batch: bool = False
+    # In a worker for kinds of job: the `result_ttl` of each.
+    result_ttls: Mapping[str, int | None] | None = None
 
     @classmethod
     def of(cls, queue: str, group: str, options: WorkerOptions, *, is_batch: bool = False) -> "WorkerSettings":
@@ -131,6 +135,9 @@ class WorkerSettings:
         if self.stop_timeout is not None:
             seconds("stop_timeout", self.stop_timeout, allow_zero=True)
         self.query()
+
+    def result_ttl_of(self, kind: str | None) -> int | None:
+        return self.result_ttls.get(kind) if kind and self.result_ttls else self.result_ttl
 
     def query(self) -> dict[str, Any]:
         """The parameters that all pops have."""

@@ -49,6 +49,7 @@ class GroupReport:
     dead_letter_id: str | None
     retry_limit: int | None = None
     blocked_by: BlockingJob | None = None
+    progress: Any = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -94,6 +95,7 @@ class JobReport:
     groups: list[GroupReport]
     timeline: list[JobEvent]
     timeline_enabled: bool
+    kind: str | None = None
 
 
 def parse_step(body: Any) -> tuple[list[JobReport], str | None]:
@@ -117,6 +119,7 @@ def _job(row: Any) -> JobReport:
         groups=[_group(it) for it in row["groups"]],
         timeline=[_event(it) for it in row["timeline"]],
         timeline_enabled=row["timelineEnabled"],
+        kind=row.get("kind"),
     )
 
 
@@ -139,6 +142,7 @@ def _group(row: Any) -> GroupReport:
         dead_letter_id=row.get("deadLetterId"),
         retry_limit=row.get("retryLimit"),
         blocked_by=_blocker(row.get("blockedBy")),
+        progress=(row.get("progress") or {}).get("value"),
     )
 
 

@@ -60,7 +60,11 @@ def _load(module: str, name: str) -> _Workers:
     workers = [item for item in items if isinstance(item, Worker | AsyncWorker)]
     if not workers or len(workers) < len(items):
         raise TypeError(f"expected a worker, a list of them, or a function that returns one, not {made!r}")
-    return workers
+    # The process runs and stops all workers together.
+    members: _Workers = [member for worker in workers for member in (worker, *worker._others)]
+    for worker in workers:
+        worker._others = ()
+    return members
 
 
 class _Process:

@@ -95,6 +95,9 @@ class Runtime(Protocol):
     async def call(self, function: Callable[[], Any]) -> Any:
         """Runs the application's code while the rest of the core continues."""
 
+    def run(self, work: Coroutine[Any, Any, T]) -> T:
+        """Runs work of the core for a thread of the application, and waits for it."""
+
     def later(self, function: Callable[[], object]) -> None:
         """Runs the application's code as soon as that is safe, such as a log handler or a future's callback."""
 
@@ -103,6 +106,10 @@ class Runtime(Protocol):
 
     def is_overdue(self) -> bool:
         """Whether the application's code has kept all other tasks waiting."""
+
+
+def report_failure(runtime: Runtime, message: str) -> Callable[[BaseException | None], None]:
+    return lambda error: warn(runtime, message, error=error) if isinstance(error, Exception) else None
 
 
 def warn(runtime: Runtime, message: str, *arguments: object, error: BaseException | None = None) -> None:

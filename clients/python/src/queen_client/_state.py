@@ -1,11 +1,11 @@
 """Keys, locks, timers and dead letters."""
 
 import random
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from dataclasses import dataclass
-from datetime import datetime
+from datetime import datetime, timedelta
 from time import monotonic
-from typing import TYPE_CHECKING, Any, Self
+from typing import TYPE_CHECKING, Any, Self, TypedDict, Unpack
 
 from . import _lock_waits, _permits, _transaction
 from ._encoding import DEFAULT_PARTITION, Query, count, encode, name, present, route, seconds, with_query
@@ -44,14 +44,29 @@ class FailedMessage:
     error: str
     failed_at: datetime
 
+    @property
+    def kind(self) -> str | None:
+        return self.headers.get("kind")
 
-async def commit(transport: Transport, writes: Transaction, idempotency_key: str | None = None) -> list[dict[str, Any]]:
+
+class DeadLetterFilter(TypedDict, total=False):
+    """Selects dead letters by their `group`, a customer's `key`, a part of their `error`, or a filter as in `where`."""
+
+    group: str | None
+    key: str | None
+    error: str | None
+    where: str | None
+
+
+async def commit(
+    transport: Transport, writes: Transaction, idempotency_key: str | None = None, progress: Progress | None = None
+) -> list[dict[str, Any]]:
     timeout = _permits.attempt_timeout(transport, writes._permits) if writes._permits else None
     async with _permits.unchanging(transport.runtime, writes._permits):
         body = _transaction.body(writes, idempotency_key)
         request = Request("POST", route("transaction"), body, _transaction.parse, timeout)
-        request.version_check = VersionCheck.STRICT
-        result = await transport.call(request)
+        request.version_check = writes._version_check
+        result = (await transport.send(request, progress=progress)).value
     if isinstance(result, QueenError):
         raise result
     return result
@@ -236,36 +251,39 @@ class AsyncTimers(_Api):
         writes.cancel_timer(queue, key)
         return bool((await commit(self._transport, writes))[0]["status"] == "cancelled")
 
+    async def run(self, queue: str, key: str) -> str | None:
+        """Fires a timer now. Returns its job's ID, or None without a timer. A recurring one keeps its schedule."""
+        writes = self._writes()
+        run = {"op": "run", "queue": name("queue", queue), "timerKey": name("key", key), "txn": new_id()}
+        writes._timers, writes._version_check = [encode(run)], VersionCheck.JOBS
+        result = (await commit(self._transport, writes))[0]
+        return str(result["txn"]) if result["status"] == "due" else None
+
 
 class AsyncDeadLetters(_Api):
     async def list(
-        self, queue: str, *, group: str | None = None, key: str | None = None, limit: int = 100, offset: int = 0
+        self, queue: str, *, limit: int = 100, offset: int = 0, **filters: Unpack[DeadLetterFilter]
     ) -> list[FailedMessage]:
         """Returns one page of dead letters, the most recent first."""
-        path = with_query(route("dlq"), {**_selection(queue, group, key), "limit": limit, "offset": offset})
-        return await self._transport.call(Request("GET", path, None, _parse_dead_letters))
+        query: Query = {**_selection(queue, **filters), "limit": limit, "offset": offset}
+        return list(await self._call("GET", route("dlq"), query, _parse_dead_letters))
 
-    async def iterate(
-        self, queue: str, *, group: str | None = None, key: str | None = None
-    ) -> AsyncIterator[FailedMessage]:
+    async def iterate(self, queue: str, **filters: Unpack[DeadLetterFilter]) -> AsyncIterator[FailedMessage]:
         """Yields every dead letter, the most recent first. `replay_all` replays them in order."""
         before = None
-        while letters := await self._older(queue, group, key, before):
+        while letters := await self._older(queue, filters, before):
             before = letters[-1].failed_at
             for letter in letters:
                 yield letter
 
-    async def _older(
-        self, queue: str, group: str | None, key: str | None, before: datetime | None
-    ) -> Sequence[FailedMessage]:
+    async def _older(self, queue: str, filters: DeadLetterFilter, before: datetime | None) -> Sequence[FailedMessage]:
         """The next dead letters. Those that failed at the same time are never split (rule J4)."""
         end = before.isoformat() if before else None
-        query: Query = {**_selection(queue, group, key), "to": end, "limit": _PAGE_MAX}
+        query: Query = {**_selection(queue, **filters), "to": end, "limit": _PAGE_MAX}
         letters: list[FailedMessage] = []
         offset = 0
         while True:
-            path = with_query(route("dlq"), {**query, "offset": offset})
-            if not (page := await self._transport.call(Request("GET", path, None, _parse_dead_letters))):
+            if not (page := await self._call("GET", route("dlq"), {**query, "offset": offset}, _parse_dead_letters)):
                 return letters
             offset += len(page)
             for letter in page:
@@ -275,45 +293,70 @@ class AsyncDeadLetters(_Api):
             if complete := [it for it in letters if it.failed_at != letters[-1].failed_at]:
                 return complete
 
-    async def replay(self, dead_letter_id: str, *, failed_group_only: bool | None = None) -> None:
-        """Appends the message to its partition again, and deletes the dead letter. See also `replay_all`."""
+    async def replay(
+        self, dead_letter_id: str, *, failed_group_only: bool | None = None, payload: object = ...
+    ) -> None:
+        """Appends the message to its partition again, and deletes the dead letter. See also `replay_all`.
+
+        With a new `payload`, the copy keeps its ID and its kind, and only the group that failed receives it.
+        """
         path = route("dlq", name("dead_letter_id", dead_letter_id), "replay")
-        options = encode(present(failedGroupOnly=failed_group_only))
+        options = present(failedGroupOnly=failed_group_only)
+        request = Request("POST", path, encode(options), lambda body: body["replayedAs"])
+        if payload is not ...:
+            request.body = self._cores().settings.hooks.encode_message({"payload": payload, **options})
+            request.version_check = VersionCheck.JOBS
         try:
-            await self._transport.call(Request("POST", path, options, lambda body: body["replayedAs"]))
+            await self._transport.call(request)
         except NotFound as error:
             # An attempt whose response was lost has replayed it.
             if not error.may_have_taken_effect:
                 raise
 
     async def replay_all(
-        self, queue: str, *, group: str | None = None, key: str | None = None, failed_group_only: bool | None = None
+        self, queue: str, *, failed_group_only: bool | None = None, **filters: Unpack[DeadLetterFilter]
     ) -> int:
         """Replays the dead letters that exist now, each partition in order, and returns their number.
 
-        `group` and a customer's `key` select dead letters. For `key`, the queue needs a separator.
+        The filters only select dead letters. For `key`, the queue needs a separator.
         With `failed_group_only`, each is delivered only to the group in which it failed.
         Its default is true in a queue with the `recommended` preset or compaction, and otherwise false.
         """
-        options: Query = {**_selection(queue, group, key), "failedGroupOnly": failed_group_only}
+        options: Query = {**_selection(queue, **filters), "failedGroupOnly": failed_group_only}
 
-        async def send(**query: str | bool) -> tuple[int, int, str]:
-            path = with_query(route("dlq", "replay"), {**options, **query})
-            request = Request("POST", path, b"", lambda body: (body["matched"], body["remaining"], body["to"]))
-            return await self._transport.call(request)
+        async def send(**query: str | bool) -> Any:
+            path, both = route("dlq", "replay"), {**options, **query}
+            return await self._call("POST", path, both, lambda body: (body["matched"], body["remaining"], body["to"]))
 
         # With a fixed end, a repetition does not replay the messages that have failed again meanwhile.
         matched, remaining, end = await send(dryRun=True)
         while remaining:
             _, remaining, _ = await send(to=end)
-        return matched
+        return int(matched)
+
+    async def delete_all(self, queue: str, **filters: Unpack[DeadLetterFilter]) -> int:
+        """Deletes the dead letters that exist now, and returns their number."""
+        if not (newest := await self.list(queue, limit=1, **filters)):
+            return 0
+        query = {**_selection(queue, **filters), "to": (newest[0].failed_at + timedelta(microseconds=1)).isoformat()}
+        return int(await self._call("DELETE", route("dlq"), query, lambda body: body["deleted"]))
+
+    async def _call(self, method: str, path: str, query: Query, parse: Callable[[Any], Any]) -> Any:
+        request = Request(method, with_query(path, query), b"" if method == "POST" else None, parse)
+        if "error" in query or "where" in query:
+            request.version_check = VersionCheck.JOBS
+        return await self._transport.call(request)
 
 
-def _selection(queue: str, group: str | None, key: str | None) -> dict[str, str]:
+def _selection(
+    queue: str, group: str | None = None, key: str | None = None, error: str | None = None, where: str | None = None
+) -> dict[str, str]:
     return present(
         queue=name("queue", queue),
         consumerGroup=None if group is None else name("group", group),
         key=None if key is None else name("key", key),
+        error=None if error is None else name("error", error),
+        where=None if where is None else name("where", where),
     )
 
 

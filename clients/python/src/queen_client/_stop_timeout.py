@@ -22,7 +22,7 @@ class StopTimeout:
         for claim in self.cancelled:
             # The handler's threads and programs may outlive it, and only the supervisor can kill those.
             claim.lease.is_left_to_supervisor = claim.lease.slot is not None
-            claim.cancel()
+            claim.cancel("stopped")
 
     def advance(self) -> None:
         running = [claim for claim in self.cancelled if claim.running]

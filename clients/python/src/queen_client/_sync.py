@@ -4,22 +4,25 @@ import functools
 import inspect
 import os
 import threading
-from collections.abc import Callable, Coroutine, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Coroutine, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar, Unpack
 
 from . import _environment
 from ._calls import CLOSE_IN_HANDLER, Calls
+from ._dispatch import Dispatch
 from ._encoding import DEFAULT_PARTITION
 from ._errors import Invalid
 from ._handlers import Handler
 from ._job import Job
+from ._job_handle import AsyncJobHandle
+from ._kinds import Draft, EnqueueOptions, JobKind, KindHandler, R
 from ._message import chosen_id, new_message
 from ._options import ClientOptions, ClientSettings, WorkerOptions, WorkerSettings
 from ._permits import Permit
 from ._processes import Processes
 from ._pushes import Push, Pushed
-from ._state import AsyncDeadLetters, AsyncKv, AsyncLock, AsyncLocks, AsyncTimers, FailedMessage
+from ._state import AsyncDeadLetters, AsyncKv, AsyncLock, AsyncLocks, AsyncTimers, DeadLetterFilter, FailedMessage
 from ._submitted import Submitted
 from ._sync_worker import Worker
 from ._transaction import Transaction, with_hooks
@@ -59,17 +62,38 @@ class Kv(_Blocking[AsyncKv]):
 class Timers(_Blocking[AsyncTimers]):
     schedule = _blocking(AsyncTimers.schedule)
     cancel = _blocking(AsyncTimers.cancel)
+    run = _blocking(AsyncTimers.run)
+
+
+class JobHandle(_Blocking[AsyncJobHandle[R]]):
+    """A job. Its `partition` is None until it has been found."""
+
+    state = _blocking(AsyncJobHandle[Any].state)
+    cancel = _blocking(AsyncJobHandle[Any].cancel)
+
+    def __init__(self, cores: Processes, inner: AsyncJobHandle[R]) -> None:
+        super().__init__(cores, inner)
+        self.queue, self.id = inner.queue, inner.id
+
+    @property
+    def partition(self) -> str | None:
+        return self._inner.partition
+
+    def result(self, group: str, *, timeout: float = 60) -> R:
+        """Waits for what the group's handler returns. Raises `JobFailed`, `NoResult` or `NotFound`."""
+        return self._cores.run(self._inner.result(group, timeout=timeout))
 
 
 class DeadLetters(_Blocking[AsyncDeadLetters]):
     list = _blocking(AsyncDeadLetters.list)
     replay = _blocking(AsyncDeadLetters.replay)
     replay_all = _blocking(AsyncDeadLetters.replay_all)
+    delete_all = _blocking(AsyncDeadLetters.delete_all)
 
-    def iterate(self, queue: str, *, group: str | None = None, key: str | None = None) -> Iterator[FailedMessage]:
+    def iterate(self, queue: str, **filters: Unpack[DeadLetterFilter]) -> Iterator[FailedMessage]:
         """Yields every dead letter, the most recent first. `replay_all` replays them in order."""
         before = None
-        while letters := self._cores.run(self._inner._older(queue, group, key, before)):
+        while letters := self._cores.run(self._inner._older(queue, filters, before)):
             before = letters[-1].failed_at
             yield from letters
 
@@ -144,6 +168,7 @@ class Client(_Blocking[Calls]):
         return cls(_environment.urls(), token or _environment.token(), **_environment.with_tls(options))
 
     push_later = _blocking(Calls.push_later)
+    schedule = _blocking(Calls.schedule)
     flush = _blocking(Calls.flush)
     result = _blocking(Calls.result)
     find_job = _blocking(Calls.find_job)
@@ -207,6 +232,33 @@ class Client(_Blocking[Calls]):
             result = Submitted(core.runtime, core.pushes, push)
             core.runtime.run(core.pushes.add(push, result, result.withdraw))
             return result
+
+    def enqueue(self, kind: JobKind[T, R], payload: T, **options: Unpack[EnqueueOptions]) -> JobHandle[R]:
+        """Stores a job of a kind, like `push` or `push_later`. A new queue gets the preset `jobs`."""
+        draft, core = Draft(self._settings.hooks, kind, payload, options), self._cores.available()
+        partition = core.runtime.run(core.separators.partition(draft))
+        stored = (self.push_later if draft.later else self.push)(kind.queue, payload, **draft.arguments(partition))
+        return JobHandle(self._cores, AsyncJobHandle(self._inner, kind, draft.id, None, partition, stored))
+
+    def job(self, kind: JobKind[Any, R] | str, id: str, *, key: str | None = None) -> JobHandle[R]:
+        """The job with this ID, of a kind or in the queue with that name. Its `key` narrows the search."""
+        return JobHandle(self._cores, AsyncJobHandle(self._inner, kind, id, key))
+
+    def worker_for(
+        self,
+        group: str,
+        handlers: Sequence[KindHandler],
+        *,
+        skip: Collection[str] = (),
+        without_kind: Callable[[Job], object] | None = None,
+        **options: Unpack[WorkerOptions],
+    ) -> Worker:
+        """Creates a worker for all queues of the kinds. It completes the kinds in `skip`, and returns unknown ones."""
+        each = Dispatch(handlers, skip, without_kind).workers(group, options, self._settings.hooks, is_async=False)
+        for function in filter(None, [without_kind, *(it.function for it in handlers)]):
+            _check_plain(function)
+        first, *first._others = (Worker(self._cores, self._workers, *it) for it in each)
+        return first
 
     def transaction(self) -> Transaction:
         """Creates a transaction that uses the client's encoder and middleware."""

@@ -2,6 +2,7 @@
 
 import os
 import threading
+from collections.abc import Sequence
 
 from ._handlers import Handler
 from ._job import Job
@@ -13,6 +14,9 @@ from ._worker import Consumer
 
 class Worker:
     """Processes a queue for a consumer group, with a thread for each running handler. `Client.worker` creates it."""
+
+    # The workers of further queues, which run and stop with this one.
+    _others: Sequence["Worker"] = ()
 
     def __init__(self, cores: Processes, running: set["Worker"], settings: WorkerSettings, handler: Handler) -> None:
         self._cores = cores
@@ -31,44 +35,51 @@ class Worker:
         """
         if self._consumer:
             raise RuntimeError("a worker can run only once")
-        self._core, self._ended, self._pid = self._cores.available(), threading.Event(), os.getpid()
-        consumer = self._consumer = Consumer(self._core, self._settings, self._invoke, self._supervision)
+        consumers = {worker: worker._prepare() for worker in (self, *self._others)}
         if self._is_stopped:
             return
         errors: list[Exception] = []
 
-        def work() -> None:
+        def work(worker: Worker) -> None:
             try:
-                self._core.runtime.run(consumer.run())
+                self._core.runtime.run(consumers[worker].run())
             except Exception as error:
                 errors.append(error)
             finally:
-                self._running.discard(self)
-                self._ended.set()
+                self.stop()
+                self._running.discard(worker)
+                worker._ended.set()
 
-        self._running.add(self)
+        self._running.update(consumers)
         try:
             # The calling thread stays outside the core, so that its signal handlers can use the client.
-            threading.Thread(target=work, name="queen-worker", daemon=True).start()
+            for worker in consumers:
+                threading.Thread(target=work, args=[worker], name="queen-worker", daemon=True).start()
             self._wait()
         except (KeyboardInterrupt, SystemExit):
             self.stop()
             self._wait()
             raise
         finally:
-            consumer.abort()
+            for consumer in consumers.values():
+                consumer.abort()
         if errors:
             raise errors[0]
 
     def stop(self) -> None:
         """Starts a graceful stop. Any thread and any signal handler may call it."""
         self._is_stopped = True
-        if self._consumer:
-            self._consumer.stop()
+        for consumer in filter(None, (it._consumer for it in (self, *self._others))):
+            consumer.stop()
+
+    def _prepare(self) -> Consumer:
+        self._core, self._ended, self._pid = self._cores.available(), threading.Event(), os.getpid()
+        self._consumer = Consumer(self._core, self._settings, self._invoke, self._supervision)
+        return self._consumer
 
     def _wait(self) -> None:
         # In steps, because a signal that another thread receives does not end a wait for a lock.
-        while not self._ended.wait(0.25):
+        while not all(it._ended.wait(0.25) for it in (self, *self._others)):
             continue
 
     async def _invoke(self, job: Job) -> BaseException | None:

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from ._job import Job
+    from ._message import Message
 
 try:
     from opentelemetry import context, propagate, trace
@@ -31,15 +32,15 @@ def has_provider() -> bool:
 
 
 @contextmanager
-def producer_span(queue: str, partition: str, message: str) -> Iterator[None]:
-    attributes = _attributes("send", queue, partition, message)
-    with _TRACER.start_as_current_span(f"send {queue}", kind=trace.SpanKind.PRODUCER, attributes=attributes):
+def producer_span(message: "Message", transaction_id: str) -> Iterator[None]:
+    attributes = _attributes("send", message, transaction_id)
+    with _TRACER.start_as_current_span(f"send {message.queue}", kind=trace.SpanKind.PRODUCER, attributes=attributes):
         yield
 
 
 @contextmanager
 def consumer_span(job: "Job", group: str) -> Iterator[None]:
-    attributes = _attributes("process", job.queue, job.partition, job.transaction_id)
+    attributes = _attributes("process", job, job.transaction_id)
     attributes |= {"messaging.consumer.group.name": group, "messaging.queen.attempt": job.attempt}
     # Attached, not only passed as the parent, so that the handler also sees the baggage.
     token = context.attach(propagate.extract(job.headers))
@@ -50,11 +51,12 @@ def consumer_span(job: "Job", group: str) -> Iterator[None]:
         context.detach(token)
 
 
-def _attributes(operation: str, queue: str, partition: str, message: str) -> dict[str, str | int]:
+def _attributes(operation: str, message: "Message | Job", transaction_id: str) -> dict[str, str | int]:
     return {
         "messaging.system": "queen",
         "messaging.operation.type": operation,
-        "messaging.destination.name": queue,
-        "messaging.destination.partition.id": partition,
-        "messaging.message.id": message,
+        "messaging.destination.name": message.queue,
+        "messaging.destination.partition.id": message.partition,
+        "messaging.message.id": transaction_id,
+        **({"queen.job.kind": message.headers["kind"]} if "kind" in message.headers else {}),
     }

@@ -2,13 +2,15 @@
 
 from collections.abc import Mapping, Sequence
 from datetime import datetime
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol, TypeVar, Unpack
 
 from . import _merging
 from ._encoding import DEFAULT_PARTITION, array, count, encode, milliseconds, name, present
 from ._errors import Invalid, QueenError, rollback
+from ._kinds import Draft, EnqueueOptions, JobKind, P
 from ._message import NO_HOOKS, Hooks, Message, chosen_id, new_id, new_message
 from ._permits import Permit
+from ._version import VersionCheck
 
 T = TypeVar("T")
 
@@ -37,6 +39,10 @@ class Transaction:
     _is_closed = False
     # Every lock that guards it.
     _guards: Sequence[Permit] = ()
+    _version_check = VersionCheck.STRICT
+    # The encoded progress or checkpoint that is committed with it.
+    _job = b""
+    _needs_key = True
 
     def __init__(self) -> None:
         self._operations: list[bytes] = []
@@ -44,6 +50,16 @@ class Transaction:
         self._timers: list[bytes] = []
         # The locks that are renewed in the background. Their guards are added at the commit.
         self._permits: list[Permit] = []
+        # The jobs of a kind, each with its encoded push or timer.
+        self._drafts: list[tuple[Draft, bytes]] = []
+
+    def enqueue(self, kind: JobKind[P, Any], payload: P, **options: Unpack[EnqueueOptions]) -> str:
+        """Adds a job of a kind, and returns its ID. A duplicate rolls the transaction back, as in `push`."""
+        draft = Draft(self._hooks, kind, payload, options)
+        add = self.push_later if draft.later else self.push
+        add(kind.queue, payload, **draft.arguments(draft.usual_partition))
+        self._drafts.append((draft, (self._timers if draft.later else self._operations)[-1]))
+        return draft.id
 
     def push(
         self,
@@ -72,6 +88,7 @@ class Transaction:
         delay: float | None = None,
         at: datetime | None = None,
         debounce: str | None = None,
+        max_wait: float | None = None,
         partition: str = DEFAULT_PARTITION,
         headers: Mapping[str, str] | None = None,
         spread: bool = False,
@@ -81,10 +98,14 @@ class Transaction:
     ) -> TimerKey:
         """Adds a message that is pushed after `delay` seconds or `at` a time. Returns the key of its timer.
 
-        It replaces a pending message that has the same queue, partition and `debounce` name.
+        It replaces a pending message that has the same queue, partition and `debounce` name. With `max_wait`, it is
+        pushed at most that many seconds after the first of those.
         """
         if (delay is None) == (at is None):
             raise Invalid("give exactly one of delay and at")
+        if max_wait is not None and (debounce is None or delay is None):
+            raise Invalid("max_wait needs debounce and delay")
+        longest = present(maxWaitMs=None if max_wait is None else milliseconds("max_wait", max_wait))
         generated = new_id()
         chosen = generated if transaction_id is None else name("transaction_id", transaction_id)
         spread_by = chosen if debounce is None else name("debounce", debounce)
@@ -93,7 +114,9 @@ class Transaction:
         own = generated if debounce is None else "debounce:" + debounce.replace("%", "%25").replace("/", "%2F")
         timer = TimerKey(f"{message.partition}/{own}")
         timer.transaction_id = chosen
-        self._schedule(timer, message, _due(delay, at) | {"txn": chosen})
+        self._schedule(timer, message, _due(delay, at) | longest | {"txn": chosen})
+        if longest:
+            self._version_check = VersionCheck.JOBS
         return timer
 
     def put(self, namespace: str, key: str, value: object, *, ttl: int | None, expect: int | None = None) -> None:
@@ -169,6 +192,15 @@ def has_writes(transaction: Transaction) -> bool:
     return bool(transaction._operations or transaction._kv or transaction._timers or transaction._permits)
 
 
+def move_writes(source: Transaction, target: Transaction) -> Transaction:
+    """Puts them before those of `target`. The locks guard both transactions."""
+    for field in ("_operations", "_kv", "_timers", "_drafts"):
+        getattr(target, field)[:0] = getattr(source, field)
+        getattr(source, field).clear()
+    target._permits = target._permits or list(source._permits)
+    return target
+
+
 def count_of_writes(transaction: Transaction) -> int:
     return len(transaction._operations) + len(transaction._kv) + len(transaction._timers)
 
@@ -189,12 +221,14 @@ def body(
     acks = [encode({"type": "ack", **fields}) for fields in ack]
     guards = [encode(permit.grant["guard"]) for permit in transaction._permits]
     kv, timers = guards + transaction._kv, transaction._timers
-    if ack:
+    if ack or transaction._job:
         kv, timers = _merging.keys(kv), _merging.timers(timers)
     lists = {b"operations": acks + transaction._operations, b"kv": kv, b"timers": timers}
     fields = [b'"%s":%s' % (field, array(items)) for field, items in lists.items() if items]
+    if transaction._job:
+        fields.append(b'"job":%s' % transaction._job)
     # An ack succeeds only once, so it needs no key, whose outcome the broker would have to keep.
-    if not ack:
+    if not ack and transaction._needs_key:
         key = new_id() if idempotency_key is None else name("idempotency_key", idempotency_key)
         fields.append(b'"idempotencyKey":%s' % encode(key))
     return b"{%s}" % b",".join(fields)

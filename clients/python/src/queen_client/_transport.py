@@ -19,7 +19,7 @@ from ._nodes import Channel, Node, Status
 from ._probe import Probe
 from ._runtime import Attempt, Connection, Runtime, warn
 from ._tokens import Token, Tokens
-from ._version import VersionCheck, shows_version
+from ._version import VersionCheck, needs_jobs, passed_check
 
 T = TypeVar("T")
 
@@ -134,6 +134,9 @@ class Transport:
 
     def current(self) -> Endpoint:
         return self._nodes[self._current].endpoint
+
+    def has_passed(self, check: VersionCheck) -> bool:
+        return self._nodes[self._current].passed_check >= check
 
     def endpoints(self) -> list[Endpoint]:
         """In the order in which they would be tried."""
@@ -296,6 +299,10 @@ class Transport:
             error = _failure(url, response.status, text)
             if isinstance(error, Unavailable):
                 node.not_before = max(node.not_before, monotonic() + _retry_after(response))
+            elif request.path.startswith("/api/v1/jobs/") and error.code != "job_not_found":
+                # Release 0.7.0 lacks these routes.
+                if error.status == 404 or error.code == "cluster_version":
+                    raise needs_jobs(url) from error
             raise error
         is_forwarded = len(self._nodes) > 1 and bool(response.values(b"queen-forwarded"))
         if request.path.startswith(_LEADER_ROUTES):
@@ -319,7 +326,7 @@ class Transport:
         self, node: Node, request: Request[T], health: bytes, timeout: float, progress: Progress, attempt: Attempt
     ) -> HttpResponse | None:
         """Returns None if the request may be sent, or a 401 that stands for its response."""
-        url, is_strict = node.endpoint.url, request.version_check is VersionCheck.STRICT
+        url, is_strict = node.endpoint.url, request.version_check >= VersionCheck.STRICT
         try:
             self._probe.watch(attempt, node, 0.0)
             response = await self._exchange(node, health, timeout, Progress(progress.is_wanted), attempt)
@@ -332,8 +339,10 @@ class Transport:
             raise
         finally:
             self._probe.forget(attempt)
-        if shows_version(url, response.body()):
-            node.passed_check = VersionCheck.STRICT
+        if passed := passed_check(url, response.body()):
+            node.passed_check = passed
+            if passed < request.version_check:
+                raise needs_jobs(url)
         elif is_strict and response.status == 401:
             return response
         elif is_strict:

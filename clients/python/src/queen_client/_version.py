@@ -7,6 +7,7 @@ from ._errors import Invalid
 
 # The `raft.kinds` of release 0.7.0.
 _KINDS_MIN = 13
+_JOBS_VERSION = 14
 
 
 class VersionCheck(IntEnum):
@@ -17,16 +18,23 @@ class VersionCheck(IntEnum):
     LENIENT = 1
     # For a request with which an old node would do harm.
     STRICT = 2
+    # For a field that a cluster below version 14 would ignore.
+    JOBS = 3
 
 
-def shows_version(url: str, health: bytes) -> bool:
-    """Whether a response to /health has a version. Raises `Invalid` if that is too old."""
+def needs_jobs(url: str) -> Invalid:
+    return Invalid(f"{url} is below cluster version 14: upgrade all nodes to 0.8.0 or later", code="cluster_version")
+
+
+def passed_check(url: str, health: bytes) -> VersionCheck:
+    """The level that a response to /health passes: NONE without a version. Raises `Invalid` if that is too old."""
     try:
         body = decode(health.decode())
         kinds = int(body["raft"]["kinds"])
+        has_jobs = int(body["raft"].get("clusterVersion") or 0) >= _JOBS_VERSION
     except (LookupError, TypeError, ValueError, OverflowError, RecursionError):
-        return False
+        return VersionCheck.NONE
     if kinds < _KINDS_MIN:
         found = f"release {body.get('version', 'unknown')} (cluster version {kinds})"
         raise Invalid(f"{url} runs {found}: upgrade the broker to 0.7.0 or later", code="cluster_version")
-    return True
+    return VersionCheck.JOBS if has_jobs else VersionCheck.STRICT

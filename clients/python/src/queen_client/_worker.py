@@ -8,6 +8,7 @@ from time import monotonic
 from typing import Any
 
 from ._acks import Ack, Acks
+from ._checkpoints import Checkpoints
 from ._core import Core
 from ._errors import Conflict, Forbidden, Full, Invalid, NotFound, QueenError, Unavailable
 from ._handover import Overdue
@@ -58,6 +59,7 @@ class Consumer:
         self._poller = self._runtime.tasks(self._task_ended)
         self._polling: Poll | None = None
         self.leases: set[Lease] = set()
+        self._checkpoints = Checkpoints(core, self.leases)
         # The claims of each partition.
         self._claims: dict[str, list[Claim]] = {}
         # The slots that have a claim.
@@ -84,6 +86,7 @@ class Consumer:
         """Watches leases and time limits until the worker has stopped."""
         tick = min(self._settings.lease / 20, (self._settings.time_limit or math.inf) / 10, 0.25)
         self._poller.spawn(self._poll())
+        self._core.running.workers[self] = self.leases
         cancellation = None
         try:
             while not self._has_finished():
@@ -101,8 +104,10 @@ class Consumer:
         finally:
             self.abort()
             self._abandon_poll()
+            del self._core.running.workers[self]
+            self._checkpoints.tasks.close()
             for lease in self.leases:
-                lease.end()
+                lease.end("stopped")
                 for permit in (permit for claim in lease.claims for permit in claim.releases):
                     permit.abandon()
             self._tasks.close()
@@ -201,6 +206,9 @@ class Consumer:
                 self._flush(claim)
         if self._settings.time_limit:
             self._enforce_time_limit(self._settings.time_limit)
+        if self.leases:
+            self._checkpoints.send_progress()
+            self._core.running.start_if_due()
         suspect = self._suspect
         if suspect and self._is_suspect_waiting:
             is_alone = self._occupied == 1 and self._tasks.running <= self.abandoned and self._polling is None
@@ -212,7 +220,7 @@ class Consumer:
         claims = [claim for lease in self.leases for claim in lease.claims]
         for claim in claims:
             if claim.running and monotonic() >= claim.began + limit:
-                claim.cancel_handler()
+                claim.cancel_handler("time_limit")
         hung = [claim for claim in claims if self.is_hung(claim)]
         if self._supervision:
             self._await_replacement(self._supervision, limit, hung, len(claims))
@@ -235,10 +243,10 @@ class Consumer:
             supervision.replace_process()
         is_flushed = not any(claim.unacked or claim.is_flushing for claim in hung)
         is_rest = len(hung) == claims and self._tasks.running <= claims and is_flushed and not self._poller.running
-        error, ttl = TimeLimitExceeded(f"the job has run for more than {limit} s"), self._settings.result_ttl
+        error, ttl = TimeLimitExceeded(f"the job has run for more than {limit} s"), self._settings.result_ttl_of
         self.overdue = [
-            Overdue(supervision.worker, self._acks.failure_of(claim, error), claim.jobs[0].message_id, ttl)
-            for claim in (hung if is_rest else ())
+            Overdue(supervision.worker, self._acks.failure_of(claim, error), job.message_id, ttl(job.kind))
+            for claim, job in ((it, it.jobs[0]) for it in hung if is_rest)
         ]
 
     async def _poll(self) -> None:
@@ -331,7 +339,9 @@ class Consumer:
             self._pass_withdrawn(claim)
             return
         job = claim.running = claim.jobs[0]
-        if self._settings.is_batch and job.attempt == 1:
+        if not self._settings.is_batch:
+            job._link = self._checkpoints
+        elif job.attempt == 1:
             followers: Iterable[Job] = itertools.islice(claim.jobs, 1, None)
             followers = itertools.takewhile(lambda other: not claim.lease.is_withdrawn(other), followers)
             if self._core.settings.hooks.middleware:
@@ -486,8 +496,8 @@ class Consumer:
             self._refused.add(source)
         is_about_message = isinstance(error, Invalid | Forbidden | NotFound | Conflict)
         # No message chooses the key of its result.
-        if isinstance(error, Forbidden) and self._settings.result_ttl and count_of_writes(ack.job) == 1:
-            is_about_message = False
+        if isinstance(error, Forbidden) and self._settings.result_ttl_of(ack.job.kind):
+            is_about_message = count_of_writes(ack.job) != 1
         if not is_about_message or error.code == "cluster_version" or len(self._refused) >= _REFUSED_PARTITIONS:
             # No message is at fault, so none may use up its retries.
             self.fail(error)

@@ -1,5 +1,6 @@
-"""For an application's tests: a job without a broker, and a real broker that the test starts."""
+"""For an application's tests: a job and a client without a broker, and a real broker that the test starts."""
 
+import functools
 import json
 import os
 import re
@@ -9,18 +10,38 @@ import tempfile
 import time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from importlib import metadata
 from pathlib import Path
-from typing import Any
+from typing import Any, Unpack, cast
 
+from ._blocking import _drive
+from ._client import AsyncClient
 from ._encoding import DEFAULT_PARTITION, encode
-from ._job import Job
+from ._errors import Invalid
+from ._job import CancelCause, Job
 from ._message import Message, new_id
+from ._options import ClientOptions
+from ._sync import Client
+from ._transport import Request, Response, Transport
 
-__all__ = ["Writes", "make_job", "running_broker", "writes_of"]
+__all__ = ["AsyncRecordingClient", "EnqueuedJob", "RecordingClient", "Writes"]
+__all__ += ["make_job", "running_broker", "writes_of"]
 
 _START_TIMEOUT = 60
+
+
+class _Checkpoints(list[Any]):
+    """Takes the place of the worker's. The first is that of an earlier attempt."""
+
+    run = staticmethod(_drive)
+
+    async def save(self, job: Job, value: bytes) -> None:
+        job.raise_if_cancelled()
+        self.append(json.loads(value))
+
+    async def last(self, job: Job) -> Any:
+        return self[-1]
 
 
 def make_job(
@@ -31,26 +52,93 @@ def make_job(
     attempt: int = 1,
     headers: Mapping[str, str] | None = None,
     transaction_id: str | None = None,
+    checkpoint: object = None,
+    cancelled: CancelCause | None = None,
 ) -> Job:
     """A job to pass to a handler. Its `data` has been through JSON, as that of a delivered message has."""
     message = {"data": json.loads(encode(data)), "partition": partition, "headers": dict(headers or {})}
     identity = {"id": new_id(), "transactionId": transaction_id or new_id(), "offset": 0, "deliveryAttempt": attempt}
-    return Job(queue, message | identity)
+    job = Job(queue, message | identity)
+    job._link = cast(Any, _Checkpoints([json.loads(encode(checkpoint))]))
+    if cancelled:
+        job._cancel(cancelled)
+    return job
+
+
+@dataclass(frozen=True, slots=True)
+class EnqueuedJob:
+    """A job as a queue with the separator "/" would get it. `payload` is its JSON value, and `delay` is in seconds."""
+
+    kind: str | None
+    queue: str
+    key: str | None
+    partition: str
+    id: str | None
+    payload: Any
+    delay: float | None = None
+    at: str | None = None
+    cron: str | None = None
+
+
+def _jobs(pushes: list[Any], timers: list[Any]) -> Iterator[EnqueuedJob]:
+    for it in pushes + [timer for timer in timers if timer["op"] == "schedule"]:
+        kind, (key, is_keyed, _) = it.get("headers", {}).get("kind"), it["partition"].partition("/")
+        place = it["queue"], key if is_keyed else None, it["partition"], it.get("transactionId") or it.get("txn")
+        delay = it["delayMs"] / 1000 if "delayMs" in it else None
+        yield EnqueuedJob(kind, *place, it["payload"], delay, it.get("deliverAt"), it.get("cron"))
 
 
 @dataclass(frozen=True, slots=True)
 class Writes:
-    """What would be committed with a job's ack. Keys and timers have the fields of the HTTP API."""
+    """What would be committed with a job's ack or checkpoints. Keys and timers have the fields of the HTTP API."""
 
     pushes: list[Message]
     keys: list[dict[str, Any]]
     timers: list[dict[str, Any]]
+    jobs: list[EnqueuedJob] = field(default_factory=list)
+    progress: Any = None
+    checkpoints: list[Any] = field(default_factory=list)
 
 
 def writes_of(job: Job) -> Writes:
     items = [json.loads(operation)["items"][0] for operation in job._operations]
     pushes = [Message(it["queue"], it["payload"], it["partition"], it.get("headers", {})) for it in items]
-    return Writes(pushes, [json.loads(it) for it in job._kv], [json.loads(it) for it in job._timers])
+    keys, timers = [json.loads(it) for it in job._kv], [json.loads(it) for it in job._timers]
+    checkpoints = link[1:] if isinstance(link := cast(object, job._link), _Checkpoints) else []
+    return Writes(pushes, keys, timers, list(_jobs(items, timers)), json.loads(job._progress or "null"), checkpoints)
+
+
+class _Recorder(Transport):
+    def __init__(self, jobs: list[EnqueuedJob], *arguments: Any) -> None:
+        super().__init__(*arguments)
+        self._jobs = jobs
+
+    async def send(self, request: Request[Any], *_: Any, **__: Any) -> Response[Any]:
+        is_write = request.path in ("/api/v1/push", "/api/v1/transaction")
+        body = json.loads(request.body or "{}") if is_write else {}
+        pushes = body.get("items") or [it["items"][0] for it in body.get("operations", [])]
+        if not (jobs := list(_jobs(pushes, body.get("timers", [])))) and request.path != "/api/v1/jobs/prepare":
+            raise Invalid(f"a recording client only records jobs, and {request.path} needs a broker")
+        self._jobs += jobs
+        results = [{"status": "queued", "offset": 0, "deliverAt": "9999-01-01T00:00:00Z"}] * len(jobs)
+        answer = results if "items" in body else {"separator": "/", "success": True, "results": results}
+        return Response(request.parse(answer), 0, False)
+
+
+class _Recording:
+    def __init__(self, **options: Unpack[ClientOptions]) -> None:
+        client: Any = self
+        cast(Any, super()).__init__("http://recording.invalid", **options)
+        self.enqueued: list[EnqueuedJob] = []
+        client._settings.new_transport = functools.partial(_Recorder, self.enqueued)
+
+
+class RecordingClient(_Recording, Client):
+    """A `Client` that lists in `enqueued` the jobs that it would send. It neither deduplicates nor debounces."""
+
+
+class AsyncRecordingClient(_Recording, AsyncClient):
+    """The same for an `AsyncClient`."""
 
 
 @contextmanager

@@ -1,0 +1,291 @@
+"""Enqueuing and handling kinds of job, and a job by its ID."""
+
+import asyncio
+import signal
+from dataclasses import dataclass, replace
+from decimal import Decimal
+
+import httpx
+import pytest
+from conftest import PATIENCE, answer, dead_letters, drop_response, exit_code, run, stored, until, working
+
+from queen_client import (
+    AsyncClient,
+    Client,
+    Conflict,
+    DeadLetter,
+    Forbidden,
+    Invalid,
+    JobFailed,
+    JobKind,
+    NoResult,
+    NotFound,
+    _separators,
+)
+
+pytestmark = pytest.mark.anyio
+
+
+@dataclass
+class Mail:
+    tenant: str
+    n: int
+
+
+@pytest.fixture
+def mail(queue):
+    return JobKind("mail", Mail, queue=queue, key=lambda it: it.tenant, result=Decimal, result_ttl=60)
+
+
+async def reaches(job, state):
+    async with asyncio.timeout(PATIENCE):
+        while await job.state("g") != state:
+            await asyncio.sleep(0.02)
+
+
+def acks(proxy):
+    return [it for seen in proxy.requests("ack") for it in seen.json["acknowledgments"]]
+
+
+async def test_a_job_from_its_enqueue_to_its_result(connect, admin, queue, mail):
+    client = connect()
+    job = await client.enqueue(mail, Mail("acme", 3))
+    assert job.partition.startswith("acme/spread-")
+    assert (await admin.configure(queue))["unorderedSpread"]
+    other = connect().job(mail, job.id, key="acme")
+    assert (await other.state("g"), other.partition) == ("waiting", job.partition)
+    async with working(client.worker_for("g", [mail.handle(lambda it, _: Decimal(it.n) / 2)])):
+        assert await job.result("g") == await other.result("g") == Decimal("1.5")
+    assert await client.job(queue, job.id).result("g") == "1.5"
+    assert await other.state("g") == "completed"
+    assert [it.kind for it in await admin.find_job(queue, job.id)] == ["mail"]
+
+
+async def test_concurrent_enqueues_share_requests_and_keep_their_order(client, admin, proxy, queue, monkeypatch):
+    ordered, calls = JobKind("n", int, queue=queue, partition=lambda _: "p"), []
+    for lifetime in 60, 0.002:
+        monkeypatch.setattr(_separators, "_CACHE_SECONDS", lifetime)
+        for _ in range(300):
+            calls.append(asyncio.create_task(client.enqueue(ordered, len(calls))))
+            await asyncio.sleep(0)
+        await asyncio.gather(*calls)
+        assert lifetime < 60 or (len(proxy.requests("jobs/prepare")) == 1 and len(proxy.requests("push")) < 150)
+    assert await stored(admin, queue) == {"p": list(range(600))}
+
+
+async def test_a_key_needs_a_separator_and_uses_the_queues_own(connect, admin, queue, mail):
+    client, ordered = connect(), replace(mail, partition=lambda _: "p")
+    await admin.push(queue, 0)
+    with pytest.raises(Invalid, match="has no separator"):
+        await client.enqueue(ordered, Mail("acme", 1))
+    await admin.configure_keys(queue, separator=":")
+    assert (await client.enqueue(ordered, Mail("a/b", 1))).partition == "a/b:p"
+    with pytest.raises(Invalid, match="cannot contain ':'"):
+        await client.enqueue(ordered, Mail("a:b", 1))
+    writes = client.transaction()
+    ids = [writes.enqueue(ordered, Mail("acme", 2)), writes.enqueue(ordered, Mail("acme", 3), delay=3600)]
+    await client.commit(writes)
+    now, later = [(await admin.find_job(queue, it))[0] for it in ids]
+    assert now.partition == later.partition == later.timer_key.split("/")[0] == "acme:p"
+
+
+async def test_a_handler_enqueues_with_its_ack(connect, admin, queue, mail):
+    def handle(n, job):
+        job.enqueue(replace(mail, queue=f"{queue}-{'plain' if n == 0 else 'new'}"), Mail("acme", n))
+
+    client, first = connect(), JobKind("n", int, queue=queue, partition=lambda _: "p")
+    await admin.push(f"{queue}-plain", 0)
+    await admin.configure(queue, {"retryLimit": 0})
+    jobs = [await client.enqueue(first, n) for n in range(3)]
+    async with working(client.worker_for("g", [first.handle(handle)])):
+        await reaches(jobs[2], "completed")
+    assert "has no separator" in (await dead_letters(admin, queue, 1))[0].error
+    assert sorted(it["n"] for each in (await stored(admin, f"{queue}-new")).values() for it in each) == [1, 2]
+    assert (await admin.configure(f"{queue}-new"))["unorderedSpread"]
+
+
+async def test_unknown_skipped_and_missing_kinds(connect, admin, proxy, queue, mail):
+    client, plain = connect(proxy.url), []
+    for name in "old", "new", None:
+        await admin.push(queue, 0, partition=str(name), transaction_id=str(name), headers=name and {"kind": name})
+    handlers = [mail.handle(lambda *_: None)]
+    async with working(client.worker_for("g", handlers, skip=["old"])):
+        await until(lambda: len(acks(proxy)) >= 3)
+    assert {it["transactionId"]: (it["status"], it.get("unknownKind"), it.get("error")) for it in acks(proxy)} == {
+        "old": ("completed", None, None),
+        "new": ("retry", "new", None),
+        "None": ("retry", "", None),
+    }
+    async with working(client.worker_for("h", handlers, without_kind=plain.append)):
+        await until(lambda: plain)
+    assert [job.transaction_id for job in plain] == ["None"]
+
+
+async def test_invalid_workers(url, mail):
+    async def concurrent(payload, job):
+        pass
+
+    handler = mail.handle(print)
+    with Client(url) as client:
+        for handlers, options in [
+            ([], {}),
+            ([print], {}),
+            ([handler, handler], {}),
+            ([handler], {"skip": ["mail"]}),
+            ([handler], {"skip": "old"}),
+            ([handler], {"result_ttl": 60}),
+            ([mail.handle(concurrent)], {}),
+        ]:
+            with pytest.raises(Invalid):
+                client.worker_for("g", handlers, **options)
+
+
+async def test_the_refusal_of_one_queue_stops_all(connect, proxy, queue, mail):
+    proxy.once(f"pop/queue/{queue}-2", answer(403, {"error": "no", "code": "forbidden"}))
+    handlers = [mail.handle(print), JobKind("n", int, queue=f"{queue}-2").handle(print)]
+    with pytest.raises(Forbidden):
+        await run(connect(proxy.url).worker_for("g", handlers))
+
+
+async def test_a_cancelled_run_finishes_the_jobs_of_all_queues(admin, queue):
+    async def handle(n, job):
+        started.append(n)
+        await go.wait()
+
+    started, go = [], asyncio.Event()
+    idle, *kinds = [JobKind(f"k{n}", int, queue=f"{queue}-{n}") for n in range(3)]
+    jobs = [await admin.enqueue(kind, 1) for kind in kinds]
+    running = asyncio.create_task(admin.worker_for("g", [it.handle(handle) for it in (idle, *kinds)]).run())
+    await until(lambda: len(started) == 2)
+    running.cancel()
+    await asyncio.wait([running], timeout=0.5)
+    go.set()
+    with pytest.raises(asyncio.CancelledError):
+        await running
+    assert [await job.state("g") for job in jobs] == ["completed"] * 2
+
+
+async def test_ctrl_c_finishes_the_jobs_of_all_queues(programs, admin, queue):
+    program = programs.script("""
+        import os, signal, sys, time
+        from queen_client import Client, JobKind
+
+        def handle(n, job):
+            sys.stdout.write("started\\n")
+            sys.stdout.flush()
+            while not worker._is_stopped:
+                time.sleep(0.01)
+
+        signal.signal(signal.SIGINT, signal.default_int_handler)
+        client, kinds = Client.from_env(), [JobKind(it, int, queue=os.environ["QUEUE"] + it) for it in "ab"]
+        for kind in kinds:
+            client.enqueue(kind, 1, id="one")
+        (worker := client.worker_for("g", [kind.handle(handle) for kind in kinds])).run()
+    """)
+    await until(lambda: len(program.lines()) == 2)
+    program.process.send_signal(signal.SIGINT)
+    assert await exit_code(program) != 0
+    assert [await admin.job(queue + it, "one").state("g") for it in "ab"] == ["completed"] * 2
+
+
+async def test_a_delayed_job_is_awaited_or_cancelled(connect, proxy, queue, mail):
+    client = connect(proxy.url)
+    soon, late = [await client.enqueue(mail, Mail("acme", 1), delay=delay) for delay in (0.5, 3600)]
+    assert await late.state("g") == "scheduled"
+    with pytest.raises(NoResult):
+        await late.result("g", timeout=0.1)
+    async with working(client.worker_for("g", [mail.handle(lambda it, _: it.n)])):
+        assert await soon.result("g") == 1
+    waiting = asyncio.ensure_future(late.result("g"))
+    proxy.once("jobs/cancel", drop_response)
+    assert await client.job(mail, late.id, key="acme").cancel()
+    with pytest.raises(JobFailed) as raised:
+        await waiting
+    assert (raised.value.code, await late.state("g"), await late.cancel()) == ("cancelled", "unknown", None)
+    with pytest.raises(NotFound):
+        await client.job(mail, late.id).result("g")
+
+
+async def test_an_id_in_two_partitions_needs_its_key(connect, mail):
+    client = connect()
+    for tenant in "acme", "globex":
+        await client.enqueue(mail, Mail(tenant, 1), id="same")
+    with pytest.raises(Conflict):
+        await client.job(mail, "same").cancel()
+    await client.job(mail, "same", key="acme").cancel()
+    assert [await client.job(mail, "same", key=it).state("g") for it in ("acme", "globex")] == ["cancelled", "waiting"]
+    with pytest.raises(Invalid, match="stores no results"):
+        await client.job(replace(mail, result_ttl=None), "same", key="acme").result("g")
+
+
+async def test_a_debounce_has_a_longest_wait(connect, admin, queue):
+    client, edit = connect(), JobKind("edit", int, queue=queue, debounce=str, delay=3600, max_wait=0.5)
+    async with asyncio.timeout(PATIENCE):
+        while not await stored(admin, queue):
+            await client.enqueue(edit, 1)
+            await asyncio.sleep(0.05)
+
+
+async def test_a_recurring_job_is_run_now(connect, admin, queue, mail):
+    client = connect()
+    due = await client.schedule(mail, Mail("acme", 1), name="yearly", cron="0 0 1 1 *")
+    job = client.job(mail, await client.timers.run(queue, "yearly"))
+    async with working(client.worker_for("g", [mail.handle(lambda it, _: it.n)])):
+        await reaches(job, "completed")
+    assert [it.scheduled_for for it in await admin.find_job(queue, "yearly")] == [due]
+    assert await client.timers.run(queue, "absent") is None
+
+
+async def test_dead_letters_are_filtered_repaired_and_deleted(connect, admin, queue, mail):
+    def handle(payload, job):
+        if payload.n < 0:
+            raise DeadLetter(f"negative {payload.n}")
+        return payload.n
+
+    client = connect()
+    await admin.configure(queue, {"preset": "jobs", "retryLimit": 0})
+    await admin.push(queue, {"tenant": "acme"}, partition="acme/p", transaction_id="bad", headers={"kind": "mail"})
+    for n in -1, -2, -3:
+        await client.enqueue(mail, Mail("acme", n))
+    letters, job = client.dead_letters, client.job(mail, "bad")
+    async with working(client.worker_for("g", [mail.handle(handle)])):
+        await dead_letters(admin, queue, 4)
+        assert await job.state("g") == "failed"
+        with pytest.raises(JobFailed, match="payload.n is missing"):
+            await job.result("g")
+        [letter] = await letters.list(queue, error="payload.n is missing")
+        assert letter.kind == "mail"
+        await letters.replay(letter.id, payload=Mail("acme", 7))
+        assert (await job.result("g"), await job.state("g")) == (7, "completed")
+    assert await letters.delete_all(queue, error="negative", where="data.n = -1") == 1
+    assert await letters.delete_all(queue, error="positive") == 0
+    assert await letters.replay_all(queue, where="data.n = -2") == 1
+    assert [it.data["n"] for it in await letters.list(queue)] == [-3]
+
+
+async def test_an_older_cluster_is_refused_before_it_ignores_a_field(proxy, queue, mail):
+    async def older(seen, forward):
+        if seen.path == "/health":
+            return httpx.Response(200, json={"raft": {"kinds": 14, "clusterVersion": 13}})
+        return httpx.Response(404, json={"error": "no such route", "code": "no_such_route"})
+
+    usual, proxy.hook = proxy.hook, older
+    async with AsyncClient(proxy.url) as client:
+        letters, job = client.dead_letters, client.job(mail, "id")
+        for call in [
+            letters.list(queue, error="x"),
+            letters.replay_all(queue, where="data.n = 1"),
+            letters.delete_all(queue, error="x"),
+            letters.replay("id", payload=None),
+            client.timers.run(queue, "key"),
+            client.push_later(queue, 1, delay=1, debounce="d", max_wait=2),
+            client.enqueue(mail, Mail("acme", 1)),
+            job.state("g"),
+            job.cancel(),
+        ]:
+            with pytest.raises(Invalid) as raised:
+                await call
+            assert raised.value.code == "cluster_version"
+        assert proxy.requests("") == proxy.requests("jobs/")
+        proxy.hook = usual
+        assert await letters.list(queue, error="x") == []

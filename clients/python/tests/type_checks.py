@@ -1,0 +1,74 @@
+"""Calls that mypy must refuse, and the types that it must infer. It reports each `ignore` that hides no error."""
+
+from dataclasses import dataclass
+from typing import Any, TypedDict, assert_type
+
+from queen_client import AsyncClient, Client, Job, JobKind
+from queen_client.testing import AsyncRecordingClient, RecordingClient
+
+
+@dataclass
+class Mail:
+    to: str
+
+
+class Page(TypedDict):
+    number: int
+
+
+mail = JobKind("mail", Mail, queue="q", key=lambda it: it.to)
+count = JobKind("count", Page, queue="q", result=int, result_ttl=60)
+JobKind("misspelt", Mail, queue="q", key=lambda it: it.too)  # type: ignore[attr-defined]
+JobKind("number", Page, queue="q", id=lambda it: it["number"])  # type: ignore[arg-type, return-value]
+
+
+def send(payload: Mail, job: Job) -> None:
+    job.enqueue(count, Page(number=1))
+    job.enqueue(count, payload)  # type: ignore[misc]
+    if job.cancel_cause == "canceled":  # type: ignore[comparison-overlap]
+        return
+
+
+async def measure(page: Page, job: Job) -> int:
+    return page["number"]
+
+
+def describe(page: Page, job: Job) -> str:
+    return "one"
+
+
+mail.handle(send)
+count.handle(measure)
+count.handle(send)  # type: ignore[arg-type]
+count.handle(describe)  # type: ignore[arg-type]
+
+
+def blocking(client: Client) -> None:
+    assert_type(client.enqueue(count, Page(number=1)).result("g"), int)
+    assert_type(client.job(count, "id").result("g"), int)
+    assert_type(client.job("q", "id").result("g"), Any)
+    client.enqueue("mail", Mail("ada"))  # type: ignore[arg-type]
+    client.enqueue(mail, {"too": 7})  # type: ignore[misc]
+    client.enqueue(mail, Page(number=1))  # type: ignore[misc]
+    client.enqueue(count, {"number": "one"})  # type: ignore[misc]
+    client.enqueue(mail, Mail("ada"), dealy=1)  # type: ignore[call-arg]
+    client.schedule(mail, Mail("ada"), name="n", cron="* * * * *")
+    client.schedule(mail, Page(number=1), name="n", cron="* * * * *")  # type: ignore[misc]
+    client.transaction().enqueue(mail, "ada")  # type: ignore[misc]
+    client.worker_for("g", [send])  # type: ignore[list-item]
+    client.dead_letters.replay_all("q", eror="timeout")  # type: ignore[call-arg]
+    if client.job(mail, "id").state("g") == "done":  # type: ignore[comparison-overlap]
+        return
+
+
+async def concurrent(client: AsyncClient) -> None:
+    job = await client.enqueue(count, Page(number=1))
+    assert_type(await job.result("g"), int)
+    await client.enqueue(mail, Page(number=1))  # type: ignore[misc]
+    await client.schedule(mail, Page(number=1), name="n", cron="* * * * *")  # type: ignore[misc]
+
+
+async def recording() -> None:
+    blocking(RecordingClient())
+    await concurrent(AsyncRecordingClient())
+    blocking(AsyncRecordingClient())  # type: ignore[arg-type]
