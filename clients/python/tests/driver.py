@@ -30,6 +30,7 @@ TYPES = {
     queen.JobFailed: "jobFailed",
     asyncio.CancelledError: "withdrawn",
 }
+CAUSES = {"time_limit": "timeLimit", "lease_lost": "leaseLost"}
 OUTPUT = threading.Lock()
 pushed, locks, threads = {}, [], ThreadPoolExecutor(512)
 
@@ -116,12 +117,35 @@ def write_late(job):
     emit("lateWrite", n=job.data["n"])
 
 
+def cancel_cause(job):
+    return {"cause": CAUSES.get(job.cancel_cause, job.cancel_cause)} if job.cancel_cause else {}
+
+
+def export(job):
+    n, out, first = job.data["n"], f"{QUEUE}-out", (yield "last_checkpoint", ()) or 0
+    for step in range(first, job.data["steps"]):
+        job.push(out, {"n": n, "step": step}, partition=job.partition)
+        yield "checkpoint", (step + 1,)
+        emit("step", n=n, step=step)
+        if first == 0 and step + 1 == job.data.get("pauseAt"):
+            job.push(out, {"n": n, "step": -1}, partition=job.partition)
+            emit("paused", n=n)
+            while not job.cancelled.is_set():
+                yield
+            return
+
+
 def steps(argument):
-    """The handler. It yields whenever it has to wait for a moment."""
+    """The handler. It yields None to wait for a moment, or the name and the arguments of a call of its job."""
     jobs = argument if isinstance(argument, list) else [argument]
     for job in jobs:
         data, n, is_first = job.data, job.data["n"], job.attempt == 1
-        emit("start", n=n, partition=job.partition, attempt=job.attempt, headers=job.headers, batch=len(jobs))
+        delivery = {"partition": job.partition, "attempt": job.attempt, "headers": job.headers, "kind": job.kind}
+        emit("start", n=n, **delivery, batch=len(jobs))
+        if "progress" in data:
+            job.progress(data["progress"])
+        if "steps" in data:
+            yield from export(job)
         for write in data.get("writes", ()):
             add(job, write)
         while is_first and not os.path.exists(data.get("blockUntil") or "/"):
@@ -131,7 +155,7 @@ def steps(argument):
             if job.cancelled.is_set() and not data.get("ignoreCancel"):
                 break
             yield
-        emit("end", n=n, partition=job.partition, cancelled=job.cancelled.is_set())
+        emit("end", n=n, partition=job.partition, cancelled=job.cancelled.is_set(), **cancel_cause(job))
         if job.cancelled.is_set() and (len(jobs) > 1 or data.get("do") == "return"):
             return
         job.raise_if_cancelled()
@@ -183,8 +207,11 @@ def handle_in_thread(client, argument):
         if ttl := lock_seconds(argument):
             argument.guard(stack.enter_context(client.locks.acquire(QUEUE, ttl=ttl, renew=True)))
         try:
-            for _ in steps(argument):
-                time.sleep(STEP)
+            work, answer = steps(argument), None
+            with contextlib.suppress(StopIteration):
+                while True:
+                    wanted = work.send(answer)
+                    answer = getattr(argument, wanted[0])(*wanted[1]) if wanted else time.sleep(STEP)
         finally:
             if order(argument, "cleanupUntil") and argument.cancelled.is_set():
                 with client.locks.acquire(QUEUE, ttl=12, renew=True):
@@ -203,14 +230,24 @@ async def handle_in_task(client, argument):
         if ttl := lock_seconds(argument):
             argument.guard(await stack.enter_async_context(await client.locks.acquire(QUEUE, ttl=ttl, renew=True)))
         try:
-            for _ in steps(argument):
-                with contextlib.suppress(asyncio.CancelledError):
-                    await asyncio.sleep(STEP)
+            work, answer = steps(argument), None
+            with contextlib.suppress(StopIteration):
+                while True:
+                    if wanted := work.send(answer):
+                        answer = await getattr(argument, f"{wanted[0]}_async")(*wanted[1])
+                        continue
+                    answer = None
+                    with contextlib.suppress(asyncio.CancelledError):
+                        await asyncio.sleep(STEP)
         finally:
             if order(argument, "cleanupUntil") and argument.cancelled.is_set():
                 async with await client.locks.acquire(QUEUE, ttl=12, renew=True):
                     await asyncio.to_thread(hold, argument, "cleanupUntil")
     return order(argument, "n")
+
+
+def kind(name, **functions):
+    return queen.JobKind(name, object, queue=QUEUE, result_ttl=OPTIONS.get("resultTtlSeconds"), **functions)
 
 
 def make_worker(client):
@@ -220,7 +257,12 @@ def make_worker(client):
     options |= {"start": "earliest"} if OPTIONS.get("namesStart") else {}
     make = client.batch_worker if OPTIONS.get("style") == "batch" else client.worker
     handler = partial(handle_in_task if IS_ASYNC else handle_in_thread, client)
-    return make(QUEUE, GROUP, handler, pipeline_acks=OPTIONS.get("style") == "pipelined", **options)
+    options["pipeline_acks"] = OPTIONS.get("style") == "pipelined"
+    if OPTIONS.get("kinds"):
+        handlers = [kind(name).handle(lambda _, job: handler(job)) for name in OPTIONS["kinds"]]
+        options.pop("result_ttl", None)
+        return client.worker_for(GROUP, handlers, skip=OPTIONS.get("skipKinds") or (), **options)
+    return make(QUEUE, GROUP, handler, **options)
 
 
 def worker_ended(task):
@@ -274,8 +316,33 @@ async def list_letters(client, replays, key):
     return ids
 
 
+async def repair(client, command):
+    letters, count = client.dead_letters.iterate(QUEUE, group=GROUP, error=command["error"]), 0
+    while letter := await use(anext if IS_ASYNC else next, letters, None):
+        await use(client.dead_letters.replay, letter.id, payload=command["data"])
+        count += 1
+    return count
+
+
+def job_of(client, command):
+    return client.job(QUEUE, command["id"], key=command.get("key"))
+
+
 async def call(client, command):
     match command["op"]:
+        case "enqueue":
+            names = given(command, key="key", partition="partition")
+            definition = kind(command["kind"], **{field: lambda _, it=it: it for field, it in names.items()})
+            job = await use(client.enqueue, definition, command["data"], **given(command, id="id", delay="delayMs"))
+            return {"partition": job.partition, "id": job.id}
+        case "jobState":
+            return {"state": await use(job_of(client, command).state, GROUP)}
+        case "jobResult":
+            return {"value": await use(job_of(client, command).result, GROUP)}
+        case "jobCancel":
+            await use(job_of(client, command).cancel)
+        case "repair":
+            return {"count": await repair(client, command)}
         case "find":
             jobs = await use(client.find_job, QUEUE, command["id"], partition=command.get("partition"))
             return {"jobs": [summary(job) for job in jobs]}
