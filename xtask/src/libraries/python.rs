@@ -23,6 +23,8 @@ const EXAMPLES: [(&str, &str); 3] = [
 ];
 /// The files in `examples/from_celery`, which `tests/test_from_celery.py` runs.
 const APPLICATION: [&str; 3] = ["tasks.py", "send.py", "test_tasks.py"];
+/// The files in `examples/saas`, which `tests/test_saas.py` runs.
+const SERVICE: [&str; 4] = ["jobs.py", "service.py", "handlers.py", "test_service.py"];
 
 fn directory() -> PathBuf {
     shell::root().join("clients/python")
@@ -121,10 +123,13 @@ pub(super) fn package(binary: &Path) -> Result<Tally> {
     }
     node.stop()?;
 
-    for name in APPLICATION {
-        let source = fs::read_to_string(directory().join("examples/from_celery").join(name))?;
-        fs::write(project.join(name), &source)?;
-        sources.push(source);
+    for (application, names) in [("from_celery", &APPLICATION[..]), ("saas", &SERVICE[..])] {
+        let place = directory().join("examples").join(application);
+        for name in names {
+            let source = fs::read_to_string(place.join(name))?;
+            fs::write(project.join(name), &source)?;
+            sources.push(source);
+        }
     }
     test_application(python.command(), &project, &packages, binary)?;
     check_quotations(&sources)?;
@@ -170,7 +175,7 @@ pub(super) fn check() -> Result<()> {
     ruff.args(["-m", "ruff", "check", "--no-cache", "."]);
     shell::must(ruff.current_dir(directory()), LIMIT)?;
     let mut mypy = python.command();
-    mypy.args(["-m", "mypy", "--strict", "src", "examples", "--cache-dir"]);
+    mypy.args(["-m", "mypy", "--strict", "src", "examples", "tests/type_checks.py", "--cache-dir"]);
     mypy.arg(shell::target()?.join("mypy-library"));
     shell::must(mypy.current_dir(directory()), LIMIT)?;
     Ok(())

@@ -1,0 +1,91 @@
+"""The service in examples/saas, with its workers under the runner."""
+
+import asyncio
+import shutil
+from pathlib import Path
+
+import pytest
+from conftest import PATIENCE, exit_code, until
+
+from queen_client.testing import running_broker
+
+pytestmark = pytest.mark.anyio
+
+IMPORTS = """
+    import time
+    from jobs import *
+    from service import *
+
+    client = Client.from_env()
+"""
+
+
+@pytest.fixture
+def url():
+    with running_broker() as url:
+        yield url
+
+
+@pytest.fixture
+async def service(programs):
+    shutil.copytree(Path(__file__).parents[1] / "examples/saas", programs.directory, dirs_exist_ok=True)
+    assert await exit_code(programs.start("service.py")) == 0
+
+
+def start_workers(programs):
+    return programs.start("-m", "queen_client", "handlers:worker", "--processes", "2")
+
+
+async def test_every_kind_runs(service, programs, admin):
+    runner = start_workers(programs)
+    web = programs.script(
+        IMPORTS,
+        """
+        sign_up(client, "acme", "ada@example.com")
+        client.enqueue(send_digest, Digest("acme", ["bob@example.com"]))
+        for revision in range(5):
+            edit_page(client, "acme", "home", revision)
+        client.timers.run("reports", "nightly")
+        short, long = start_export(client, "acme", 3), start_export(client, "acme", 100_000)
+        assert download(client, "acme", short) == f"exports/{short}.csv"
+        while not any(group.progress for group in client.find_job("reports", long)[0].groups):
+            time.sleep(0.05)
+        assert export_state(client, "acme", long) == "running"
+        cancel_export(client, "acme", long)
+        while export_state(client, "acme", long) != "cancelled":
+            time.sleep(0.05)
+        """,
+    )
+    assert await exit_code(web) == 0
+    mails = ["ada@example.com: Welcome", "bob@example.com: This week's news", "staff@example.com: The nightly report"]
+    expected = {"indexed home", "webhook to crm: home-4", *(f"mail to {it}" for it in mails)}
+    await until(lambda: expected <= set(runner.lines()))
+    assert [it for it in runner.lines() if "webhook" in it] == [f"webhook to crm: home-{n}" for n in range(5)]
+    runner.process.terminate()
+    assert await exit_code(runner) == 0
+
+
+async def test_200_of_2000_dead_letters_are_repaired(service, programs, admin):
+    async def count(**filters):
+        return (await admin.request("GET", "/api/v1/dlq", query={"queue": "mail", "limit": 1, **filters}))["total"]
+
+    def push(n):
+        data = {"tenant": f"t{n % 7}", "text": "Hello"} | ({"to": "nobody"} if n % 10 else {"too": f"{n}@example.com"})
+        place = {"key": data["tenant"], "spread": True, "transaction_id": f"mail-{n}"}
+        return admin.push("mail", data, headers={"kind": "mail.send"}, **place)
+
+    await admin.configure("mail", {"retryLimit": 0})
+    await asyncio.gather(*map(push, range(2000)))
+    runner = start_workers(programs)
+    async with asyncio.timeout(2 * PATIENCE):
+        while await count() < 2000:
+            await asyncio.sleep(0.1)
+    assert await exit_code(programs.script(IMPORTS, "repair_mail(client)")) == 0
+    async with asyncio.timeout(PATIENCE):
+        for n in range(0, 2000, 10):
+            while await admin.job("mail", f"mail-{n}").state("app") != "completed":
+                await asyncio.sleep(0.05)
+    assert sorted(runner.lines()) == sorted(f"mail to {n}@example.com: Hello" for n in range(0, 2000, 10))
+    assert await count() == await count(error="no such address") == 1800
+    runner.process.terminate()
+    assert await exit_code(runner) == 0
