@@ -3,14 +3,16 @@
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 
-import { cell, open } from "./browser.mjs";
+import { cell, open, url } from "./browser.mjs";
 import { ack, api, pop, push, shop, timer } from "./data.mjs";
+import { eventually } from "./nodes.mjs";
 
 let dash, page;
 
 before(async () => {
   await shop();
-  dash = await open({ expected: (from, text) => from.includes("/api/v1/dlq/") && /404|503/.test(text) });
+  const expected = (from, text) => (from.includes("/api/v1/dlq/") && /404|503/.test(text)) || (from.includes("where=") && /400/.test(text));
+  dash = await open({ expected });
   page = dash.page;
 });
 
@@ -448,6 +450,126 @@ test("also: a queue that was created with the preset jobs says so", async () => 
     await page.getByRole("heading", { name: `with-${preset}` }).waitFor();
     assert.match(await page.locator("dt:text-is('Preset') + dd").innerText(), new RegExp(`^${preset}`));
   }
+});
+
+/** Dead-letters a job of a kind in the group `g`. */
+async function failedJob(queue, transactionId, kind, payload, error) {
+  await push([{ queue, transactionId, headers: { kind }, payload }]);
+  await ack("g", (await pop(queue, "g", { batch: 1 })).messages[0], "dlq", error);
+}
+
+async function filterLetters(within, error, where) {
+  await within.getByLabel("Error contains").fill(error);
+  await within.getByLabel("Where").fill(where);
+  await press("Search", within);
+}
+
+const letterIds = async (name) => (await letters(name)).map((row) => row.transactionId).sort();
+
+test("the list and both bulk actions obey the filters on the error and the message", async () => {
+  const fail = (id, kind, error) => failedJob("sifted", id, kind, { id }, error);
+  await fail("s1", "<i>mail</i>", "no <b>address</b> & more");
+  await fail("s2", "digest", "no <b>address</b> & more");
+  await fail("s3", "digest", "timeout");
+  await fail("s4", "digest", "Timeout");
+  await dash.go("dead-letters", "sifted");
+  await page.getByText("4 dead letters", { exact: true }).waitFor();
+  assert.equal(await cell(page, "Dead letters", "s1", "Kind"), "<i>mail</i>");
+  await filterLetters(page, "<b>address</b> &", "headers.kind = 'digest'");
+  await page.getByText("1 dead letter", { exact: true }).waitFor();
+  await page.reload();
+  await press("Replay matching");
+  await dialog().getByText("Dry run: 1 dead letter will be replayed.").waitFor();
+  assert.match(await dialog().innerText(), /Error contains\s+<b>address<\/b> &\s+Where\s+headers.kind = 'digest'/);
+  await fail("s5", "digest", "no <b>address</b> & more");
+  await press("Replay", dialog());
+  await page.locator("#notices").getByText("Replayed 1 of 1 dead letter.").waitFor();
+  await ack("g", (await pop("sifted", "g")).messages[0], "completed");
+  await filterLetters(page, "timeout", "data.id in ('s3', 's4', 's6')");
+  await page.getByRole("button", { name: "s3" }).waitFor();
+  await press("Delete matching");
+  await dialog().getByText("1 dead letter will be permanently deleted.").waitFor();
+  await fail("s6", "digest", "timeout");
+  await press("Delete", dialog());
+  await page.getByText("Deleted 1 dead letter from sifted.").waitFor();
+  assert.deepEqual(await letterIds("sifted"), ["s1", "s4", "s5", "s6"]);
+  await filterLetters(page, "", "data.id ==== 1");
+  await page.locator("main .missing").waitFor();
+  assert.equal(await page.getByRole("button", { name: "Delete matching" }).count(), 0);
+});
+
+test("a dead letter is replayed with an edited payload, for its group only", async () => {
+  await failedJob("mended", "m1", "mail", { too: "</textarea>" }, "to is missing");
+  await ack("other", (await pop("mended", "other")).messages[0], "completed");
+  await dash.go("dead-letters", "mended");
+  await press("m1");
+  await press("Edit payload");
+  const editor = dialog().getByLabel("Payload");
+  assert.deepEqual(JSON.parse(await editor.inputValue()), { too: "</textarea>" });
+  await editor.fill('1,"queue":"elsewhere"');
+  await press("Replay with this payload");
+  await dialog().getByText("The payload is not valid JSON.").waitFor();
+  await editor.fill('{"to":12345678901234567890123}');
+  await press("Replay with this payload");
+  await page.getByText("Replayed to mended / Default at offset 1.").waitFor();
+  const copy = await (await fetch(`${url}/api/v1/pop/queue/mended?consumerGroup=g`)).text();
+  assert.match(copy, /\{"to":12345678901234567890123\}/);
+  const [{ transactionId, headers }] = JSON.parse(copy).messages;
+  assert.deepEqual([transactionId, headers, await pop("mended", "other")], ["m1", { kind: "mail" }, undefined]);
+});
+
+test("an older cluster gets neither a filter nor a payload that it would ignore", async (t) => {
+  await failedJob("older", "o1", "mail", 1, "broken");
+  const older = await open();
+  t.after(older.close);
+  await older.page.route("**/health", async (route) => {
+    const health = await (await route.fetch()).json();
+    await route.fulfill({ json: { ...health, raft: { ...health.raft, clusterVersion: 13 } } });
+  });
+  await older.go("dead-letters", "older");
+  await press("o1", older.page);
+  await press("Edit payload", older.page);
+  await press("Replay with this payload", older.page);
+  await older.page.getByRole("dialog").getByText("needs cluster version 14, but this cluster has version 13").waitFor();
+  await older.page.keyboard.press("Escape");
+  await filterLetters(older.page, "other", "");
+  await older.page.locator("main").getByText("needs cluster version 14").waitFor();
+  assert.equal(await older.page.getByRole("button", { name: /matching|o1/ }).count(), 0);
+  assert.deepEqual([await letterIds("older"), older.trouble], [["o1"], []]);
+  await older.page.unrouteAll({ behavior: "ignoreErrors" });
+});
+
+const pushedIds = async (name) => ((await queue(name)).error ? [] : (await messages(name)).map((row) => row.transactionId));
+
+test("Run now ends a one-time timer, unless another has taken its key", async () => {
+  await timer("early", "once", "early-1", 1);
+  await dash.go("timers", "early");
+  await press("Run now");
+  await dialog().getByText("The timer then ends.").waitFor();
+  await timer("early", "once", "early-2", 2);
+  await press("Run now", dialog());
+  await dialog().getByText("The timer was replaced").waitFor();
+  await page.keyboard.press("Escape");
+  await dash.go("job", "early-2");
+  await press("Run now");
+  await press("Run now", dialog());
+  await page.getByText("Timer once is pushing the job early-2.").waitFor();
+  await eventually(async () => (await pushedIds("early")).length > 0, "the timer's job");
+  assert.deepEqual([await pushedIds("early"), (await api("GET", "api/v1/timers/early/once")).found], [["early-2"], false]);
+});
+
+test("Run now keeps the schedule of a recurring timer", async () => {
+  await api("POST", "api/v1/timers", [{ op: "schedule", queue: "extra", timerKey: "report", payload: {}, cron: "0 9 1 1 *" }]);
+  const { deliverAt, txn } = await api("GET", "api/v1/timers/extra/report");
+  await dash.go("timers", "extra");
+  await press("Run now");
+  await dialog().getByText("The timer keeps its schedule (0 9 1 1 *).").waitFor();
+  await press("Run now", dialog());
+  await eventually(async () => (await pushedIds("extra")).length > 0, "the extra job");
+  const [id] = await pushedIds("extra");
+  await page.getByText(`Timer report is pushing the job ${id}.`).waitFor();
+  assert.notEqual(id, txn);
+  assert.equal((await api("GET", "api/v1/timers/extra/report")).deliverAt, deliverAt);
 });
 
 test("nothing went wrong meanwhile", () => assert.deepEqual(dash.trouble, []));

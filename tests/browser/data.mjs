@@ -48,6 +48,12 @@ export async function take(worker, queue, group, partition) {
 export const ack = (group, { transactionId, partitionId, leaseId }, status, error) =>
   api("POST", "api/v1/ack", { consumerGroup: group, transactionId, partitionId, leaseId, status, error });
 
+/** Reports the progress of a leased message. */
+export async function progress(queue, consumerGroup, { partition, offset, leaseId }, value) {
+  const done = await api("POST", "api/v1/transaction", { job: { queue, partition, consumerGroup, offset, leaseId, progress: value } });
+  if (!done.success) throw new Error(JSON.stringify(done));
+}
+
 /** Notes something about a message. */
 export const trace = (note) => api("POST", "api/v1/traces", note);
 

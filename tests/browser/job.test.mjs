@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 
 import { cell, open, until, url } from "./browser.mjs";
-import { ack, api, pop, push, timer, trace } from "./data.mjs";
+import { ack, api, pop, progress, push, timer, trace } from "./data.mjs";
 
 const ERROR = "the <b>bank</b> timed out";
 const HOUR_MS = 3_600_000;
@@ -61,6 +61,19 @@ test("running: on which worker, and since when", async () => {
   await fetch(`${url}/api/v1/pop/queue/running?consumerGroup=billing&subscriptionMode=all&leaseSeconds=3600`, { headers });
   await ask("order-13-running");
   await assertState("running", /web-3:42.*It started (now|\d+ \w+ ago)/);
+});
+
+test("running: its kind, and its progress as it changes", async () => {
+  await push([{ queue: "exports", transactionId: "export-13", headers: { kind: "<i>export</i>" }, payload: 1 }]);
+  const message = await next("exports");
+  await progress("exports", "billing", message, "<b>page</b> 1");
+  await ask("export-13");
+  assert.match(await shown(), /Kind\s+<i>export<\/i>/);
+  await assertState("running", /Progress, reported .*<b>page<\/b> 1/s);
+  await progress("exports", "billing", message, 0);
+  await until(dash, async () => (await page.locator(".reported pre").innerText()) === "0", "the new progress");
+  await ack("billing", message, "completed");
+  await until(dash, async () => (await page.locator(".reported").count()) === 0, "no progress after the end");
 });
 
 test("retrying: when, and after which error", async () => {

@@ -8,7 +8,7 @@ import { after, before, test } from "node:test";
 import axe from "axe-core";
 
 import { open, until } from "./browser.mjs";
-import { ack, api, flights, pop, push, shop, trace } from "./data.mjs";
+import { ack, api, flights, pop, progress, push, shop, trace } from "./data.mjs";
 
 const PICTURES = process.env.QUEEN_PICTURES;
 const SIZES = { desktop: { width: 1280, height: 900 }, phone: { width: 390, height: 844 } };
@@ -27,7 +27,9 @@ const PAGES = {
   consumer: ["consumers", "packing"],
   jobs: ["job"],
   job: ["job", "order-1"],
+  "running job": ["job", "export-7"],
   messages: ["messages", "shop.orders"],
+  "dead letters with kinds": ["dead-letters", "mail"],
   "dead letters": ["dead-letters", "shop.orders"],
   keys: ["keys"],
   timers: ["timers", "reminders"],
@@ -45,6 +47,8 @@ const DIALOGS = {
   letter: [["dead-letters"], "order-1"],
   replay: [["dead-letters", "shop.orders"], "Replay matching"],
   "replay selected": [["dead-letters", "shop.orders"], "Replay selected"],
+  repair: [["dead-letters", "mail"], "welcome-ada"],
+  "run timer": [["timers", "reminders"], "Run now"],
   "cancel job": [["job", "order-2"], "Cancel job"],
   seek: [["consumers", "packing"], "Seek"],
   delete: [["queues", "shop.orders"], "Delete"],
@@ -74,6 +78,11 @@ before(async () => {
   mkdirSync(PICTURES, { recursive: true });
   await flights();
   await shop();
+  const job = (transactionId, kind, payload) => ({ queue: "mail", partition: "acme/1", transactionId, headers: { kind }, payload });
+  await push([job("welcome-ada", "mail.send", { tenant: "acme", too: "ada@example.com" }), job("export-7", "mail.export", { pages: 40 })]);
+  const next = async () => (await pop("mail", "senders", { batch: 1, leaseSeconds: 3600 })).messages[0];
+  await ack("senders", await next(), "dlq", "invalid payload for mail.send: payload.to is missing");
+  await progress("mail", "senders", await next(), { page: 12, of: 40 });
   await api("PUT", "api/v1/limits/shop.orders", { perKey: { separator: "-", maxBacklog: 5 } });
   const [message] = (await api("GET", "api/v1/messages?queue=shop.orders")).messages;
   for (const step of ["paid", "packed", "sent"]) {
@@ -146,6 +155,8 @@ for (const colorScheme of ["light", "dark"]) {
           await dash.go(...place);
           if (name === "replay selected") await page.getByLabel("Select all on this page").check();
           await page.getByRole("button", { name: button, exact: true }).first().click();
+          if (name === "repair") await page.getByRole("button", { name: "Edit payload" }).click();
+          if (name === "run timer") await page.getByRole("dialog").getByText("The timer then ends.").waitFor();
           await page.getByRole("dialog").waitFor();
           await page.waitForLoadState("networkidle");
           await look(`dialog ${name}`);

@@ -1,11 +1,11 @@
-// Retrying, replaying and cancelling one job. Each action first says what else it affects.
+// Retrying, replaying, running and cancelling one job. Each action first says what else it affects.
 
-import { Failure, call, get, query, segment } from "./api.js";
+import { Failure, call, get, query, requireRepair, segment } from "./api.js";
 import { WAITS } from "./control.js";
 import { h } from "./dom.js";
 import { group as named } from "./format.js";
 import { form, open } from "./forms.js";
-import { pendingTimer, timerPath } from "./job-payload.js";
+import { pendingTimer, seriesId, timerPath } from "./job-payload.js";
 import { button, fill, say } from "./parts.js";
 import { cancelById } from "./removal.js";
 
@@ -46,6 +46,12 @@ export function cancelButton(job, changed) {
   return isOpen && job.status !== "cancelled" && offer(cancel(job), changed);
 }
 
+/**
+ * The button that fires a job's timer, if it has one.
+ * @type {(job: Job, changed: () => void, look?: string) => HTMLElement | false}
+ */
+export const runButton = (job, changed, look) => Boolean(job.timerKey) && offer(runTimer(job), changed, look);
+
 /** @param {Group} group */
 function canRetry({ state, reason, ahead, lastError, blockedBy }) {
   if (!WAITS.includes(reason ?? "")) return false;
@@ -55,8 +61,8 @@ function canRetry({ state, reason, ahead, lastError, blockedBy }) {
   return !waitsForAnother && (state === "retrying" || reason === "key_delayed");
 }
 
-/** @type {(action: Action, changed: () => void) => HTMLElement} */
-function offer({ name, kind, question, effects, send }, changed) {
+/** @type {(action: Action, changed: () => void, look?: string) => HTMLElement} */
+function offer({ name, kind, question, effects, send }, changed, look = kind) {
   /** @type {(failure: Failure & { status: number }) => never} */
   const refused = (failure) => {
     if (STALE.includes(failure.status)) changed();
@@ -75,7 +81,7 @@ function offer({ name, kind, question, effects, send }, changed) {
     fill(body, () => effects().catch(refused), draw);
     return body;
   };
-  return button(name, () => open(question, dialog), kind);
+  return button(name, () => open(question, dialog), look);
 }
 
 /** @type {(route: string, body: object) => Promise<any>} */
@@ -174,6 +180,33 @@ function cancel(job) {
         "Dead letters and timers with this ID stay.",
     ],
     send: () => cancelById(job),
+  };
+}
+
+/** @type {(job: Job) => Action} */
+function runTimer(job) {
+  let openedAt = "";
+  return {
+    name: "Run now",
+    kind: "main",
+    question: `Run timer ${job.timerKey} now?`,
+    async effects() {
+      openedAt = new Date().toISOString();
+      const { cron } = await pendingTimer(job);
+      return cron
+        ? [`This pushes one extra job to ${job.queue}, with an ID of its own.`, `The timer keeps its schedule (${cron}).`]
+        : [`This pushes the job to ${job.queue} now, instead of at its due time. The timer then ends.`];
+    },
+    async send() {
+      await requireRepair("Running a timer", undefined);
+      // The route fires whichever timer has the key, and the dialog may have been open for long.
+      const { cron, txn } = await pendingTimer(job);
+      // With one ID for each dialog, a second attempt after a lost response adds no job.
+      const id = cron ? `${seriesId(txn)}@run-${openedAt}` : undefined;
+      const [result] = (await post("timers", [{ op: "run", queue: job.queue, timerKey: job.timerKey, txn: id }])).results;
+      if (result.status !== "due") throw new Failure(404, "The timer has already fired or been cancelled.");
+      return `Timer ${job.timerKey} is pushing the job ${result.txn}.`;
+    },
   };
 }
 

@@ -3,7 +3,7 @@
 import { Failure, get, query } from "./api.js";
 import { h } from "./dom.js";
 import { count, group as named, of, pretty } from "./format.js";
-import { cancelButton, groupButton } from "./job-actions.js";
+import { cancelButton, groupButton, runButton } from "./job-actions.js";
 import { jobPayload } from "./job-payload.js";
 import { badge, facts, link, table, to } from "./parts.js";
 import { when, withTimes } from "./time.js";
@@ -24,6 +24,7 @@ import { when, withTimes } from "./time.js";
  * @property {number | null} retryCount A dead letter's failures before its last delivery.
  * @property {number | null} [retryLimit]
  * @property {Blocker | null} [blockedBy]
+ * @property {{ value: unknown, at: string } | null} [progress]
  *
  * @typedef {{ transactionId: string, partition: string, lastError?: { error: string } | null }} Blocker
  *
@@ -43,6 +44,7 @@ import { when, withTimes } from "./time.js";
  * @property {string} partition
  * @property {string | null} partitionId
  * @property {string} transactionId
+ * @property {string | null} [kind]
  * @property {string} source
  * @property {string} status
  * @property {string} explanation
@@ -127,13 +129,14 @@ export function jobReport(job, { changed, loadsPayload, isDrawn }) {
     job.warning && h("p", { class: "missing" }, withTimes(job.warning)),
     facts([
       ["Status", [stateBadge(job.status), job.explanation && h("small", null, withTimes(job.explanation))]],
+      job.kind && ["Kind", job.kind],
       scheduledFor && ["Due", when(scheduledFor)],
       job.timerKey && ["Timer", link(job.timerKey, "timers", queue)],
       source === "timer" && ["Transaction ID", transactionId],
       createdAt && [source === "timer" ? "Created" : "Pushed", when(createdAt)],
       offset !== null && ["Offset", String(offset)],
     ]),
-    (links || cancel) && h("div", { class: "actions" }, links, cancel),
+    (links || cancel) && h("div", { class: "actions" }, links, runButton(job, changed), cancel),
     (source === "message" || job.groups.length > 0) && groups(job, changed),
     jobPayload(job, { isEager: loadsPayload, isDrawn }),
     source !== "timer" && timeline(job),
@@ -154,12 +157,19 @@ function groups(job, changed) {
         withError(row.explanation, row.lastError?.error),
         row.blockedBy && blocker(queue, row.blockedBy, row.explanation),
         counts(row),
+        row.progress && progress(row.progress),
         row.lastError && !row.deadLetterId && h("small", null, "Last unsuccessful delivery ended ", when(row.lastError.at)),
         h("div", { class: "actions" }, groupButton(job, row, changed), row.deadLetterId && h("a", { href: letters }, "View dead letters")),
       ],
     },
   ];
   return table({ label: "Consumer groups", columns, rows, key: undefined, empty: "No consumer group reads this partition." });
+}
+
+/** @param {{ value: unknown, at: string }} reported */
+function progress({ value, at }) {
+  const text = typeof value === "string" ? value : JSON.stringify(value);
+  return h("div", { class: "reported" }, h("p", null, h("strong", null, "Progress"), ", reported ", when(at)), block(text));
 }
 
 /** @type {(queue: string, blockedBy: Blocker, explanation: string) => unknown} */

@@ -7,7 +7,7 @@ import { choice, field, form, open } from "./forms.js";
 import { button, facts, fill, say } from "./parts.js";
 
 /**
- * @typedef {{ queue: string, consumerGroup?: string, key?: string, partition?: string, from?: string, to?: string }} Filter
+ * @typedef {{ queue: string, consumerGroup?: string, key?: string, partition?: string, from?: string, to?: string, error?: string, where?: string }} Filter
  * @typedef {{ matched: number, replayed: number, remaining: number, to: string, error: string | null }} Result
  */
 
@@ -39,13 +39,15 @@ export const isGroupOnly = (value) => (value === "default" ? undefined : value =
  * A filter, for the confirmation of a bulk action.
  * @param {Filter} filter
  */
-export const filterFacts = ({ queue, consumerGroup, key, partition, from, to }) =>
+export const filterFacts = ({ queue, consumerGroup, key, partition, from, to, error, where }) =>
   facts([
     ["Queue", queue],
     ["Consumer group", consumerGroup ? group(consumerGroup) : "All"],
     key ? ["Key", key] : ["Partition", partition || "All"],
     from && ["Failed from", local(from)],
     to && ["Failed before", local(to)],
+    error && ["Error contains", h("code", null, error)],
+    where && ["Where", h("code", null, where)],
   ]);
 
 /** @type {(parameters: object) => Promise<Result>} */

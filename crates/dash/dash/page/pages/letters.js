@@ -1,10 +1,11 @@
-// Dead letters: why, replay, and removing those of a queue.
+// Dead letters: why, replay, repair, and removing those of a queue.
 
-import { call, get, query, segment } from "../api.js";
+import { call, get, query, read, requireRepair, segment } from "../api.js";
 import { isKnownQueue, pages, queueNames, share, typedQueue } from "../browse.js";
 import { h, show } from "../dom.js";
-import { count, errorSummary, group as named, of } from "../format.js";
-import { field, form, known, label, open as dialog, text, values } from "../forms.js";
+import { attempt, decode } from "../envelope.js";
+import { count, errorSummary, group as named, of, pretty } from "../format.js";
+import { area, field, form, known, label, open as dialog, text, values } from "../forms.js";
 import { jobLink } from "../job.js";
 import { keyLink } from "../key.js";
 import { bar, button, facts, fill, head, link, part, say, table } from "../parts.js";
@@ -38,6 +39,8 @@ export function open(root, [queue = ""], life, given) {
     label("Partition", text("partition", given.partition, { placeholder: "All partitions" })),
     label("Failed from", text("from", localTime(given.from), { type: "datetime-local", max: "9999-12-31T23:59" })),
     label("Failed before", text("to", localTime(given.to), { type: "datetime-local", max: "9999-12-31T23:59" })),
+    label("Error contains", text("error", given.error, { class: "long", placeholder: "Case-sensitive text" })),
+    label("Where", text("where", given.where, { class: "long", placeholder: "headers.kind = 'mail.send'" })),
     h("button", { class: "main" }, "Search"),
   );
   const purge = h("div", { class: "purge" });
@@ -48,6 +51,8 @@ export function open(root, [queue = ""], life, given) {
   let errors;
   const load = async (offset = 0, signal) => {
     const what = asked;
+    // The bulk actions appear only with a list, so this check covers them too.
+    if (what.error || what.where) await requireRepair("A filter on the error or the message", signal);
     const answer = await get(`api/v1/dlq${query({ ...what, limit: LIMIT, offset })}`, { signal, exact: true });
     const end = offset + answer.messages.length;
     return {
@@ -151,8 +156,10 @@ export const letters = (rows, changed, ...first) =>
         cell: (row) => [
           h("button", { type: "button", class: "link", onclick: () => inspect(row, changed) }, row.transactionId),
           h("small", { class: "less" }, `${row.queue} / ${row.partition}`),
+          row.headers?.kind && h("small", { class: "less" }, `Kind: ${row.headers.kind}`),
         ],
       },
+      ...(rows.some((row) => row.headers?.kind) ? [{ title: "Kind", more: true, cell: (row) => row.headers?.kind }] : []),
       { title: "Error", cell: (row) => h("span", { class: "brief" }, errorSummary(row.errorMessage ?? "") || "No error message") },
       { title: "Queue / partition", more: true, cell: (row) => `${row.queue} / ${row.partition}` },
       { title: "Group", more: true, cell: (row) => named(row.consumerGroup) },
@@ -184,6 +191,10 @@ function inspect(row, changed) {
           },
           "main",
         ),
+        button("Edit payload", () => {
+          close();
+          repair(row, changed);
+        }),
         jobLink("View job", row),
         keyLink("View key", row.queue, row.partition),
       ),
@@ -192,6 +203,7 @@ function inspect(row, changed) {
       payloadSection(row.payload),
       headersSection(row.headers),
       facts([
+        row.headers?.kind && ["Kind", row.headers.kind],
         ["Queue", row.queue],
         ["Partition", row.partition],
         ["Offset", String(row.offset)],
@@ -234,22 +246,49 @@ function replay(row, changed) {
         const queue = typed === row.queue ? typed : await typedQueue(typed);
         if (queue !== row.queue && queue !== accepted && !(await isKnownQueue(queue))) return askToCreate(queue);
         const body = { queue, partition, failedGroupOnly: isGroupOnly(recipients) };
-        const done = await call("POST", `api/v1/dlq/${segment(row.id)}/replay`, { body });
-        if (done.result === "duplicate") {
-          return h(
-            "p",
-            { class: "fair" },
-            "The partition already contains a replay of this message. The dead letter was kept.",
-            h("small", null, `At offset ${count(done.replayedAs.offset)}.`),
-          );
-        }
-        close();
-        say(`Replayed to ${done.queue} / ${done.partition} at offset ${count(done.replayedAs.offset)}.`);
-        changed();
-        return undefined;
+        return sendReplay(row, body, close, changed);
       },
     }),
   );
+}
+
+/** Replays a dead letter with a new payload. */
+function repair(row, changed) {
+  const hint = decode(row.payload) ? "This is a Kafka record. Keep its envelope, whose key and value are in base64." : "Any JSON value.";
+  dialog(`Repair ${row.transactionId}`, (close) =>
+    form({
+      fields: [
+        h("p", null, `Appends a copy with this payload to ${row.queue} / ${row.partition}, and deletes the dead letter.`),
+        h("p", null, `The copy keeps the ID and the headers. Only the group that failed, ${named(row.consumerGroup)}, receives it.`),
+        field("Payload", area("payload", attempt(() => pretty(row.payload)), { required: true, rows: "12" }), hint),
+      ],
+      action: "Replay with this payload",
+      cancel: close,
+      send: async ({ payload }) => {
+        if (read(payload) === undefined) return h("p", { class: "missing" }, "The payload is not valid JSON.");
+        await requireRepair("A replay with a new payload");
+        // The payload is sent as text, so that long numbers keep their digits.
+        return sendReplay(row, `{"payload":${payload}}`, close, changed);
+      },
+    }),
+  );
+}
+
+/** Returns what the dialog shows if it stays open. */
+async function sendReplay(row, body, close, changed) {
+  const done = await call("POST", `api/v1/dlq/${segment(row.id)}/replay`, { body });
+  if (done.result === "duplicate") {
+    return h(
+      "p",
+      { class: "fair" },
+      "The partition already contains a replay of this message. The dead letter was kept.",
+      h("small", null, `At offset ${count(done.replayedAs.offset)}.`),
+    );
+  }
+  close();
+  say(`Replayed to ${done.queue} / ${done.partition} at offset ${count(done.replayedAs.offset)}.`);
+  changed();
+  return undefined;
 }
 
 /** Counts the dead letters that match, and deletes those, but none that fail afterwards. */

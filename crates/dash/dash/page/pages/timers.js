@@ -5,6 +5,7 @@ import { pages, queueNames, share } from "../browse.js";
 import { h } from "../dom.js";
 import { local, of } from "../format.js";
 import { confirm, known, label, open as dialog, text, values } from "../forms.js";
+import { runButton } from "../job-actions.js";
 import { seriesId, timerPath } from "../job-payload.js";
 import { jobLink } from "../job.js";
 import { button, facts, fill, head, link, say, table } from "../parts.js";
@@ -152,6 +153,7 @@ const timers = (rows, queue, changed) =>
           h(
             "div",
             { class: "row-actions" },
+            runButton({ ...row, transactionId: row.txn, scheduledFor: row.deliverAt }, changed, "quiet"),
             button("Delete", () => cancel(row, changed), "quiet"),
           ),
       },
