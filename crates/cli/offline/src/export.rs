@@ -10,7 +10,6 @@ use queen_broker::prepare::{ClockIds, MintIds};
 use queen_broker::{LeaderClock, PageLimits};
 use queen_cli::Export;
 use queen_cli::backup::said;
-use queen_cli::failure::Failure;
 use queen_cli::interrupt::OnSignal;
 use queen_config::Environment;
 use queen_groups::layout;
@@ -18,6 +17,7 @@ use queen_io::{Disk, RealDisk, ScratchDisk, SystemClock};
 use queen_lookup::Reader;
 use queen_qlog::Damage;
 use queen_record::ids::{Micros, Tenant, Uuid};
+use queen_terminal::failure::Failure;
 use queen_views::{ExportSource, Storage, Views};
 
 use crate::examine::doctor;

@@ -3,11 +3,11 @@
 use std::path::Path;
 use std::process::ExitCode;
 
-use queen_cli::failure::Failure;
-use queen_cli::output::Output;
 use queen_config::Environment;
 use queen_doctor::Report;
 use queen_groups::layout::{self, LayoutError};
+use queen_terminal::failure::Failure;
+use queen_terminal::output::Output;
 
 use crate::examine::doctor;
 

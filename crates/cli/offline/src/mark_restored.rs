@@ -5,13 +5,14 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use queen_cli::backup::said;
-use queen_cli::failure::Failure;
-use queen_cli::output::Output;
-use queen_cli::{counted, ended, escape, note};
+use queen_cli::{counted, ended, note};
 use queen_config::{Environment, Settings};
 use queen_groups::layout;
 use queen_io::{Disk, RealDisk, ScratchDisk};
 use queen_record::ids::Tenant;
+use queen_terminal::escape;
+use queen_terminal::failure::Failure;
+use queen_terminal::output::Output;
 
 use crate::examine::{doctor, lock};
 use crate::groups;

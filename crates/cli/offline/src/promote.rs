@@ -6,14 +6,14 @@ use std::sync::Arc;
 
 use queen_broker::recover::Kind;
 use queen_cli::ended;
-use queen_cli::failure::Failure;
 use queen_cli::fatal;
-use queen_cli::output::Output;
 use queen_config::{Environment, is_address};
 use queen_groups::{layout, raft_address};
 use queen_io::{Disk, RealDisk, ScratchDisk};
 use queen_raft::Member;
 use queen_record::ids::EntryIndex;
+use queen_terminal::failure::Failure;
+use queen_terminal::output::Output;
 
 use crate::examine::{doctor, lock};
 use crate::groups;

@@ -10,8 +10,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use queen_cli::backup::{beside, put_in_place, said, take_dir};
-use queen_cli::failure::Failure;
-use queen_cli::output::Output;
 use queen_cli::watch::watched;
 use queen_cli::{counted, ended};
 use queen_config::{Environment, Settings};
@@ -20,6 +18,8 @@ use queen_io::{Disk, RealDisk};
 use queen_record::layout::{LANES_MAX, Layout, SHARDS_MAX, Shards};
 use queen_relayout::{Job, Outcome, Progress, Report, Stage, relayout};
 use queen_store::{Checkpoint, LmdbOptions, LmdbStore, StoreError};
+use queen_terminal::failure::Failure;
+use queen_terminal::output::Output;
 use serde_json::{Value, json};
 
 use crate::examine::{doctor, lock};

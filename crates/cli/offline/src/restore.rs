@@ -12,13 +12,13 @@ use std::process::ExitCode;
 
 use queen_archive::{ArchiveError, Manifest, Place, Progress, read_archive, read_directory};
 use queen_cli::backup::{of_archive, open, said, scope, take_dir};
-use queen_cli::failure::Failure;
-use queen_cli::output::Output;
 use queen_cli::watch::{copying, watched};
 use queen_cli::{counted, ended};
 use queen_config::Environment;
 use queen_doctor::Verdict;
 use queen_io::{Disk, RealDisk};
+use queen_terminal::failure::Failure;
+use queen_terminal::output::Output;
 
 use crate::examine::doctor;
 use crate::groups;

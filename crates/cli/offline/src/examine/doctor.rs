@@ -5,9 +5,6 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use queen_cli::failure::Failure;
-use queen_cli::output::Output;
-use queen_cli::table::{Column, Table, or_dash};
 use queen_cli::watch::watched;
 use queen_config::{Environment, Settings};
 use queen_doctor::{
@@ -16,6 +13,9 @@ use queen_doctor::{
 };
 use queen_io::{Clock, RealDisk, SystemClock};
 use queen_record::ids::Micros;
+use queen_terminal::failure::Failure;
+use queen_terminal::output::Output;
+use queen_terminal::table::{Column, Table, or_dash};
 use serde_json::{Value, json};
 
 use super::lock;

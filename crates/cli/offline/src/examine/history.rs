@@ -4,12 +4,12 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use queen_cli::failure::Failure;
-use queen_cli::output::Output;
 use queen_groups::layout;
 use queen_io::RealDisk;
 use queen_state::Lineage;
 use queen_store::{Checkpoint, ImageStore};
+use queen_terminal::failure::Failure;
+use queen_terminal::output::Output;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {

@@ -1,8 +1,8 @@
 //! Named fields as a line for people, or as a JSON object.
 
-use queen_cli::escape;
 use queen_doctor::Described;
 use queen_state::{Field, FieldValue};
+use queen_terminal::escape;
 use serde_json::{Map, Value, json};
 
 /// `kind name=value name=value`; texts that could be mistaken are quoted.

@@ -6,9 +6,9 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use queen_cli::backup::said;
-use queen_cli::failure::Failure;
 use queen_groups::{GROUPS_MAX, layout};
 use queen_io::{PinnedDir, pinned_path};
+use queen_terminal::failure::Failure;
 use rustix::fs::OFlags;
 
 /// The directory itself, where its name is that of a symbolic link to it: what is synced and locked are directories.

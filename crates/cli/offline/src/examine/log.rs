@@ -3,8 +3,6 @@
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use queen_cli::failure::Failure;
-use queen_cli::output::Output;
 use queen_doctor::{Described, describe_effect, describe_message, describe_record};
 use queen_io::{Disk, OpenMode, RealDisk};
 use queen_qlog::walk::{FileWalk, Walked};
@@ -14,6 +12,8 @@ use queen_record::frame::FrameReader;
 use queen_record::record::{EntryBody, Record};
 use queen_record::side::SideHeader;
 use queen_record::{qhsh, qidx};
+use queen_terminal::failure::Failure;
+use queen_terminal::output::Output;
 use serde_json::Value;
 
 use super::lines::{line, number, object, text};

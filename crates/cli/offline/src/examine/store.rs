@@ -4,12 +4,12 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use queen_cli::failure::Failure;
-use queen_cli::output::Output;
 use queen_doctor::describe_row;
 use queen_io::{Disk, RealDisk};
 use queen_state::Keyspace;
 use queen_store::{Checkpoint, ImageStore, StoreError};
+use queen_terminal::failure::Failure;
+use queen_terminal::output::Output;
 
 use super::lines::{line, object};
 use super::lock;

@@ -8,9 +8,9 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use queen_cli::backup::{beside, put_in_place, said, take_dir};
-use queen_cli::failure::Failure;
 use queen_groups::layout;
 use queen_io::{Disk, PinnedDir, RealDisk, pinned_path};
+use queen_terminal::failure::Failure;
 use rustix::fs::{Access, access};
 
 use crate::directory::USUAL;

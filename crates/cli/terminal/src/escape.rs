@@ -12,7 +12,7 @@ pub fn text(text: &str) -> Cow<'_, str> {
 }
 
 /// A JSON document on one line: white space between its parts becomes blanks.
-pub(crate) fn json(document: &str) -> Cow<'_, str> {
+pub fn json(document: &str) -> Cow<'_, str> {
     replaced(document, |out, letter| match letter {
         // In valid JSON these stand between the parts only.
         '\n' | '\r' | '\t' => out.push(' '),

@@ -18,7 +18,7 @@ impl Failure {
     }
 
     /// A failed write to standard output.
-    pub(crate) fn of_output(error: &io::Error) -> Self {
+    pub fn of_output(error: &io::Error) -> Self {
         match error.kind() {
             io::ErrorKind::BrokenPipe => Self::ReaderGone,
             _ => Self::Said(format!("cannot write to standard output: {error}")),

@@ -36,7 +36,7 @@ impl Output {
     }
 
     /// A JSON document as the node wrote it.
-    pub(crate) fn json(&mut self, document: &RawValue) -> Result<(), Failure> {
+    pub fn json(&mut self, document: &RawValue) -> Result<(), Failure> {
         self.line(&escape::json(document.get()))
     }
 
@@ -49,16 +49,12 @@ impl Output {
     }
 
     /// A message for a person: partition, offset, transactionId and payload with tabs between them.
-    pub(crate) fn message(&mut self, message: &Message<'_>) -> Result<(), Failure> {
+    pub fn message(&mut self, message: &Message<'_>) -> Result<(), Failure> {
         self.message_as(message, &escape::json(message.payload.get()))
     }
 
     /// The same with other text in place of the payload. The text must already be escaped.
-    pub(crate) fn message_as(
-        &mut self,
-        message: &Message<'_>,
-        payload: &str,
-    ) -> Result<(), Failure> {
+    pub fn message_as(&mut self, message: &Message<'_>, payload: &str) -> Result<(), Failure> {
         let Message { partition, offset, transaction_id, .. } = message;
         let (partition, id) = (escape::text(partition), escape::text(transaction_id));
         let headers =
@@ -81,7 +77,7 @@ impl Output {
 }
 
 /// Prints a one-line result, which may contain names.
-pub(crate) fn print_line(line: &str) -> Result<(), Failure> {
+pub fn print_line(line: &str) -> Result<(), Failure> {
     let mut output = Output::new();
     output.line(&escape::text(line))?;
     output.flush()
@@ -89,7 +85,7 @@ pub(crate) fn print_line(line: &str) -> Result<(), Failure> {
 
 /// Ends the program, with exit code 0, when whoever reads its standard output goes away: a command that waits for messages
 /// would write nothing and so never notice.
-pub(crate) fn end_without_reader() {
+pub fn end_without_reader() {
     let watch = || loop {
         let stdout = io::stdout();
         // Of a pipe without a reader the system says so unasked; of a file or a terminal, never.
@@ -110,11 +106,15 @@ fn end() -> ! {
 }
 
 /// What a person sees of a message.
-pub(crate) struct Message<'a> {
-    pub(crate) partition: &'a str,
-    pub(crate) offset: u64,
-    pub(crate) transaction_id: &'a str,
+pub struct Message<'a> {
+    /// The name of the partition.
+    pub partition: &'a str,
+    /// The position in the partition.
+    pub offset: u64,
+    /// The ID that the producer chose.
+    pub transaction_id: &'a str,
     /// A JSON object, if the headers are to be shown.
-    pub(crate) headers: Option<&'a str>,
-    pub(crate) payload: &'a RawValue,
+    pub headers: Option<&'a str>,
+    /// The payload as the node wrote it.
+    pub payload: &'a RawValue,
 }

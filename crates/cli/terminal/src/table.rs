@@ -17,7 +17,7 @@ pub enum Column {
 
 impl Column {
     /// A cell of this column, for [`Table::of`].
-    pub(crate) fn with(self, value: impl Display) -> (Self, String) {
+    pub fn with(self, value: impl Display) -> (Self, String) {
         (self, escape::text(&value.to_string()).into_owned())
     }
 }
@@ -36,7 +36,7 @@ impl Table {
     }
 
     /// A table with a row for each item. The cells name their columns.
-    pub(crate) fn of<T, const N: usize>(
+    pub fn of<T, const N: usize>(
         items: impl IntoIterator<Item = T>,
         mut cells: impl FnMut(T) -> [(Column, String); N],
     ) -> Self {
@@ -57,14 +57,15 @@ impl Table {
     }
 
     /// Appends a column, with one cell for each existing row.
-    pub(crate) fn add_column(&mut self, column: Column, cells: impl Iterator<Item = String>) {
+    pub fn add_column(&mut self, column: Column, cells: impl Iterator<Item = String>) {
         self.columns.push(column);
         for (row, cell) in self.rows.iter_mut().zip(cells) {
             row.push(escape::text(&cell).into_owned());
         }
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    /// Whether it has no rows.
+    pub fn is_empty(&self) -> bool {
         self.rows.is_empty()
     }
 
