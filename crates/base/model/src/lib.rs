@@ -15,6 +15,7 @@ mod effect_codec;
 mod entry;
 mod ephemeral;
 mod erasure;
+mod error_summary;
 mod extension;
 mod failure;
 mod features;
@@ -56,6 +57,7 @@ pub use ephemeral::{
     ephemeral_to_bytes,
 };
 pub use erasure::{Erasure, Removed};
+pub use error_summary::error_summary;
 pub use extension::{
     EffectOwner, ExtensionEffect, INTERNAL_TENANT, failures_from_bytes, failures_to_bytes,
 };

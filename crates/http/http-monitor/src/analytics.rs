@@ -1,7 +1,6 @@
 //! `GET /api/v1/analytics/…`: what nodes were like and did, and what happened to queues.
 
 pub(crate) mod backlog;
-mod errors;
 pub(crate) mod findings;
 pub(crate) mod queues;
 pub(crate) mod workload;

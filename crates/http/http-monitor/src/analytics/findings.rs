@@ -9,11 +9,10 @@ use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::routes;
 use queen_http_core::shared::wide;
 use queen_http_core::wire::{self, Decimal, ErrorResponse, TimeMicros};
+use queen_model::error_summary;
 use queen_record::ids::Uuid;
 use serde::Serialize;
 use utoipa::ToSchema;
-
-use super::errors::error_summary;
 
 const LETTERS: i64 = 200;
 const LETTERS_MAX: i64 = 1000;

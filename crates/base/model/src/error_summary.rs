@@ -18,7 +18,7 @@ const STACK_STARTS: [&str; 6] = [
 const COMMAND: &str = "the command ";
 
 /// The error without its stack.
-pub(super) fn error_summary(error: &str) -> String {
+pub fn error_summary(error: &str) -> String {
     if let Some((end, output)) = error.split_once(": ").filter(|_| error.starts_with(COMMAND)) {
         let cause = python_exception(output).or_else(|| last_message(output).map(str::to_owned));
         return format!("{end}: {}", cause.as_deref().unwrap_or(output));
