@@ -31,4 +31,5 @@ pub use machine::{ONLY_THIS_MACHINE, is_this_machine};
 pub use permissions::{Need, Permissions};
 pub use policy::{ALL_TENANTS, RoleGrants, tenant_of};
 pub use scoped::Scoped;
+pub use scoped::jobs::JobCaller;
 pub use scoped::kafka::KafkaGroup;

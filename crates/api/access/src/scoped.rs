@@ -7,6 +7,7 @@
 mod control;
 mod ephemeral;
 mod filters;
+pub(crate) mod jobs;
 pub(crate) mod kafka;
 mod limits;
 mod listings;

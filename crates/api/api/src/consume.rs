@@ -273,6 +273,7 @@ pub enum AckStatus {
 
 /// The acknowledgment of one message, as the request gave it.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "they are the fields of a request")]
 pub struct Ack {
     /// Of the popped message.
     pub transaction_id: String,
@@ -293,6 +294,9 @@ pub struct Ack {
     /// Whether a `retry` with a delay is for lack of room under a cap or quota. The delivery then
     /// does not count towards `maxDeliveries`.
     pub waits_for_room: bool,
+    /// Whether a `retry` with a delay is because the worker has no handler for the job's kind,
+    /// which `error` then names. The delivery uses no attempt.
+    pub lacks_handler: bool,
     /// Whether the delay is a minimum beside the queue's backoff.
     pub backs_off: bool,
     /// How long the job waited in its worker before it began. Job time and shared time omit it.
@@ -319,6 +323,7 @@ impl Ack {
             delay_ms: None,
             delays_key: false,
             waits_for_room: false,
+            lacks_handler: false,
             backs_off: false,
             waited_us: 0,
             unknown_status: None,

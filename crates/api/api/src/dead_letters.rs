@@ -19,10 +19,21 @@ pub struct DeadLetterQuery {
     pub from: Option<Micros>,
     /// Only failed before.
     pub to: Option<Micros>,
+    /// Only those whose error contains this text.
+    pub error: Option<String>,
+    /// Only those whose message meets these conditions.
+    pub filter: Option<crate::Filter>,
     /// Rows at most.
     pub limit: usize,
     /// Rows to skip, newest failure first.
     pub offset: usize,
+}
+
+impl DeadLetterQuery {
+    /// Whether it selects by what a dead letter contains.
+    pub fn reads_content(&self) -> bool {
+        self.error.is_some() || self.filter.is_some()
+    }
 }
 
 /// One dead letter.

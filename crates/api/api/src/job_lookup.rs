@@ -100,6 +100,8 @@ pub struct JobMatch {
     pub retry_limit: u32,
     /// The message's own ID, if it was found by that of its Celery task.
     pub transaction_id: Option<String>,
+    /// Its message ID, kind and producer, as far as they are stored.
+    pub stamp: crate::JobStamp,
 }
 
 /// The timer of a job.
@@ -111,6 +113,8 @@ pub struct JobTimer {
     pub transaction_id: String,
     /// When it fires.
     pub due: Micros,
+    /// Whether it has a schedule.
+    pub is_recurring: bool,
     /// Why deduplication drops its message, if it fires on time.
     pub duplicate_of: Option<DuplicateOf>,
     /// The cap that has no room for its message, if it is due.

@@ -115,12 +115,23 @@ pub struct ReplayRequest {
     pub is_group_only: bool,
     /// Whether the queue's preset decides `is_group_only`; see [`replays_to_failed_group`].
     pub follows_preset: bool,
+    /// Makes the copy a repair. `is_group_only` must then be set.
+    pub repair: Option<Repair>,
+}
+
+/// What a repaired copy has in place of its dead letter's.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Repair {
+    /// JSON.
+    pub payload: bytes::Bytes,
+    /// The subject of the caller's token.
+    pub subject: Option<String>,
 }
 
 impl ReplayRequest {
     /// A replay to every group.
     pub fn new(tenant: Tenant, letter: LetterRef, to: ReplayTo) -> Self {
-        Self { tenant, letter, to, is_group_only: false, follows_preset: false }
+        Self { tenant, letter, to, is_group_only: false, follows_preset: false, repair: None }
     }
 
     /// Decides who receives the copy of this dead letter, if the request leaves that to the preset.

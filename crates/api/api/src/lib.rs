@@ -20,6 +20,7 @@ mod group_filters;
 mod groups;
 mod health;
 mod job_lookup;
+mod jobs;
 mod keys;
 mod kv;
 mod letters;
@@ -90,10 +91,11 @@ pub use job_lookup::{
     DuplicateOf, JobBlocker, JobCursor, JobDeadLetter, JobMatch, JobPage, JobQuery, JobTimer,
     JobWait, ReadFilter,
 };
+pub use jobs::{CancelledJob, JobName, JobStamp, JobValue, Resolution, ResolvedJob, RunningState};
 pub use keys::{KeyOrder, KeyPage, KeyQuery, KeyRow, QueueCounters};
 pub use kv::{KvNamespace, KvPage, KvQuery, KvRow};
 pub use letters::{
-    LetterRef, LetterSelect, Replay, ReplayEnd, ReplayRequest, ReplayTo, Seek, SeekTo,
+    LetterRef, LetterSelect, Repair, Replay, ReplayEnd, ReplayRequest, ReplayTo, Seek, SeekTo,
     replays_to_failed_group,
 };
 pub use members::{ClusterStats, Member, Members, MembersChange, MembersError};
@@ -122,6 +124,7 @@ pub use queen_filter::{Filter, InvalidFilter, Limits as FilterLimits};
 pub use queen_model::{FilterConflict, INTERNAL_TENANT, RefusalKind};
 pub use queen_ops::consume::Throttle;
 pub use queen_ops::consume::{BatchSettled, BatchStep, NotUnblocked, UnblockAction};
+pub use queen_ops::job::{JobNote, JobPlace, NoteKind, RESULTS_NAMESPACE};
 pub use queen_ops::kafka;
 pub use queen_ops::kv::{
     Expiry, KvAction, KvLost, KvOp, KvOutcome, KvRead, KvRefused, KvResult, Number,

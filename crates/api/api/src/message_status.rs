@@ -49,6 +49,8 @@ pub struct GroupReport {
 /// The deliveries of a message that a group has not finished.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Attempts {
+    /// What its handler has reported last. Only [`crate::subjects::Lookup::find_job`] sets this.
+    pub progress: Option<crate::JobValue>,
     /// Its `failed` acks.
     pub failures: u32,
     /// All its deliveries. They are counted only for the first message of a batch.

@@ -174,12 +174,14 @@ pub struct QueueChange {
     pub changes: OptionChanges,
     /// Whether the other options go back to their defaults.
     pub replace: bool,
+    /// Whether it applies only to a queue that is missing, or that only a pop has used.
+    pub only_if_unused: bool,
 }
 
 impl QueueChange {
     /// A change that keeps the other options.
     pub fn new(tenant: Tenant, queue: String, changes: OptionChanges) -> Self {
-        Self { tenant, queue, changes, replace: false }
+        Self { tenant, queue, changes, replace: false, only_if_unused: false }
     }
 }
 

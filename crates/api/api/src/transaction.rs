@@ -33,6 +33,8 @@ pub struct Transaction<'a> {
     pub positions_may_pass_end: bool,
     /// Its place among the transactions of a shared request.
     pub member: Option<crate::RequestMember>,
+    /// The progress or the checkpoint of a running job, whose lease is then a condition.
+    pub job: Option<Box<crate::JobNote>>,
 }
 
 /// The `idempotencyKey` of a transaction, as digests that a caller cannot make collide.
@@ -77,6 +79,7 @@ impl<'a> Transaction<'a> {
             step: None,
             positions_may_pass_end: false,
             member: None,
+            job: None,
         }
     }
 }

@@ -235,6 +235,8 @@ pub struct GroupWork {
     pub stopped_keys: usize,
     /// The job that has been postponed for longest.
     pub postponed: Option<PostponedJob>,
+    /// The job that has lacked a handler for longest, with the error that names its kind.
+    pub unhandled: Option<(PostponedJob, String)>,
 }
 
 /// A job whose handler asks for waits, without reporting an error.

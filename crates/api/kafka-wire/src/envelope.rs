@@ -38,6 +38,11 @@ impl<'a> Record<'a> {
         Self::read(payload, b"")
     }
 
+    /// Whether the payload of a message with this ID is an envelope.
+    pub fn is_envelope(payload: &'a [u8], transaction_id: &[u8]) -> bool {
+        Self::read(payload, transaction_id).is_some()
+    }
+
     pub(crate) fn read(payload: &'a [u8], transaction_id: &[u8]) -> Option<Self> {
         let Object(Envelope { k, v, h, t }) = serde_json::from_slice(payload).ok()?;
         let is_marked = h.is_some();

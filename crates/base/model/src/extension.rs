@@ -502,6 +502,7 @@ const FAILURE_PLAIN: u8 = 0;
 const FAILURE_HELD: u8 = 1;
 const FAILURE_WAITS_FOR_ROOM: u8 = 2;
 const FAILURE_WAITS_FOR_DISK: u8 = 3;
+const FAILURE_LACKS_HANDLER: u8 = 4;
 
 /// Appends the encoding that the log and the checkpoint share.
 pub fn failures_to_bytes(failures: &Failures, out: &mut Vec<u8>) {
@@ -521,6 +522,7 @@ pub fn failures_to_bytes(failures: &Failures, out: &mut Vec<u8>) {
             (true, _) => FAILURE_HELD,
             (false, true) => FAILURE_WAITS_FOR_ROOM,
             (false, false) if last.waits_for_disk => FAILURE_WAITS_FOR_DISK,
+            (false, false) if last.lacks_handler => FAILURE_LACKS_HANDLER,
             (false, false) => FAILURE_PLAIN,
         });
     }
@@ -561,6 +563,7 @@ pub(crate) fn take_failures(body: &mut Take<'_>) -> Result<Failures, DecodeError
             FAILURE_HELD => failure.is_held = true,
             FAILURE_WAITS_FOR_ROOM => failure.waits_for_room = true,
             FAILURE_WAITS_FOR_DISK => failure.waits_for_disk = true,
+            FAILURE_LACKS_HANDLER => failure.lacks_handler = true,
             found => {
                 return Err(DecodeError::Unknown {
                     what: "kind of a failure",

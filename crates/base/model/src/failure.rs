@@ -34,13 +34,14 @@ impl Failures {
         Some(Self { counts, last }).filter(|front| *front != Self::default())
     }
 
-    /// The last failure, if it is a `retry` without an error. The kind of the ack is not stored, but
-    /// one with `failed` would have been counted.
+    /// The last failure, if it is a `retry` without an error, or for lack of a handler. The kind of
+    /// the ack is not stored, but one with `failed` would have been counted.
     pub fn request(&self) -> Option<&Failure> {
         self.last.as_ref().filter(|last| {
-            last.error.is_empty()
-                && last.attempt > self.counts.of(last.offset)
-                && !(last.is_held || last.waits_for_disk)
+            last.lacks_handler
+                || last.error.is_empty()
+                    && last.attempt > self.counts.of(last.offset)
+                    && !(last.is_held || last.waits_for_disk)
         })
     }
 
@@ -53,6 +54,7 @@ impl Failures {
 
 /// One failure of one message.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "each is read alone")]
 pub struct Failure {
     /// The message.
     pub offset: Offset,
@@ -70,6 +72,9 @@ pub struct Failure {
     /// Whether the message is retried only because a full disk has kept it from being given up.
     /// Never set with the other two flags. Needs cluster version 12.
     pub waits_for_disk: bool,
+    /// Whether the worker has no handler for the job's kind. `attempt` then counts those tries.
+    /// Never set with another flag. Needs cluster version 14.
+    pub lacks_handler: bool,
 }
 
 impl Failure {
@@ -83,6 +88,7 @@ impl Failure {
             is_held: false,
             waits_for_room: false,
             waits_for_disk: false,
+            lacks_handler: false,
         }
     }
 }

@@ -35,6 +35,9 @@ pub enum Feature {
     PartialReads,
     /// Filters with integers that a double cannot hold.
     ExactFilters,
+    /// The progress, checkpoints and tied results of jobs, the failure of a job that has no handler,
+    /// and the outcome of a timer that is run early.
+    Jobs,
 }
 
 impl Feature {
@@ -46,7 +49,11 @@ impl Feature {
             Self::StrippedRecords | Self::Truncations => 9,
             Self::LeasedCancels | Self::LinkedClusters => 10,
             Self::RewoundCancels => 12,
-            Self::SealedErrors | Self::OffsetReads | Self::PartialReads | Self::ExactFilters => 14,
+            Self::SealedErrors
+            | Self::OffsetReads
+            | Self::PartialReads
+            | Self::ExactFilters
+            | Self::Jobs => 14,
         }
     }
 }

@@ -20,6 +20,7 @@ mod handover;
 mod headers;
 mod idempotency;
 mod input;
+mod job_kinds;
 mod job_lookup;
 mod limits;
 mod links;

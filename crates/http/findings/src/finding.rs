@@ -29,6 +29,7 @@ pub enum Code {
     HeldPartition,
     FailingKey,
     StuckPartition,
+    UnknownKind,
     Cap,
     LongJob,
     TooFewWorkers,

@@ -18,7 +18,7 @@ pub struct QueueState {
     /// That of its first finding.
     #[schema(required, inline)]
     severity: Option<Severity>,
-    /// The live ones. Null if a new leader has not seen any yet.
+    /// The live ones. Null if a new leader has not seen any yet, or if only Kafka clients consume the queue.
     #[schema(required)]
     workers: Option<usize>,
     pushed_per_second: f64,
@@ -31,16 +31,29 @@ pub struct QueueState {
     job_seconds: Option<f64>,
 }
 
-/// `findings` are ranked.
-pub fn states(report: &WorkReport, findings: &[Finding]) -> Vec<QueueState> {
+/// `findings` are ranked. `has_kafka_members` tells whether a group has live Kafka clients, which
+/// do not poll and so are not among its workers.
+pub fn states(
+    report: &WorkReport,
+    findings: &[Finding],
+    has_kafka_members: impl Fn(&str) -> bool,
+) -> Vec<QueueState> {
     let of_queues = findings.iter().rev().filter_map(|it| Some((it.queue.as_deref()?, it)));
     let first: BTreeMap<_, _> = of_queues.collect();
-    let state = |queue: &QueueWork| state(report, queue, first.get(&*queue.name).copied());
+    let state = |queue: &QueueWork| {
+        let are_workers_known = report.are_workers_known
+            && !queue.groups.iter().any(|it| has_kafka_members(&it.workers.group));
+        state(queue, first.get(&*queue.name).copied(), are_workers_known)
+    };
     report.queues.iter().filter_map(state).collect()
 }
 
 #[expect(clippy::cast_precision_loss, reason = "rates")]
-fn state(report: &WorkReport, queue: &QueueWork, first: Option<&Finding>) -> Option<QueueState> {
+fn state(
+    queue: &QueueWork,
+    first: Option<&Finding>,
+    are_workers_known: bool,
+) -> Option<QueueState> {
     let whole = queue.whole?;
     let (mut recent, mut completed_per_second) = (ResultCounts::default(), 0.0);
     let mut workers = BTreeSet::new();
@@ -65,7 +78,7 @@ fn state(report: &WorkReport, queue: &QueueWork, first: Option<&Finding>) -> Opt
         queue: queue.name.to_string(),
         state,
         severity: first.map(|finding| finding.severity),
-        workers: Some(workers.len()).filter(|count| report.are_workers_known || *count > 0),
+        workers: Some(workers.len()).filter(|count| are_workers_known || *count > 0),
         pushed_per_second: rounded(whole.pushed_per_second),
         completed_per_second: rounded(completed_per_second),
         failure_rate: ratio(recent.failed as f64, attempts),

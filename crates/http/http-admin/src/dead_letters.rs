@@ -4,19 +4,19 @@ pub(super) mod bulk;
 
 use hyper::StatusCode;
 use queen_api::{
-    DeadLetterQuery, DeadLetterRequest, LetterRef, LetterSelect, ListedLetter, PushStatus, Replay,
-    ReplayEnd, ReplayTo, escaped_len,
+    DeadLetterQuery, DeadLetterRequest, Filter, LetterRef, LetterSelect, ListedLetter, PushStatus,
+    Repair, Replay, ReplayEnd, ReplayTo, escaped_len,
 };
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::headers::ShownHeaders;
 use queen_http_core::kafka::HiddenPartition;
-use queen_http_core::read::{self, Lenient, Text};
+use queen_http_core::read::{self, Lenient, Raw, Text};
 use queen_http_core::scope::{Purpose, ScopeFields, ScopeParameters};
 use queen_http_core::shared::{Pagination, count, partition_ref, wide};
 use queen_http_core::warning::clamp;
 use queen_http_core::wire::{self, Digits, ErrorResponse, Id, Payload, TimeMicros};
-use queen_http_core::{parameters, routes};
+use queen_http_core::{group_filter, parameters, routes};
 use queen_model::Partitions;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -28,6 +28,8 @@ parameters!(pub(crate) FilterParameters {
     "consumerGroup": String = "Filter by consumer group",
     "from": String = "Only failures at or after this time",
     "to": String = "Only failures before this time",
+    "error": String = "Only those whose error contains this text, in the same case",
+    "where": String = "Only those whose message meets this [filter](filters.md)",
 });
 
 routes! {
@@ -97,6 +99,10 @@ fn page_query(call: &Call<'_>) -> Result<DeadLetterQuery, ApiError> {
         partition: None,
         from: query.time("from")?,
         to: query.time("to")?,
+        error: owned("error")?,
+        filter: owned("where")?
+            .map(|text| Filter::parse(&text, call.filters.limits).map_err(group_filter::invalid))
+            .transpose()?,
         limit: clamp("limit", query.integer("limit")?.map_or(LIMIT_DEFAULT, count), 1, LIMIT_MAX),
         offset: query.integer("offset")?.map_or(0, count),
     })
@@ -113,7 +119,7 @@ fn scope_of(
 
 /// A filter that is present and empty. An unset variable of a script must not widen a deletion or a replay.
 fn empty_filter(call: &Call<'_>) -> Option<&'static str> {
-    ["consumerGroup", "partition", "from", "to"]
+    ["consumerGroup", "partition", "from", "to", "error", "where"]
         .into_iter()
         .find(|name| call.query.pairs().any(|pair| pair == (name, "")))
 }
@@ -178,6 +184,9 @@ pub(crate) struct DeadLetterRow<'a> {
 /// If the dead letter of another group has already been replayed to all groups, this one is deleted and `replayedAs` is that copy.
 /// `failedGroupOnly` defaults to true in a queue with the `recommended` preset or `compaction`, and otherwise to false. A compacted queue
 /// refuses a copy for all groups.
+///
+/// With `payload`, the replay is a [repair](dead-letters.md#repair-a-payload). That copy has the new payload and the caller's `producerSub`, and goes only to
+/// the group that failed. It also needs `produce`.
 #[utoipa::path(
     post, path = "/api/v1/dlq/{id}/replay", tag = "dead letters", operation_id = "ReplayLetter",
     request_body = Option<ReplayRequest<'static>>,
@@ -205,7 +214,8 @@ async fn replay(
     } else {
         read::body::<Lenient<ReplayRequest<'_>>>(body)?.0
     };
-    let is_group_only = to.is_group_only;
+    let repair = to.repair(call)?;
+    let is_group_only = to.is_group_only.or(repair.is_some().then_some(true));
     let to = ReplayTo {
         queue: ReplayRequest::half("queue", to.queue.as_ref())?,
         partition: ReplayRequest::half("partition", to.partition.as_ref())?,
@@ -215,6 +225,7 @@ async fn replay(
             let mut request = queen_api::ReplayRequest::new(call.tenant, letter, to);
             request.is_group_only = is_group_only == Some(true);
             request.follows_preset = is_group_only.is_none();
+            request.repair = repair;
             call.api()?.replay_letter(request, call.deadline()).await?
         }
         None => None,
@@ -325,9 +336,22 @@ pub(crate) struct ReplayRequest<'a> {
     partition: Option<Text<'a>>,
     #[serde(rename = "failedGroupOnly")]
     is_group_only: Option<bool>,
+    #[serde(borrow, default, deserialize_with = "read::present")]
+    payload: Option<Raw<'a>>,
 }
 
 impl ReplayRequest<'_> {
+    fn repair(&self, call: &Call<'_>) -> Result<Option<Repair>, ApiError> {
+        let Some(Raw(payload)) = self.payload else { return Ok(None) };
+        if self.is_group_only == Some(false) || self.queue.is_some() || self.partition.is_some() {
+            return Err(ApiError::bad_request(
+                "a copy with a new payload goes only to the group and the partition that failed: omit failedGroupOnly, queue and partition",
+            ));
+        }
+        let subject = call.sub.map(str::to_owned);
+        Ok(Some(Repair { payload: payload.as_bytes().to_vec().into(), subject }))
+    }
+
     fn half(name: &str, text: Option<&Text<'_>>) -> Result<Option<String>, ApiError> {
         match text.map(|text| &*text.0) {
             Some("") => Err(ApiError::unsuccessful(format!("{name} must not be empty"))),
@@ -380,7 +404,8 @@ async fn purge(call: &Call<'_>) -> Handled {
     }
     let scope = scope_of(call, &filter, Purpose::Change)?;
     let is_every =
-        matches!(filter, DeadLetterQuery { from: None, to: None, limit: usize::MAX, .. });
+        matches!(filter, DeadLetterQuery { from: None, to: None, limit: usize::MAX, .. })
+            && !filter.reads_content();
     let deleted = if is_every && scope == Partitions::All {
         let select = LetterSelect::Queue { queue: queue.clone(), group: group.clone() };
         call.api()?.delete_letters(call.tenant, select, call.deadline()).await?

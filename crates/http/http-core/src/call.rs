@@ -54,6 +54,8 @@ pub struct Call<'a> {
     /// The subject of the caller's token, stamped on what is pushed; never taken from a body.
     pub sub: Option<&'a str>,
     pub grants: Option<&'a Arc<Grants>>,
+    /// Whether the token's role lets it only push. It is set only for a destructive route of that level.
+    pub is_producer_only: bool,
 }
 
 impl Call<'_> {

@@ -33,7 +33,7 @@ impl HiddenPartition {
     pub fn of(call: &Call<'_>, pushes: Pushes<'_>, timers: &[TimerChange]) -> Self {
         let timers = timers.iter().filter_map(|TimerChange { op, .. }| match &op.action {
             TimerAction::Set { partition, .. } => Some((&*op.queue, &**partition)),
-            TimerAction::Cancel => None,
+            TimerAction::Cancel | TimerAction::Run { .. } => None,
         });
         match pushes {
             Pushes::Items(items) => {

@@ -372,6 +372,13 @@ fn depth(json: &[u8]) -> usize {
     most
 }
 
+/// For `deserialize_with`: an optional field in which `null` is a value.
+pub fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+    deserializer: D,
+) -> Result<Option<T>, D::Error> {
+    T::deserialize(deserializer).map(Some)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -88,7 +88,10 @@ async fn findings(call: &Call<'_>) -> Handled {
     }
     findings.sort_by_key(Finding::rank);
     if let (Ok(report), true) = (&report, lists_queues) {
-        queues = queues::states(report, &findings);
+        let api = call.api()?;
+        queues = queues::states(report, &findings, |group| {
+            api.kafka_group(call.tenant, group).is_some_and(|it| it.live_members > 0)
+        });
     }
     let total = findings.len();
     let firing = findings.iter().filter(|it| it.firing).map(|it| it.code.to_string()).collect();

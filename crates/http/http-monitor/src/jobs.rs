@@ -136,6 +136,8 @@ fn row<'a>(
         partition: &job.partition,
         partition_id: job.partition_uuid.map(Id),
         transaction_id: own_id.unwrap_or(&query.transaction_id),
+        message_id: job.stamp.message_id.map(Id),
+        kind: job.stamp.kind.as_deref(),
         source,
         status,
         explanation: explanation(job),
@@ -216,6 +218,11 @@ pub(crate) struct JobRow<'a> {
     #[schema(required)]
     partition_id: Option<Id>,
     transaction_id: &'a str,
+    #[schema(required)]
+    message_id: Option<Id>,
+    /// The header `kind`.
+    #[schema(required)]
+    kind: Option<&'a str>,
     #[schema(inline)]
     source: Source,
     /// A message status, `scheduled` or `not_stored`.

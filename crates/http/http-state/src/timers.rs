@@ -50,6 +50,8 @@ routes! {
 /// - `payload` is the message's JSON. A string is read as base64, unless `payloadEncoding` is `json`. Decoded data that is not JSON is delivered as `{"_raw_b64": …}`.
 /// - `txn` becomes the message's `transactionId`. With `cron` it defaults to `timerKey`, and `@` and the time of the occurrence are appended.
 /// - `timerKey` identifies a timer within its queue. Scheduling the same key again replaces the timer, but an unchanged schedule keeps its next occurrence.
+/// - `maxWaitMs` ends a debounce: the timer fires no later than that long after the creation of the pending one that it replaces.
+/// - `run` fires a timer now, with the status `due`. A one-time timer ends with that. A recurring one keeps its schedule, and the extra run has the ID in `txn`, or else its own with `@run-` and the time.
 /// - The status `absent` means that no such timer is pending. It may have fired already.
 /// - A timer that fires creates its queue if necessary. Deleting a queue cancels its timers.
 /// - A one-time timer pushes nothing if another has pushed its `txn` to that partition within the deduplication window. That does not apply if the last part of its key, after any slash, starts with `debounce:`.
@@ -274,7 +276,7 @@ pub fn named(mut ops: TimerOps, sub: Option<&str>) -> (Vec<TimerChange>, Vec<Nam
                 *producer_sub = sub.map(str::to_owned);
                 Some(transaction_id.clone())
             }
-            TimerAction::Cancel => sent,
+            TimerAction::Cancel | TimerAction::Run { .. } => sent,
         };
         Name {
             queue: op.queue.clone(),
@@ -299,12 +301,15 @@ pub fn result_fields<'a>(name: &'a Name, result: &'a TimerResult) -> TimerOperat
             TimerResult::Set { is_new: true, .. } => TimerStatus::Scheduled,
             TimerResult::Set { is_new: false, .. } => TimerStatus::Rescheduled,
             TimerResult::Cancelled { .. } => TimerStatus::Cancelled,
+            TimerResult::Due { .. } => TimerStatus::Due,
             TimerResult::Absent => TimerStatus::Absent,
         },
         queue: &name.queue,
         timer_key: &name.key,
         txn: match result {
-            TimerResult::Cancelled { transaction_id } => Some(transaction_id.into()),
+            TimerResult::Cancelled { transaction_id } | TimerResult::Due { transaction_id } => {
+                Some(transaction_id.into())
+            }
             TimerResult::Set { due, .. } if name.is_recurring => {
                 name.txn.as_ref().map(|txn| queen_time::occurrence_id(txn, *due).into())
             }
@@ -336,6 +341,7 @@ pub(crate) enum TimerStatus {
     Scheduled,
     Rescheduled,
     Cancelled,
+    Due,
     Absent,
 }
 

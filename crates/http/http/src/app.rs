@@ -402,6 +402,7 @@ impl App {
                 group,
                 sub: caller.sub.as_deref(),
                 grants: caller.grants.as_ref(),
+                is_producer_only: caller.is_producer_only,
                 bodies: &self.bodies,
                 peers: &self.peers,
                 headers: &parts.headers,

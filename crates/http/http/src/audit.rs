@@ -19,6 +19,9 @@ use serde_json::value::RawValue;
 const SHOWN_BYTES_MAX: usize = 1024;
 /// The operations that change nothing, but hand out data in bulk.
 const AUDITED_READS: [&str; 1] = ["Export"];
+/// A body with this field is a repair. No erasure could remove its payload from a log.
+const PAYLOAD_FIELD: &[u8] = b"\"payload\"";
+const OMITTED: &str = "(omitted, because it has a payload)";
 /// The fields of audited bodies that say what a request acts on.
 const SCOPE_FIELDS: &[&str] = &[
     // Messages and cursors.
@@ -133,7 +136,9 @@ impl Audit {
 
     pub(crate) fn set_body(&self, body: &Bytes) {
         self.scope.get_or_init(|| scope_of(body).unwrap_or_default());
-        self.body.get_or_init(|| without_padding(body));
+        let has_payload = body.windows(PAYLOAD_FIELD.len()).any(|bytes| bytes == PAYLOAD_FIELD);
+        self.body
+            .get_or_init(|| if has_payload { OMITTED.to_owned() } else { without_padding(body) });
     }
 
     pub(crate) fn set_status(&self, status: u16) {

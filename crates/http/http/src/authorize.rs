@@ -37,6 +37,8 @@ pub(crate) struct Caller {
     pub(crate) sub: Option<String>,
     /// `None` if only its roles limit it.
     pub(crate) grants: Option<Arc<Grants>>,
+    /// See [`queen_http_core::call::Call::is_producer_only`].
+    pub(crate) is_producer_only: bool,
     /// Set if the request is audited.
     pub(crate) audit: Option<Arc<Audit>>,
 }
@@ -85,7 +87,10 @@ pub(crate) async fn authorize(
             Err(error) => audit.set_status(error.status()),
         }
     }
-    decided.map(|(tenant, grants)| Caller { tenant, sub, grants, audit })
+    let is_producer_only = level == Level::WriteOnly
+        && route.is_some_and(|route| route.rules.is_destructive())
+        && principal.is_some_and(|it| app.access.grants(&it, Level::ReadWrite).is_err());
+    decided.map(|(tenant, grants)| Caller { tenant, sub, grants, is_producer_only, audit })
 }
 
 /// The tenant that a request names, if any. It then acts on that tenant, or is refused.

@@ -5,6 +5,7 @@ pub(crate) mod ack;
 mod browse;
 mod changed;
 pub(crate) mod fetch;
+mod jobs;
 mod lease;
 mod messages;
 mod next;
@@ -27,6 +28,6 @@ use transaction::batch;
 pub(crate) use transaction::{Bundle, Shape, framed};
 
 queen_http_core::routes_of! {
-    pub(crate) mod push, pop, transaction, batch, ack, next, lease, polls, pop_keys, browse, search, messages, outcomes,
+    pub(crate) mod push, pop, transaction, batch, ack, next, lease, polls, pop_keys, browse, search, messages, outcomes, jobs,
     positions, fetch, changed, state, admin, monitor, page,
 }

@@ -17,7 +17,7 @@ use queen_state::QUEUE_MODE;
 use queen_state::State;
 
 use super::last::LastOf;
-use super::{Context, Ready, Reply, Table, outcome};
+use super::{Context, Ready, Reply, Table, outcome, unknown_kinds};
 
 /// The result of one item: done, or the text of its failure.
 pub type AckDoneItem = Result<AckDone, String>;
@@ -114,7 +114,10 @@ impl PendingAcks {
         let ticket = cx.lookups.ticket();
         let mut results = vec![None; command.items.len()];
         let items = command.items.into_iter().map(|item| (None, item));
-        let (groups, strays) = group_items(command.tenant, items);
+        let (mut groups, strays) = group_items(command.tenant, items);
+        for group in &mut groups {
+            unknown_kinds::give_up_overdue(cx, state, draft.now(), group, &command.group);
+        }
         for at in strays {
             if let Some(slot) = results.get_mut(at) {
                 *slot = Some(Err(NO_PARTITION_ID.to_owned()));
@@ -320,7 +323,7 @@ pub(super) fn group_items(
             let mut ack = MessageAck::new(hash, verdict, item.error);
             (ack.delay_ms, ack.delays_key) = (item.delay_ms, item.delays_key);
             (ack.waits_for_room, ack.waited_us) = (item.waits_for_room, item.waited_us);
-            ack.backs_off = item.backs_off;
+            (ack.backs_off, ack.lacks_handler) = (item.backs_off, item.lacks_handler);
             group.call.items.push(ack);
         }
     }

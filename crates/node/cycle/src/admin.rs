@@ -1,5 +1,8 @@
 //! Leases to extend, queues and groups to change, in the cycle.
 
+use std::collections::BTreeSet;
+
+use crate::job_notes;
 use queen_api::{Configured, Extended, GroupDeleted, LeaseExtension, QueueChange, Renewed};
 use queen_model::{Feature, Features, PassReason, Refusal};
 use queen_planner::consume::Place;
@@ -136,6 +139,8 @@ pub(super) fn seek(cx: &mut Context, state: &State, draft: &mut Draft<'_>, comma
         filters::refilter(cx, state, draft, ((tenant, &queue), &group), places);
     }
     let moved = found.len() as u64;
+    let ids: BTreeSet<_> = found.iter().map(|(id, ..)| *id).collect();
+    job_notes::forget(cx, state, draft, (&group, None), |_, id| ids.contains(&id));
     for (partition, route, first, _) in found {
         let key = (partition, cx.engine.group(tenant, &queue, &group));
         cx.engine.seek_cursor(state, key, route, Place::Next(first));
@@ -187,8 +192,18 @@ fn plan_configure(
     draft: &mut Draft<'_>,
     request: QueueChange,
 ) -> Result<Configured, Refusal> {
-    let QueueChange { tenant, queue, changes, replace, .. } = request;
+    let QueueChange { tenant, queue, changes, replace, only_if_unused } = request;
     let name = (tenant, queue.as_str());
+    if only_if_unused {
+        check_names(&queue, "")?;
+        let mut catalog = Catalog { state, overlay: &mut cx.overlay, plan: cx.plans.current() };
+        // Created as by a push, so that it still inherits the encryption of a job that writes to it.
+        let queue_id = catalog.queue_or_new(draft, name).id;
+        if !(catalog.is_unused(tenant, &queue) && throttle::lacks_limits(cx, state, draft, name)?) {
+            let options = cx.overlay.options(state, tenant, &queue).cloned().unwrap_or_default();
+            return Ok(Configured { queue_id, options });
+        }
+    }
     // Checked before the options are planned, so that the entry has both them and the limits, or
     // neither.
     let new_limits = match changes.preset_limits() {
@@ -290,6 +305,9 @@ pub(super) fn delete_group(
         };
         kv::delete_kafka_rows(cx, state, draft, (tenant, &group), queue.as_deref().filter(remains));
     }
+    job_notes::forget(cx, state, draft, (&group, None), |queue, _| {
+        queue.tenant == tenant && deleted.queues.iter().any(|name| **name == *queue.name)
+    });
     cx.engine.drop_group(plan, tenant, &deleted.queues, &group);
     cx.plans.after_plan(draft, Ready::Done(Box::new(move || drop(reply.send(Ok(deleted))))));
 }

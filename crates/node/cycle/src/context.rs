@@ -23,6 +23,7 @@ use super::requests::Requests;
 use super::retries::LogRate;
 use super::timers::Timers;
 use super::{Budgets, CycleLimits, EventBuffer, Tallies};
+use crate::job_notes::JobNotes;
 
 /// Each field is a setting, or a type whose state only its own module can reach. None knows a pending request.
 pub(super) struct Context {
@@ -48,6 +49,7 @@ pub(super) struct Context {
     pub(super) open_transactions: OpenTransactions,
     pub(super) kv: KvOverlay,
     pub(super) timers: Timers,
+    pub(super) job_notes: JobNotes,
     pub(super) queries: QueryOverlay,
     pub(super) ephemeral: EphemeralOverlay,
     order: IdOrder,
@@ -74,6 +76,7 @@ impl Context {
             open_transactions: OpenTransactions::new(state),
             kv: KvOverlay::default(),
             timers: Timers::new(state),
+            job_notes: JobNotes::new(state),
             queries: QueryOverlay::default(),
             ephemeral: EphemeralOverlay::default(),
             order: IdOrder::new(state.last_time()),
@@ -127,6 +130,7 @@ impl Context {
         self.kv.retire(plan);
         self.overlay.caps_mut().applied(state, plan, entry);
         self.timers.applied(state, plan, entry);
+        self.job_notes.applied(state, plan);
         self.queries.retire(plan);
         self.ephemeral.retire(plan);
         self.marked_copies.applied(plan);

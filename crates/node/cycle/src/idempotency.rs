@@ -50,7 +50,8 @@ pub(super) fn check_key(
         let mut first = outcome::transaction_body(value.slice(key.request.len()..));
         for (position, timer) in first.iter_mut().flat_map(|it| &mut it.timers).enumerate() {
             let get = KvAction::Get { key: timer_key(key, position) };
-            if let TimerResult::Cancelled { transaction_id } = timer
+            if let TimerResult::Cancelled { transaction_id } | TimerResult::Due { transaction_id } =
+                timer
                 && let Some(KvResult::Got(Some(KvRead { value: Some(value), .. }))) =
                     on_row(cx, state, draft, (key, CANCELLED_TIMERS_NAMESPACE), get)
                 && let Ok((_, id)) = read_timer(value)
@@ -120,7 +121,9 @@ pub(super) fn store_timer_ids(
 ) -> Vec<TimerResult> {
     let mut results = results.to_vec();
     for (position, (result, scope)) in results.iter_mut().zip(scopes).enumerate() {
-        if let TimerResult::Cancelled { transaction_id } = result {
+        if let TimerResult::Cancelled { transaction_id } | TimerResult::Due { transaction_id } =
+            result
+        {
             let mut value = scope.tenant.0.0.to_vec();
             for text in [scope.queue, scope.partition, std::mem::take(transaction_id)] {
                 put_blob(&mut value, text.as_bytes());

@@ -5,6 +5,8 @@
 
 use queen_api::CallError;
 use queen_cipher::Vault;
+use queen_ops::job::{RESULTS_NAMESPACE, StoredResult};
+use queen_ops::kv::{KvAction, KvOp};
 use queen_ops::timer::{TimerAction, TimerChange};
 use queen_planner_ingest::push::PushPart;
 use queen_record::frame::FrameReader;
@@ -22,10 +24,14 @@ pub(super) fn admit(vault: &Vault, command: Command) -> Option<Command> {
         Command::StoreEvents(_, reply) if vault.has_key() => refuse(reply),
         Command::Timers(timers, reply) if timers.changes.iter().any(is_encrypted) => refuse(reply),
         Command::Transaction(commit, reply)
-            if has_envelopes(&commit.parts) || commit.timers.iter().any(is_encrypted) =>
+            if has_envelopes(&commit.parts)
+                || commit.timers.iter().any(is_encrypted)
+                || commit.kv.iter().any(is_encrypted_result)
+                || commit.job.as_ref().is_some_and(|note| note.is_encrypted) =>
         {
             refuse(reply)
         }
+        Command::Kv(call) if call.ops.iter().any(is_encrypted_result) => refuse(call.reply),
         Command::Import(step, reply)
             if has_envelopes(&step.parts) || step.letters.iter().any(|it| it.0.encrypted) =>
         {
@@ -48,4 +54,9 @@ fn has_envelopes(parts: &[PushPart]) -> bool {
 
 fn is_encrypted(change: &TimerChange) -> bool {
     matches!(change.op.action, TimerAction::Set { encrypted: true, .. })
+}
+
+fn is_encrypted_result(op: &KvOp) -> bool {
+    let KvAction::Put { value, .. } = &op.action else { return false };
+    op.namespace == RESULTS_NAMESPACE && StoredResult::read(value).is_some_and(|it| it.is_encrypted)
 }

@@ -4,7 +4,7 @@ use std::ops::Bound;
 
 use queen_api::CallError;
 use queen_api::kafka::{NAMESPACE, chunk_key, group_key, members_key, start_key};
-use queen_ops::kv::{KvAction, KvOp, KvOutcome};
+use queen_ops::kv::{KvAction, KvOp, KvOutcome, KvRead, KvResult};
 use queen_planner_ingest::draft::Draft;
 use queen_planner_ingest::kv;
 use queen_record::ids::Tenant;
@@ -119,4 +119,31 @@ pub(super) fn change_internal_rows(
     let op = |action| KvOp { namespace: namespace.to_owned(), action, is_required: false };
     let ops: Vec<_> = actions.into_iter().map(op).collect();
     carry_out_keys(cx, state, draft, queen_model::INTERNAL_TENANT, &ops, None);
+}
+
+/// The broker's own rows with a prefix, including those in flight.
+pub(super) fn read_rows(
+    cx: &Context,
+    state: &State,
+    draft: &Draft<'_>,
+    namespace: &str,
+    prefix: &str,
+    keys_only: bool,
+) -> Vec<KvRead> {
+    let mut all: Vec<KvRead> = Vec::new();
+    loop {
+        let after = all.last().map(|row| row.key.clone());
+        let action =
+            KvAction::GetPrefix { prefix: prefix.to_owned(), after, limit: usize::MAX, keys_only };
+        let ops = [KvOp { namespace: namespace.to_owned(), action, is_required: false }];
+        let judged = kv::judge(state, &cx.kv, draft, queen_model::INTERNAL_TENANT, &ops);
+        let Ok(Some(KvResult::Page { rows, is_cut })) = judged.map(|it| it.into_results().pop())
+        else {
+            unreachable!("a read of a prefix returns a page")
+        };
+        all.extend(rows);
+        if !is_cut {
+            return all;
+        }
+    }
 }

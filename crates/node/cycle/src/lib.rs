@@ -30,6 +30,7 @@ mod groups;
 mod hashes;
 mod idempotency;
 mod import;
+mod job_notes;
 mod key_conflict;
 mod kv;
 mod last;
@@ -56,6 +57,7 @@ mod throttle;
 mod timers;
 mod transaction_outcome;
 mod transactions;
+mod unknown_kinds;
 mod unordered;
 mod upkeep;
 
@@ -334,6 +336,7 @@ impl Cycle {
     fn finish(&mut self, state: &State, mut draft: Draft<'_>) -> Option<(Entry, Vec<Route>)> {
         self.cx.plans.raise_version(state, &mut draft, Route::Anywhere);
         self.upkeep.sweep_keys(&mut self.cx, state, &mut draft);
+        job_notes::sweep(&mut self.cx, state, &mut draft);
         if self.cx.plans.may_sweep(state) {
             let limit = self.cx.limits.sweep_rows_max;
             draft.add(Effect::DeleteChunk { limit }, Route::System, 16);
@@ -426,6 +429,7 @@ impl Cycle {
             self.pops.next_due(),
             self.riders.next_due(),
             self.upkeep.sweep_due(),
+            self.cx.job_notes.sweep_due(),
             timers::timers_due(&self.cx),
         ];
         own.into_iter()

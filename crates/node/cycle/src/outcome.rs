@@ -7,6 +7,7 @@
 //! acks        = runs u32, each: count u32 | u8 0, flags u8 as above | u8 1, blob error
 //! cycle       = blob queue, opt settled: count u64, lease released u8
 //! timers      = u32, each: u8 0 (set anew) or 1 (set), id 16, due i64 | u8 2 (cancelled), blob | u8 3 (absent)
+//!               | u8 4 (due), blob
 //! keys        = results u32, each:
 //!               u8 0, lost u8 (0 none), opt blob value, version u64
 //!             | u8 1, opt row | u8 2, rows, missing u32 x blob, cut u8 | u8 3, rows, cut u8
@@ -20,6 +21,7 @@ use std::iter::repeat_n;
 use bytes::{Buf, BufMut, Bytes};
 use queen_api::{AckDone, BatchSettled, CycleDone};
 use queen_model::{Entry, Outcome};
+use queen_ops::job::StoredResult;
 use queen_ops::kv::{KvLost, KvRead, KvResult};
 use queen_ops::timer::TimerResult;
 use queen_planner_ingest::push::PushVerdict;
@@ -206,6 +208,10 @@ fn put_timers(out: &mut Vec<u8>, results: &[TimerResult]) {
             put_blob(out, transaction_id.as_bytes());
         }
         TimerResult::Absent => out.put_u8(3),
+        TimerResult::Due { transaction_id } => {
+            out.put_u8(4);
+            put_blob(out, transaction_id.as_bytes());
+        }
     });
 }
 
@@ -219,6 +225,7 @@ fn timers_of(from: &mut Bytes) -> Read<Vec<TimerResult>> {
             },
             2 => TimerResult::Cancelled { transaction_id: text(from)? },
             3 => TimerResult::Absent,
+            4 => TimerResult::Due { transaction_id: text(from)? },
             _ => return Err(Unread),
         })
     })
@@ -230,7 +237,9 @@ fn put_results(out: &mut Vec<u8>, results: &[KvResult]) {
             out.put_u8(0);
             let lost = done.err().and_then(|lost| LOST.iter().position(|known| *known == lost));
             out.put_u8(lost.map_or(0, |at| u8::try_from(at + 1).unwrap_or(0)));
-            put_option(out, value.as_ref(), |out, value| put_blob(out, value));
+            // An erasure could not find this copy of a job's result.
+            let value = value.as_ref().filter(|value| StoredResult::read(value).is_none());
+            put_option(out, value, |out, value| put_blob(out, value));
             out.put_u64_le(*version);
         }
         KvResult::Got(row) => {

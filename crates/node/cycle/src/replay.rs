@@ -34,6 +34,8 @@ pub struct ReplayedLetter {
     pub id: Uuid,
     /// The only group that receives the copy, with the copy's part and item in the transaction.
     pub only_for: Option<(String, (u32, u32))>,
+    /// Whether the copy has a new payload, so that no earlier copy can stand for it.
+    pub is_repaired: bool,
 }
 
 /// Which copies of a replay are appended.
@@ -127,7 +129,7 @@ pub(super) fn judge_letters(
     let refuse = |error| {
         Err(TransactionOutcome::RolledBack(Rollback { reason: RefusalKind::BadRequest, error }))
     };
-    for ReplayedLetter { queue: name, id, only_for } in letters {
+    for ReplayedLetter { queue: name, id, only_for, .. } in letters {
         let (queue, _) =
             live_letter(cx, state, (tenant, name), *id).ok_or(TransactionOutcome::LetterGone)?;
         let Some((group, _)) = only_for else { continue };
@@ -168,7 +170,7 @@ fn reason_to_stay(
     let (queue, entry) = live_letter(cx, state, (tenant, &letter.queue), letter.id)?;
     let group = queue.group(entry.group()).filter(|group| group.conflates())?;
     let source = Source::of(state, queue, entry, part)?;
-    let earlier = earlier_copy(cx, state, (queue, entry.group()), source.key);
+    let earlier = earlier_copy(cx, state, (queue, entry.group(), letter), source.key);
     match (source.successor(cx, state, group), earlier) {
         (_, Earlier::Suffices(_)) => None,
         (Successor::Undecided, _) => Some(
@@ -234,7 +236,7 @@ pub(super) fn plan_copies(
         }
         let Some(source @ Source { key: original, .. }) = source else { continue };
         plan.own_copies.insert(letter.id, place);
-        let earlier = match earlier_copy(cx, state, (queue, entry.group()), original) {
+        let earlier = match earlier_copy(cx, state, (queue, entry.group(), letter), original) {
             earlier @ Earlier::None if letter.only_for.is_none() => earlier,
             // The original stands in for a copy that nobody would receive.
             Earlier::None | Earlier::Missed if is_outdated => {
@@ -274,10 +276,13 @@ pub(super) fn plan_copies(
 fn earlier_copy(
     cx: &Context,
     state: &State,
-    (queue, group): (&Queue, &str),
+    (queue, group, letter): (&Queue, &str, &ReplayedLetter),
     (id, original): (PartitionId, Offset),
 ) -> Earlier {
     use DeliveryStatus::{Completed, DeadLetter, Pending, Processing, Replayed};
+    if letter.is_repaired {
+        return Earlier::None;
+    }
     if let Some(copy) = cx.overlay.shared_copy((id, original)) {
         // A filter that has changed can skip it before this plan is applied.
         let may_skip = queue.group(group).is_some_and(|group| {
@@ -355,7 +360,7 @@ pub(super) fn move_letters(
         );
         cx.marked_copies.add(cx.plans.current(), (id, offset));
     }
-    for ReplayedLetter { queue, id, only_for } in letters {
+    for ReplayedLetter { queue, id, only_for, .. } in letters {
         if let Some((group, place)) = only_for
             && let Some((part, offset, _)) = appended(place)
             && let Some((route, partition)) = place_of(cx, state, tenant, part)

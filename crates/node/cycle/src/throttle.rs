@@ -3,13 +3,12 @@
 mod rows;
 
 use queen_api::{CallError, CursorName, LimitScope, LimitsChanged, LimitsPatched};
-use queen_model::{DeliveryLimits, INTERNAL_TENANT, LimitsPatch, Refusal};
+use queen_model::{DeliveryLimits, LimitsPatch, Refusal};
 use queen_ops::consume::Throttle;
-use queen_ops::kv::{Expiry, KvAction, KvOp, KvRead, KvResult};
+use queen_ops::kv::{Expiry, KvAction, KvRead};
 use queen_planner::consume::KeyDelay;
 use queen_planner_ingest::catalog::Catalog;
 use queen_planner_ingest::draft::Draft;
-use queen_planner_ingest::kv;
 use queen_planner_ingest::limits::check_names;
 use queen_record::ids::{Tenant, Uuid};
 use queen_state::{
@@ -17,7 +16,7 @@ use queen_state::{
     limit_chunk_in, limits_row,
 };
 
-use super::kv::change_internal_rows;
+use super::kv::{change_internal_rows, read_rows};
 use super::{Context, Ready, Reply};
 use rows::{INLINE_KEYS_MAX, Rows};
 
@@ -136,33 +135,6 @@ fn planned_rows(
     Rows {
         head: read(LIMITS_NAMESPACE).pop().and_then(|head| head.value),
         chunks: chunks.filter_map(|it| limit_chunk_in(&row, &it.key).zip(it.value)).collect(),
-    }
-}
-
-/// The rows with a prefix, including those in flight.
-fn read_rows(
-    cx: &Context,
-    state: &State,
-    draft: &Draft<'_>,
-    namespace: &str,
-    prefix: &str,
-    keys_only: bool,
-) -> Vec<KvRead> {
-    let mut all: Vec<KvRead> = Vec::new();
-    loop {
-        let after = all.last().map(|row| row.key.clone());
-        let action =
-            KvAction::GetPrefix { prefix: prefix.to_owned(), after, limit: usize::MAX, keys_only };
-        let ops = [KvOp { namespace: namespace.to_owned(), action, is_required: false }];
-        let judged = kv::judge(state, &cx.kv, draft, INTERNAL_TENANT, &ops);
-        let Ok(Some(KvResult::Page { rows, is_cut })) = judged.map(|it| it.into_results().pop())
-        else {
-            unreachable!("a read of a prefix returns a page")
-        };
-        all.extend(rows);
-        if !is_cut {
-            return all;
-        }
     }
 }
 

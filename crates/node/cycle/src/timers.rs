@@ -414,7 +414,9 @@ pub(super) fn bytes_of(ops: &[TimerChange]) -> usize {
             let message = payload.len() + transaction_id.len() + options.bytes();
             message + op.queue.len() + op.key.len() + OVERHEAD_BYTES
         }
-        TimerAction::Cancel => op.queue.len() + op.key.len() + OVERHEAD_BYTES,
+        TimerAction::Cancel | TimerAction::Run { .. } => {
+            op.queue.len() + op.key.len() + OVERHEAD_BYTES
+        }
     };
     ops.iter().map(bytes).sum()
 }

@@ -19,7 +19,7 @@ use queen_planner_ingest::kv;
 use queen_planner_ingest::limits::{check_names, check_note};
 use queen_planner_ingest::overlay::Original;
 use queen_planner_ingest::push::{PushFacts, PushPart};
-use queen_record::ids::{Offset, PartitionId, Tenant};
+use queen_record::ids::{Micros, Offset, PartitionId, Tenant};
 use queen_state::QUEUE_MODE;
 use queen_state::State;
 
@@ -28,8 +28,8 @@ use super::pops::start_of;
 use super::requests::Arrival;
 use super::transaction_outcome::{TransactionOutcome, of_refusal};
 use super::{
-    Context, Ready, Reply, Table, flags, idempotency, open_transactions, outcome, replay, streams,
-    timers,
+    Context, Ready, Reply, Table, flags, idempotency, job_notes, open_transactions, outcome,
+    replay, streams, timers, unknown_kinds,
 };
 pub use prepared::PreparedTransaction;
 pub use room::Writes;
@@ -132,7 +132,10 @@ impl Transactions {
         let acks = std::mem::take(&mut prepared.acks);
         let ack_count = acks.len();
         let acks = acks.into_iter().map(|ack| (Some(ack.group), ack.item));
-        let (groups, strays) = acks::group_items(prepared.tenant, acks);
+        let (mut groups, strays) = acks::group_items(prepared.tenant, acks);
+        for group in &mut groups {
+            unknown_kinds::give_up_overdue(cx, state, draft.now(), group, QUEUE_MODE);
+        }
         let stray = || rolled_back(RefusalKind::BadRequest, acks::NO_PARTITION_ID);
         if let Some(outcome) = prepared
             .rollback
@@ -329,13 +332,9 @@ fn judge_transaction(
         Ok(counted) => counted.flatten(),
         Err(outcome) => return Judged::Ends(outcome),
     };
-    if let Some(step) = &prepared.step
-        && let Err(refusal) =
-            open_transactions::judge_step(cx, state, (tenant, now), step, &prepared.positions)
-    {
-        return Judged::Ends(TransactionOutcome::RolledBack(of_refusal(&refusal)));
-    }
-    let acks = match bundle_acks(cx, state, pending) {
+    let acks =
+        judge_holders(cx, state, now, prepared).and_then(|()| bundle_acks(cx, state, pending));
+    let acks = match acks {
         Ok(acks) => acks,
         Err(rollback) => return Judged::Ends(TransactionOutcome::RolledBack(rollback)),
     };
@@ -413,6 +412,21 @@ fn judge_transaction(
         Room::Lacking => Judged::NoRoom,
         Room::NeedLog(reads) => Judged::NeedLog(reads),
     }
+}
+
+/// Checks the open transaction that it belongs to, and the lease of the job whose note it stores.
+fn judge_holders(
+    cx: &mut Context,
+    state: &State,
+    now: Micros,
+    prepared: &PreparedTransaction,
+) -> Result<(), Rollback> {
+    let call = (prepared.tenant, now);
+    if let Some(step) = &prepared.step {
+        open_transactions::judge_step(cx, state, call, step, &prepared.positions)
+            .map_err(|refusal| of_refusal(&refusal))?;
+    }
+    prepared.job.iter().try_for_each(|note| job_notes::judge(cx, state, call, note).map(drop))
 }
 
 /// The acknowledgments with their groups and queues as they are now.
@@ -521,10 +535,20 @@ fn carry_out_transaction(
         Ok(cycle) => cycle,
         Err(outcome) => return outcome,
     };
+    let note = pending.prepared.job.take().map(|note| {
+        job_notes::judge(cx, state, (tenant, draft.now()), &note).map(|key| (key, note))
+    });
+    let note = match note.transpose() {
+        Ok(note) => note,
+        Err(rollback) => return TransactionOutcome::RolledBack(rollback),
+    };
     let kv = match kv::judge(state, &cx.kv, draft, tenant, &ops) {
         Ok(judged) => judged.carry_out(draft, &mut cx.kv, cx.plans.current(), tenant),
         Err(refused) => return TransactionOutcome::KeyRefused(refused),
     };
+    if let Some((key, note)) = note {
+        job_notes::write(cx, state, draft, key, &note);
+    }
     let cycle = cycle.map(|cycle| Box::new(streams::carry_out_cycle(cx, state, draft, cycle)));
     let settled = cx.engine.settle_transaction(state, draft, acks, steps);
     let mut done = vec![AckDone::default(); pending.ack_count];
@@ -581,6 +605,9 @@ fn set_position(
     let Some(view) = cx.overlay.queue(state, tenant, &queue) else { return };
     let known = cx.overlay.partition(state, tenant, &queue, &view, &partition);
     let engine_group = cx.engine.group(tenant, &queue, &group);
+    if known.is_some() {
+        job_notes::forget(cx, state, draft, (&group, known), |_, _| true);
+    }
     match (offset, known) {
         (Some(offset), known) => {
             #[expect(clippy::disallowed_methods, reason = "`pushes::judge` has checked it")]

@@ -6,6 +6,7 @@ use queen_api::{CallError, KvAction, KvOp, KvOutcome, RequestId, kafka};
 use queen_cycle::{Command, KvCommand};
 use queen_record::ids::Tenant;
 
+use crate::results::has_results;
 use crate::room::is_renewal;
 use crate::{Growth, Node, Service};
 
@@ -37,10 +38,14 @@ impl<N: Node> Service<N> {
     pub async fn kv(
         &self,
         tenant: Tenant,
-        ops: Vec<KvOp>,
+        mut ops: Vec<KvOp>,
         request: RequestId,
         deadline: Duration,
     ) -> Result<KvOutcome, CallError> {
+        let has_results = has_results(&ops);
+        if has_results {
+            self.tie_results(tenant, &mut ops, std::iter::empty())?;
+        }
         let is_lock = ops.iter().all(|op| op.namespace == queen_model::LOCK_NAMESPACE);
         let only_holds =
             ops.iter().all(|op| growth(op).is_none() || is_renewal(op) || is_kafka_hold(op));
@@ -50,6 +55,11 @@ impl<N: Node> Service<N> {
             bytes => self.check_growth(bytes)?,
         }
         let request = self.shared_request(request).filter(|_| ops.iter().any(KvOp::is_write));
-        self.call(deadline, |reply| Command::Kv(KvCommand { tenant, ops, request, reply })).await
+        let command = |reply| Command::Kv(KvCommand { tenant, ops, request, reply });
+        let mut outcome = self.call(deadline, command).await?;
+        if has_results {
+            queen_views::open_results(&self.data.views, outcome.values_mut())?;
+        }
+        Ok(outcome)
     }
 }

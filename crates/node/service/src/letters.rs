@@ -5,12 +5,14 @@ use std::time::Duration;
 
 use queen_api::{
     AckStatus, BulkReplay, BulkReplayed, CallError, DeadLetterQuery, LetterOrigin, LetterRef,
-    LetterSelect, NewMessage, PartitionRef, Pushes, Replay, ReplayEnd, ReplayRequest, Rollback,
+    LetterSelect, NewMessage, PartitionRef, Pushes, Repair, Replay, ReplayEnd, ReplayRequest,
+    Rollback, kafka,
 };
 use queen_cycle::{
     Command, DeleteLettersCommand, PartAnswer, PreparedTransaction, ReplayedLetter,
     TransactionOutcome,
 };
+use queen_kafka_wire::envelope::Record;
 use queen_kafka_wire::record_id;
 use queen_model::{DlqInsert, MessageMetadata, NIL, Partitions, Refusal};
 use queen_record::hash::tx_hash;
@@ -32,6 +34,13 @@ const BYTES_PER_COMMAND: usize = 2 << 20;
 const THROTTLE_FACTOR: u64 = 4;
 const THROTTLE_STEP: Duration = Duration::from_millis(10);
 const THROTTLE_MAX: Duration = Duration::from_millis(500);
+
+/// What the copies of one replay have in common.
+#[derive(Clone, Copy)]
+struct Copies {
+    is_group_only: bool,
+    is_repaired: bool,
+}
 
 #[expect(clippy::missing_errors_doc, reason = "as `Api`")]
 impl<N: Node> Service<N> {
@@ -62,9 +71,9 @@ impl<N: Node> Service<N> {
         let found = self.read(move |data| {
             views::load_for_replay(&data.views, find_letter(data, tenant, of).as_slice())
         });
-        let Some((mut found, metadata)) = found.await?.pop() else { return Ok(None) };
+        let Some((mut found, mut metadata)) = found.await?.pop() else { return Ok(None) };
         apply_preset(&mut request, &origin_of(&found));
-        let ReplayRequest { to, is_group_only, .. } = request;
+        let ReplayRequest { to, is_group_only, repair, .. } = request;
         let queue = to.queue.unwrap_or_else(|| found.letter.queue.clone());
         let partition = to.partition.unwrap_or_else(|| found.partition.clone());
         let is_moved = queue != found.letter.queue || partition != found.partition;
@@ -80,11 +89,32 @@ impl<N: Node> Service<N> {
             found.letter.transaction_id = id;
         }
         found.partition.clone_from(&partition);
+        let copies = Copies { is_group_only, is_repaired: repair.is_some() };
+        if let Some(Repair { payload, subject }) = repair {
+            self.check_repair(&found.letter, &payload)?;
+            found.letter.payload = payload;
+            metadata.get_or_insert_default().producer_sub = subject;
+        }
         let letters = [(found, metadata)];
-        let end = self.send_replay((tenant, &queue), &letters, is_group_only, deadline).await?;
+        let end = self.send_replay((tenant, &queue), &letters, copies, deadline).await?;
         let [(found, _)] = letters;
         let DlqInsert { id, group, transaction_id: copy_id, .. } = found.letter;
         Ok(end.map(|end| Replay { id, queue, partition, group, transaction_id, copy_id, end }))
+    }
+
+    /// Kafka consumers would get a plain payload as a value without its key and headers.
+    fn check_repair(&self, letter: &DlqInsert, payload: &[u8]) -> Result<(), CallError> {
+        self.check_growth(Some(payload.len()))?;
+        let id = letter.transaction_id.as_bytes();
+        let key = kafka::topic_key(&letter.queue);
+        let is_topic = self.data.state.read().kv(letter.tenant, kafka::NAMESPACE, &key).is_some();
+        if is_topic && Record::is_envelope(&letter.payload, id) && !Record::is_envelope(payload, id)
+        {
+            let text = "this dead letter is a Kafka record, so its new payload must be an envelope \
+                        like its own, with k and v in base64";
+            return Err(Refusal::BadRequest(text.to_owned()).into());
+        }
+        Ok(())
     }
 
     /// Replays in chunks, one after the other, and stops at the first refusal so that no partition's order has a gap.
@@ -97,11 +127,12 @@ impl<N: Node> Service<N> {
         let BulkReplay { mut filter, is_group_only, is_dry_run } = request;
         let (tenant, queue) = (filter.tenant, required_queue(&filter)?);
         let stop_at = Instant::now() + deadline / 2;
+        let copies = Copies { is_group_only, is_repaired: false };
         self.node.read_barrier(deadline).await?;
         let next = Micros(self.data.state.read().last_time().0 + 1);
         let before = *filter.to.insert(filter.to.map_or(next, |to| to.min(next)));
         let (entries, matched) =
-            self.read(move |data| Ok(views::oldest_letters(&data.views, &filter, &scope))).await?;
+            self.read(move |data| views::oldest_letters(&data.views, &filter, &scope)).await?;
         let mut done =
             BulkReplayed { matched, replayed: 0, remaining: matched, before, refusal: None };
         let mut entries = entries.into_iter();
@@ -114,7 +145,7 @@ impl<N: Node> Service<N> {
             done.remaining -= selected - letters.len();
             let (mut rest, mut step) = (&letters[..], letters.len().max(1));
             while let Some((batch @ [(first, _), ..], later)) = rest.split_at_checked(step) {
-                match self.send_replay((tenant, &queue), batch, is_group_only, deadline).await? {
+                match self.send_replay((tenant, &queue), batch, copies, deadline).await? {
                     Some(ReplayEnd::Moved(_) | ReplayEnd::Duplicate(_)) => done.replayed += step,
                     // One of them fails the whole chunk: find it.
                     _ if step > 1 => {
@@ -140,7 +171,7 @@ impl<N: Node> Service<N> {
         &self,
         (tenant, queue): (Tenant, &str),
         letters: &[(LoadedLetter, Option<MessageMetadata>)],
-        is_group_only: bool,
+        Copies { is_group_only, is_repaired }: Copies,
         deadline: Duration,
     ) -> Result<Option<ReplayEnd>, CallError> {
         let items: Vec<_> = letters
@@ -175,6 +206,7 @@ impl<N: Node> Service<N> {
                 queue: letter.queue.clone(),
                 id: letter.id,
                 only_for: is_group_only.then(|| (letter.group.clone(), *place)),
+                is_repaired,
             })
             .collect();
         transaction.copies.clone_from(&places);
@@ -261,7 +293,7 @@ impl<N: Node> Service<N> {
         let (tenant, queue) = (filter.tenant, required_queue(&filter)?);
         self.node.read_barrier(deadline).await?;
         let ids =
-            self.read(move |data| Ok(views::listed_letters(&data.views, &filter, &scope))).await?;
+            self.read(move |data| views::listed_letters(&data.views, &filter, &scope)).await?;
         self.remove_ids((tenant, &queue), &ids, deadline).await
     }
 

@@ -22,6 +22,7 @@ mod pushes;
 mod queues;
 mod relay;
 mod removal;
+mod results;
 mod retries;
 mod room;
 mod seeks;

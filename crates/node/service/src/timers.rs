@@ -23,6 +23,7 @@ const TIMER_NAMES_BYTES_MAX: usize = 511 - 18;
 pub(crate) fn value_bytes(change: &TimerChange) -> Option<usize> {
     match &change.op.action {
         TimerAction::Set { payload, .. } => Some(payload.len() + change.options.bytes()),
+        TimerAction::Run { transaction_id } => Some(transaction_id.as_ref().map_or(0, String::len)),
         TimerAction::Cancel => None,
     }
 }
@@ -109,16 +110,21 @@ pub(crate) fn prepare(
     sealing: Sealing<'_>,
 ) -> Result<(), CallError> {
     for TimerChange { op: TimerOp { queue, key, action }, .. } in ops {
+        if matches!(action, TimerAction::Run { .. }) {
+            check_key_length(queue, TimerAction::RUN_KEY_BYTES)?;
+        }
         let TimerAction::Set { partition, payload, encrypted, .. } = action else { continue };
         check_names(queue, partition)?;
-        let (bytes, max) = (queue.len() + key.len(), TIMER_NAMES_BYTES_MAX);
-        if bytes > max {
-            return Err(Refusal::NameTooLong { bytes, max }.into());
-        }
+        check_key_length(queue, key.len())?;
         let stored = sealed(sealing.of(tenant, queue), queue, payload)?;
         if stored.encrypted {
             (*payload, *encrypted) = (stored.data.into_owned().into(), true);
         }
     }
     Ok(())
+}
+
+fn check_key_length(queue: &str, key_bytes: usize) -> Result<(), Refusal> {
+    let (bytes, max) = (queue.len() + key_bytes, TIMER_NAMES_BYTES_MAX);
+    if bytes > max { Err(Refusal::NameTooLong { bytes, max }) } else { Ok(()) }
 }

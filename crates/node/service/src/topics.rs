@@ -20,7 +20,7 @@ impl<N: Node> Service<N> {
     ) -> Result<(), CallError> {
         let later = timers.iter().filter_map(|TimerChange { op, .. }| match &op.action {
             TimerAction::Set { partition, .. } => Some((&op.queue, partition)),
-            TimerAction::Cancel => None,
+            TimerAction::Cancel | TimerAction::Run { .. } => None,
         });
         let places = parts.iter().map(|part| (&part.queue, &part.partition)).chain(later);
         for (queue, _) in places.filter(|(_, partition)| *partition == PARTITION_DEFAULT) {

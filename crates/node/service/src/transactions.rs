@@ -2,10 +2,14 @@
 
 use std::time::Duration;
 
-use queen_api::{CallError, Transaction, TransactionAnswer};
+use queen_api::{CallError, JobNote, KvResult, Transaction, TransactionAnswer};
 use queen_cycle::{Command, PartAnswer, TransactionOutcome};
+use queen_record::ids::Tenant;
+use queen_views::open_results;
 
 use crate::handed::{Handed, push_answer};
+use crate::prepare::sealed;
+use crate::results::has_results;
 use crate::room::RoomCheck;
 use crate::{Node, Service, timers};
 
@@ -25,7 +29,8 @@ impl<N: Node> Service<N> {
             acks,
             pushes,
             positions,
-            kv,
+            mut kv,
+            mut job,
             mut timers,
             request,
             step,
@@ -34,7 +39,15 @@ impl<N: Node> Service<N> {
         } = request;
         self.throttle_failures(&acks, |ack| ack.item.status).await;
         let request = self.shared_request(request);
+        let has_results = has_results(&kv);
+        if has_results {
+            self.tie_results(tenant, &mut kv, acks.iter().filter_map(|it| it.item.partition_id))?;
+        }
         let mut room = RoomCheck::new(!acks.is_empty());
+        if let Some(note) = &mut job {
+            self.seal_note(tenant, note)?;
+            room.add_row(note.value.len());
+        }
         for op in &kv {
             room.add_key(op);
         }
@@ -47,6 +60,7 @@ impl<N: Node> Service<N> {
         }
         let sealing =
             self.sealing().derived_from(acks.iter().filter_map(|it| it.item.partition_id));
+        let sealing = sealing.derived(job.as_ref().is_some_and(|note| note.is_encrypted));
         timers::prepare(tenant, &mut timers, sealing)?;
         let (mut transaction, Handed { minted, places, .. }, _admission) =
             self.prepare_transaction(tenant, pushes, room, sealing).await?;
@@ -55,8 +69,18 @@ impl<N: Node> Service<N> {
         (transaction.kv, transaction.timers, transaction.request) = (kv, timers, request);
         (transaction.idempotency, transaction.step) = (idempotency, step);
         (transaction.positions_may_pass_end, transaction.member) = (positions_may_pass_end, member);
+        transaction.job = job;
         let command = |reply| Command::Transaction(Box::new(transaction), reply);
-        let outcome = self.call(deadline, command).await?;
+        let mut outcome = self.call(deadline, command).await?;
+        match &mut outcome {
+            TransactionOutcome::Committed { kv, .. } if has_results => {
+                open_results(&self.data.views, kv.iter_mut().flat_map(KvResult::values_mut))?;
+            }
+            TransactionOutcome::KeyRefused(refused) if has_results => {
+                open_results(&self.data.views, &mut refused.value)?;
+            }
+            _ => {}
+        }
         Ok(match outcome {
             TransactionOutcome::Committed { acks, parts, kv, timers, .. } => {
                 let parts: Vec<PartAnswer> = parts.into_iter().map(Ok).collect();
@@ -71,5 +95,14 @@ impl<N: Node> Service<N> {
                 unreachable!("no dead letter and no cycle goes with it")
             }
         })
+    }
+
+    fn seal_note(&self, tenant: Tenant, note: &mut JobNote) -> Result<(), CallError> {
+        let queue = &note.place.queue;
+        let stored = sealed(self.sealing().of(tenant, queue), queue, &note.value)?;
+        if stored.encrypted {
+            (note.value, note.is_encrypted) = (stored.data.into_owned().into(), true);
+        }
+        Ok(())
     }
 }

@@ -1,8 +1,9 @@
 //! Pages of dead letters.
 
+mod selection;
+
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
-use std::ops::Bound;
 
 use queen_api::{CallError, DeadLetterQuery, ListedLetter, ListedLetters, escaped_len};
 use queen_model::Partitions;
@@ -12,6 +13,7 @@ use queen_state::{LetterEntry, State};
 use super::stored_letters::{LoadedLetter, WithMetadata, load_with_metadata};
 use super::walk::{self, Target};
 use crate::Views;
+use selection::Selection;
 
 /// Bytes of a page of dead letters as JSON at most; one letter is always shown.
 const BYTES_MAX: u64 = 16 << 20;
@@ -29,48 +31,44 @@ pub fn list_dead_letters(
     query: &DeadLetterQuery,
     scope: &Partitions,
 ) -> Result<ListedLetters, CallError> {
-    let (entries, total) = page(views, query, scope);
+    let (entries, total) = page(views, &Selection::of(views, query, scope)?);
     let rows = load_with_metadata(views, &entries)?.into_iter().map(dead_letter).collect();
     Ok(ListedLetters { rows, total })
 }
 
 /// The ids of the dead letters that [`list_dead_letters`] lists. A limit of `usize::MAX` stands for all pages.
-pub fn listed_letters(views: &Views, query: &DeadLetterQuery, scope: &Partitions) -> Vec<Uuid> {
+///
+/// # Errors
+/// A dead letter whose content decides cannot be read.
+pub fn listed_letters(
+    views: &Views,
+    query: &DeadLetterQuery,
+    scope: &Partitions,
+) -> Result<Vec<Uuid>, CallError> {
+    let selection = Selection::of(views, query, scope)?;
     if query.limit == usize::MAX {
-        let (places, _) = newest(views, query, scope, &targets(views, query));
-        return places.into_iter().map(|(_, id, _)| id).collect();
+        let (places, _) = newest(views, &selection, &targets(views, query));
+        return Ok(places.into_iter().map(|(_, id, _)| id).collect());
     }
-    page(views, query, scope).0.iter().map(|entry| entry.header().id).collect()
+    Ok(page(views, &selection).0.iter().map(|entry| entry.header().id).collect())
 }
 
 /// Up to `query.limit` matching dead letters by partition and offset, and how many match in all.
+///
+/// # Errors
+/// As [`listed_letters`].
 pub fn oldest_letters(
     views: &Views,
     query: &DeadLetterQuery,
     scope: &Partitions,
-) -> (Vec<LetterEntry>, usize) {
+) -> Result<(Vec<LetterEntry>, usize), CallError> {
     let (mut found, mut total) = (Vec::new(), 0);
-    for target in targets(views, query) {
-        let mut from = Some(Bound::Unbounded);
-        while let Some(start) = from.take() {
-            let state = views.state.read();
-            let Some(queue) = target.queue(&state) else { break };
-            for entry in queue.letters().entries_from(start).take(LETTERS_PER_HOLD) {
-                let letter = entry.header();
-                from = Some(Bound::Excluded((
-                    letter.partition,
-                    letter.offset,
-                    letter.failed,
-                    letter.id,
-                )));
-                if matches_query(&state, query, scope, entry) {
-                    total += 1;
-                    found.extend((total <= query.limit).then(|| entry.clone()));
-                }
-            }
-        }
-    }
-    (found, total)
+    Selection::of(views, query, scope)?.for_each_step(views, |entries| {
+        total += entries.len();
+        found.extend(entries.into_iter().take(query.limit - found.len()));
+        Ok(())
+    })?;
+    Ok((found, total))
 }
 
 /// A letter's place among all: when it failed, its id, and which of the queues has it.
@@ -82,9 +80,9 @@ fn targets(views: &Views, query: &DeadLetterQuery) -> Vec<Target> {
 }
 
 /// The entries of a page, and how many match in all.
-fn page(views: &Views, query: &DeadLetterQuery, scope: &Partitions) -> (Vec<LetterEntry>, usize) {
-    let queues = targets(views, query);
-    let (places, total) = newest(views, query, scope, &queues);
+fn page(views: &Views, selection: &Selection<'_>) -> (Vec<LetterEntry>, usize) {
+    let queues = targets(views, selection.query);
+    let (places, total) = newest(views, selection, &queues);
     let state = views.state.read();
     // One that was replayed or removed since is not shown.
     let entry = |(_, id, at): Place| queues.get(at)?.queue(&state)?.letters().entry(id);
@@ -99,18 +97,9 @@ fn page(views: &Views, query: &DeadLetterQuery, scope: &Partitions) -> (Vec<Lett
 }
 
 /// Where the letters of the page are, newest failure first, and how many match in all. Lets the writer in between.
-fn newest(
-    views: &Views,
-    query: &DeadLetterQuery,
-    scope: &Partitions,
-    queues: &[Target],
-) -> (Vec<Place>, usize) {
+fn newest(views: &Views, selection: &Selection<'_>, queues: &[Target]) -> (Vec<Place>, usize) {
+    let (query, is_every) = (selection.query, selection.is_every());
     let most = query.offset.saturating_add(query.limit);
-    let is_every = query.group.is_none()
-        && query.partition.is_none()
-        && *scope == Partitions::All
-        && query.from.is_none()
-        && query.to.is_none();
     let mut found: BinaryHeap<Reverse<Place>> = BinaryHeap::new();
     let mut total = 0;
     for (at, target) in queues.iter().enumerate() {
@@ -127,7 +116,7 @@ fn newest(
                 seen += 1;
                 let (failed, id) = (row.header().failed, row.header().id);
                 before = Some((failed, id));
-                if matches_query(&state, query, scope, row) {
+                if selection.matches(&state, row) {
                     matching += 1;
                     found.push(Reverse((failed, id, at)));
                     if found.len() > most {
@@ -164,22 +153,6 @@ fn json_len(state: &State, entry: &LetterEntry) -> u64 {
     let unloaded =
         2 * entry.payload_bytes() + 6 * (entry.transaction_bytes() + entry.header_bytes());
     LETTER_JSON_MAX + names + (unloaded + entry.error_json_bytes()) as u64
-}
-
-fn matches_query(
-    state: &State,
-    query: &DeadLetterQuery,
-    scope: &Partitions,
-    entry: &LetterEntry,
-) -> bool {
-    let letter = entry.header();
-    let partition =
-        || state.partition(letter.partition).map_or("", |row| state.partition_name(row));
-    query.group.as_ref().is_none_or(|group| group == entry.group())
-        && query.partition.as_ref().is_none_or(|name| name == partition())
-        && (*scope == Partitions::All || scope.covers(partition()))
-        && query.from.is_none_or(|from| letter.failed >= from)
-        && query.to.is_none_or(|to| letter.failed < to)
 }
 
 fn dead_letter((LoadedLetter { letter, partition }, metadata): WithMetadata) -> ListedLetter {

@@ -14,11 +14,13 @@ mod timers;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, ControlFlow, Range};
 
-use queen_api::{CallError, JobCursor, JobEvent, JobMatch, JobPage, JobQuery};
+use queen_api::{CallError, JobCursor, JobEvent, JobMatch, JobPage, JobQuery, JobStamp};
 use queen_lookup::frames_of;
+use queen_ops::job::KIND_HEADER;
 use queen_qlog::{FoundHash, SeqRange};
 use queen_record::frame::FrameReader;
 use queen_record::hash::tx_hash;
+use queen_record::headers::HeaderBlock;
 use queen_record::ids::{EntryIndex, LogId, Micros, Offset, PartitionId, TxHash, Uuid};
 
 use crate::backlog::only_name;
@@ -303,11 +305,7 @@ impl<'a> Step<'a> {
                 continue;
             };
             let is_left = found.status.is_some() || !found.dead_letters.is_empty();
-            let mut message_id = None;
-            if is_left && history.names_messages() {
-                message_id = self.message_id(partition, position, &found)?;
-            }
-            history.add_message(position, created, message_id);
+            history.add_message(position, created, found.stamp.message_id);
             was_removed |= !is_left;
             if is_left {
                 self.work += match_cost(&found);
@@ -372,18 +370,19 @@ impl<'a> Step<'a> {
         Ok(place.map_err(|error| self.views.damaged_read(error))?.map(|place| place.created))
     }
 
-    /// The message ID and the transaction ID at an offset, if the log still has the message.
+    /// The stamp and the transaction ID at an offset, if the log still has the message.
     fn ids_at(
         &self,
         partition: &Partition,
         offset: Offset,
-    ) -> Result<Option<(Uuid, String)>, CallError> {
+    ) -> Result<Option<(JobStamp, String)>, CallError> {
         let record = record_at(self.views, partition.log, partition.id, offset)?;
         let Some(record) = record.filter(|it| it.base <= offset) else { return Ok(None) };
         let ids = frames_of(&record).and_then(|frames| {
             let index = usize::try_from(offset.0 - record.base.0).ok()?;
             let frame = FrameReader::new(&frames).nth(index)?.ok()?;
-            Some((frame.id, frame.transaction_id.to_owned()))
+            let stamp = stamp(Some(frame.id), frame.headers, frame.producer_sub);
+            Some((stamp, frame.transaction_id.to_owned()))
         });
         let is_stored =
             |at: At<'_>| offset >= at.row.log_start() && !at.state.removals().is_gap(at.id, offset);
@@ -442,6 +441,11 @@ impl<'a> Step<'a> {
         self.work += match_cost(&found) + timeline_cost(&found.timeline);
         self.page.jobs.push(found);
     }
+}
+
+fn stamp(message_id: Option<Uuid>, headers: HeaderBlock<'_>, producer: Option<&str>) -> JobStamp {
+    let kind = headers.get(KIND_HEADER).map(str::to_owned);
+    JobStamp { message_id, kind, producer: producer.map(str::to_owned) }
 }
 
 fn match_cost(found: &JobMatch) -> u64 {

@@ -65,6 +65,14 @@ pub(crate) fn load_error(views: &Views, entry: &LetterEntry) -> Result<Option<St
     Ok(load_rows(views, std::slice::from_ref(entry))?.pop().map(|(found, _)| found.letter.error))
 }
 
+/// The metadata of a dead letter, if it has any.
+pub(crate) fn load_metadata(
+    views: &Views,
+    entry: &LetterEntry,
+) -> Result<Option<MessageMetadata>, CallError> {
+    Ok(load_rows(views, std::slice::from_ref(entry))?.pop().and_then(|(_, metadata)| metadata))
+}
+
 /// The position and the transaction ID of each dead letter that still exists.
 pub(crate) fn load_ids(
     views: &Views,

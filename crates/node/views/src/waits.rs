@@ -39,6 +39,8 @@ pub(crate) struct Waits {
     pub(crate) delayed: BTreeMap<Box<str>, (PartitionId, Micros)>,
     /// The job whose handler has asked for waits for longest: since when, and its place.
     pub(crate) postponed: Option<(Micros, PartitionId, Offset)>,
+    /// The job that has lacked a handler for longest: its partition, and its failure.
+    pub(crate) unhandled: Option<(PartitionId, queen_model::Failure)>,
 }
 
 #[derive(Default)]
@@ -67,7 +69,11 @@ impl WaitSum {
             }
             _ => {}
         }
-        if let Some(since) = wait.requested_since {
+        if let Some(failure) = wait.failure.filter(|it| it.lacks_handler) {
+            if self.found.unhandled.as_ref().is_none_or(|(_, other)| failure.at < other.at) {
+                self.found.unhandled = Some((at.id, failure.clone()));
+            }
+        } else if let Some(since) = wait.requested_since {
             let own = (since, at.id, job);
             self.found.postponed = Some(self.found.postponed.map_or(own, |other| other.min(own)));
         }

@@ -151,6 +151,11 @@ impl Subject<'_> {
                 let partition = state.partition_name(state.partition(id)?).to_owned();
                 Some(PostponedJob { partition, offset, since })
             });
+            work.unhandled = figures.waits.unhandled.as_ref().and_then(|(id, failure)| {
+                let partition = state.partition_name(state.partition(*id)?).to_owned();
+                let job = PostponedJob { partition, offset: failure.offset, since: failure.at };
+                Some((job, views.shown_failure(failure).error.to_string()))
+            });
             work.waits_for_retry = figures.waits.retrying.is_some()
                 && overdue(figures.waits.retrying) >= work.wait_seconds;
         }

@@ -195,6 +195,18 @@ pub enum KvResult {
     },
 }
 
+impl KvResult {
+    /// The values that it has.
+    pub fn values_mut(&mut self) -> impl Iterator<Item = &mut Bytes> {
+        let (own, rows) = match self {
+            Self::Judged { value, .. } => (value.as_mut(), &mut [][..]),
+            Self::Got(row) => (None, row.as_mut_slice()),
+            Self::Many { rows, .. } | Self::Page { rows, .. } => (None, &mut rows[..]),
+        };
+        own.into_iter().chain(rows.iter_mut().filter_map(|row| row.value.as_mut()))
+    }
+}
+
 /// The end of a call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum KvOutcome {
@@ -202,6 +214,17 @@ pub enum KvOutcome {
     Done(Vec<KvResult>),
     /// Nothing was done.
     Refused(KvRefused),
+}
+
+impl KvOutcome {
+    /// The values that it has.
+    pub fn values_mut(&mut self) -> impl Iterator<Item = &mut Bytes> {
+        let (own, results) = match self {
+            Self::Done(results) => (None, &mut results[..]),
+            Self::Refused(refused) => (refused.value.as_mut(), &mut [][..]),
+        };
+        own.into_iter().chain(results.iter_mut().flat_map(KvResult::values_mut))
+    }
 }
 
 /// A required condition that is lost.

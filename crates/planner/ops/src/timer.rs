@@ -26,6 +26,16 @@ pub enum TimerAction {
     },
     /// Takes one back.
     Cancel,
+    /// Makes a one-time timer due now. A recurring one gets an extra run.
+    Run {
+        /// The transactionId of that extra run. By default it is made from the timer's.
+        transaction_id: Option<String>,
+    },
+}
+
+impl TimerAction {
+    /// The length of the key of the one-time timer that makes an extra run.
+    pub const RUN_KEY_BYTES: usize = 40;
 }
 
 /// One operation.
@@ -48,11 +58,13 @@ pub struct TimerChange {
     pub at: Option<Micros>,
     /// What is stored with the timer.
     pub options: TimerOptions,
+    /// A delayed timer is due at most this long after the creation of the one that it replaces.
+    pub max_wait_us: Option<i64>,
 }
 
 impl From<TimerOp> for TimerChange {
     fn from(op: TimerOp) -> Self {
-        Self { op, at: None, options: TimerOptions::default() }
+        Self { op, at: None, options: TimerOptions::default(), max_wait_us: None }
     }
 }
 
@@ -71,6 +83,11 @@ pub enum TimerResult {
     /// It is taken back.
     Cancelled {
         /// The transactionId that its message would have had.
+        transaction_id: String,
+    },
+    /// It fires now.
+    Due {
+        /// The transactionId of its message.
         transaction_id: String,
     },
     /// None is pending under this key.

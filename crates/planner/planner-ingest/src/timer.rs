@@ -3,10 +3,11 @@
 
 use std::collections::BTreeMap;
 
-use queen_model::{Effect, ExtensionEffect, TimerEffect, TimerSchedule, TimerSet};
+use queen_model::{Effect, ExtensionEffect, TimerEffect, TimerOptions, TimerSchedule, TimerSet};
 use queen_ops::timer::{TimerAction, TimerChange, TimerOp, TimerResult};
+use queen_record::hash::tx_hash;
 use queen_record::ids::{Micros, Tenant, Uuid};
-use queen_state::State;
+use queen_state::{State, StoredTimer};
 
 use crate::draft::{Draft, Route};
 use crate::origin::Origin;
@@ -79,7 +80,7 @@ pub fn apply(
     ops: Vec<TimerChange>,
 ) -> Vec<TimerResult> {
     let mut results = Vec::with_capacity(ops.len());
-    for TimerChange { op: TimerOp { queue, key, action }, at, options, .. } in ops {
+    for TimerChange { op: TimerOp { queue, key, action }, at, options, max_wait_us } in ops {
         let before = overlay.pending(state, tenant, &queue, &key);
         results.push(match action {
             TimerAction::Cancel => match before {
@@ -89,6 +90,9 @@ pub fn apply(
                 }
                 None => TimerResult::Absent,
             },
+            TimerAction::Run { transaction_id } => {
+                run(state, overlay, draft, plan, (tenant, &queue, &key), transaction_id)
+            }
             TimerAction::Set {
                 delay_us,
                 partition,
@@ -99,7 +103,10 @@ pub fn apply(
                 producer_sub,
             } => {
                 let now = draft.now();
-                let due = at.unwrap_or(Micros(now.0.saturating_add(delay_us)));
+                let first_set = before.as_ref().filter(|it| it.schedule.is_none());
+                let first_set = first_set.map_or(now, |it| it.created);
+                let latest = max_wait_us.map_or(i64::MAX, |us| first_set.0.saturating_add(us));
+                let due = at.unwrap_or(Micros(now.0.saturating_add(delay_us).min(latest)));
                 let schedule = options.schedule.clone();
                 // An occurrence keeps its id, so that registering a schedule again does not withdraw a push that has begun.
                 let same = before
@@ -153,6 +160,50 @@ pub fn apply(
     results
 }
 
+/// Makes a one-time timer due now, or sets a one-time copy of a recurring one.
+fn run(
+    state: &State,
+    overlay: &mut TimerOverlay,
+    draft: &mut Draft<'_>,
+    plan: u64,
+    place @ (tenant, queue, key): (Tenant, &str, &str),
+    extra_id: Option<String>,
+) -> TimerResult {
+    let Some(timer) = overlay.pending(state, tenant, queue, key) else {
+        return TimerResult::Absent;
+    };
+    let now = draft.now();
+    if timer.schedule.is_none() {
+        let transaction_id = timer.transaction_id.clone();
+        // It keeps its message ID, under which a caller may wait for the result.
+        move_to(overlay, draft, plan, place, Pending { due: timer.due.min(now), ..timer });
+        return TimerResult::Due { transaction_id };
+    }
+    // Only the state has the payload. A change that is in flight counts as coming after this call.
+    let Some(StoredTimer { view, options }) = state.stored_timer(tenant, queue, key) else {
+        return TimerResult::Absent;
+    };
+    let transaction_id = extra_id.unwrap_or_else(|| {
+        let name = timer.transaction_id.rsplit_once('@').map_or(key, |(name, _)| name);
+        format!("{name}@run-{}", now.0)
+    });
+    let action = TimerAction::Set {
+        delay_us: 0,
+        partition: view.partition.to_owned(),
+        payload: view.payload.to_vec().into(),
+        encrypted: view.encrypted,
+        is_raw: view.is_raw,
+        transaction_id: transaction_id.clone(),
+        producer_sub: view.producer_sub.map(str::to_owned),
+    };
+    let key = format!("run:{}", Uuid(tx_hash(&format!("{key}\0{transaction_id}")).0));
+    debug_assert_eq!(key.len(), TimerAction::RUN_KEY_BYTES);
+    let mut copy = TimerChange::from(TimerOp { queue: queue.to_owned(), key, action });
+    copy.options = TimerOptions { schedule: None, ..options };
+    apply(state, overlay, draft, (plan, tenant), vec![copy]);
+    TimerResult::Due { transaction_id }
+}
+
 fn change((tenant, queue, key): (Tenant, &str, &str), effect: TimerEffect) -> Effect {
     let (queue, key) = (queue.to_owned(), key.to_owned());
     ExtensionEffect::Timer { tenant, queue, key, effect: Box::new(effect) }.into()
@@ -166,9 +217,20 @@ pub fn advance(
     place: (Tenant, &str, &str),
     next: Pending,
 ) {
-    let (id, due, transaction_id) = (draft.mint(), next.due, next.transaction_id.clone());
+    let id = draft.mint();
+    move_to(overlay, draft, plan, place, Pending { id, ..next });
+}
+
+fn move_to(
+    overlay: &mut TimerOverlay,
+    draft: &mut Draft<'_>,
+    plan: u64,
+    place: (Tenant, &str, &str),
+    next: Pending,
+) {
+    let (id, due, transaction_id) = (next.id, next.due, next.transaction_id.clone());
     let bytes = 96 + place.1.len() + place.2.len() + transaction_id.len();
-    overlay.put(plan, place, Some(Pending { id, ..next }));
+    overlay.put(plan, place, Some(next));
     draft.add(
         change(place, TimerEffect::Advance { due, id, transaction_id }),
         Route::Anywhere,

@@ -48,6 +48,7 @@ use queen_state::{NO_END, Queue, State};
 pub use claiming::{ClaimRequest, Claimant, Delivered, Grant, LeaseTerms, Taken};
 use cursors::{CursorParts, Cursors, Ends, Isolation, Part, Reservation};
 pub use cursors::{LeaseSet, Place, add_passed};
+pub use engine::Hold;
 pub use engine::{Engine, EngineStats, GroupLoad};
 pub use groups::EngineGroup;
 use groups::{GroupName, GroupSet, Groups, PerGroup};

@@ -75,7 +75,9 @@ impl Progress<'_> {
     pub fn is_failing(&self, log_start: Offset, now: Micros) -> bool {
         let first = self.wanted.max(log_start);
         let counts = self.failures.map_or(&[][..], |failures| failures.counts.ranges());
-        let has_failed = |it: &Failure| it.is_held || it.waits_for_room || !it.error.is_empty();
+        let has_failed = |it: &Failure| {
+            it.is_held || it.waits_for_room || !(it.error.is_empty() || it.lacks_handler)
+        };
         // The crash of one worker expires many leases, so their first rerun counts as running.
         let excused_expiries = u32::from(self.lease.is_some_and(|lease| lease.expires >= now));
         counts.iter().any(|range| range.count > 0 && range.last >= first)

@@ -114,7 +114,9 @@ impl Scoped<'_> {
             self.require(Produce, resource)?;
             let results = format!("{}/", query.group);
             let results = Keys::Prefix(&results);
-            Ok(self.grants.is_none_or(|it| it.allows_keys(Read, "queen-results", results)))
+            Ok(self
+                .grants
+                .is_none_or(|it| it.allows_keys(Read, queen_api::RESULTS_NAMESPACE, results)))
         };
         let shown = queries.iter().map(sees_error).collect::<Result<Vec<_>, Error>>()?;
         let mut outcomes = self.api.lookup.outcomes(tenant, queries).await?;

@@ -81,7 +81,7 @@ impl Scoped<'_> {
     }
 
     /// Needs `manage` on the dead letter's partition for each group that receives the copy, and `produce` on any other
-    /// destination.
+    /// destination, or for a repair.
     pub async fn replay_letter(
         self,
         mut request: ReplayRequest,
@@ -108,7 +108,7 @@ impl Scoped<'_> {
         }
         let queue = request.to.queue.as_ref().unwrap_or(&found.queue);
         let partition = request.to.partition.as_ref().unwrap_or(&found.partition);
-        if (queue, partition) != (&found.queue, &found.partition) {
+        if request.repair.is_some() || (queue, partition) != (&found.queue, &found.partition) {
             grants.require(Produce, Resource::partition(queue, partition))?;
         }
         Ok(true)

@@ -171,6 +171,7 @@ impl Scoped<'_> {
         }
         self.check_keys(kv)?;
         self.check_timers(timers)?;
+        transaction.job.iter().try_for_each(|note| self.check_job(&note.place))?;
         Ok(self.api.messages.transaction(transaction, deadline).await?)
     }
 

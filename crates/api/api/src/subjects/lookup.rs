@@ -1,13 +1,14 @@
 //! Searches for jobs and partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use async_trait::async_trait;
 use queen_record::ids::{PartitionId, Tenant, Uuid};
 
 use crate::{
-    CallError, JobPage, JobQuery, KeyPage, KeyQuery, Limited, OutcomeQuery, SearchHits,
-    SearchRequest, Selection, Uncompleted,
+    CallError, JobPage, JobPlace, JobQuery, KeyPage, KeyQuery, Limited, OutcomeQuery, RunningState,
+    SearchHits, SearchRequest, Selection, Uncompleted,
 };
 
 /// Searches for jobs and partitions.
@@ -28,6 +29,15 @@ pub trait Lookup: Send + Sync {
         tenant: Tenant,
         queries: Vec<OutcomeQuery>,
     ) -> Result<Vec<Option<Uncompleted>>, CallError>;
+
+    /// Whether each job has been cancelled, and on request its checkpoint.
+    async fn running_jobs(
+        &self,
+        tenant: Tenant,
+        jobs: Vec<JobPlace>,
+        with_checkpoints: bool,
+        deadline: Duration,
+    ) -> Result<Vec<RunningState>, CallError>;
 
     /// The queue and name of a partition of this tenant, from memory only.
     fn partition_names(&self, tenant: Tenant, id: PartitionId) -> Option<(String, String)>;

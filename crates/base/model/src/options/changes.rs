@@ -47,6 +47,12 @@ impl OptionChanges {
         Self { ends_encryption: true, ..Self::default() }.encryption_enabled(false)
     }
 
+    /// The preset `jobs`.
+    pub fn jobs() -> Self {
+        let values = BTreeMap::from([("preset", Some(JOBS.to_owned().into()))]);
+        Self { values, ..Self::default() }
+    }
+
     /// Whether this is [`OptionChanges::end_of_encryption`].
     pub fn ends_encryption(&self) -> bool {
         self.ends_encryption

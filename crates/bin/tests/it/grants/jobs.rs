@@ -83,3 +83,55 @@ fn a_blocking_job_shows_only_the_errors_of_readable_groups() {
     let seen = Caller::granted(node.address(), "read queue=q group=g").ok(LOOKUP).to_string();
     assert!(seen.contains("shown") && !seen.contains("secret"), "{seen}");
 }
+
+#[test]
+fn a_producer_finds_and_cancels_only_its_own_jobs() {
+    let node = start(&[]);
+    let with = |claims| Caller::new(node.address(), &claims);
+    let granted = |sub, grants| with(json!({"sub": sub, "queen_grants": grants}));
+    let (web, cron) = (granted("web", "produce queue=q"), granted("cron", "produce queue=q"));
+    let globex = granted("web", "produce queue=q partition=globex/*");
+    let by_role = with(json!({"sub": "role", "role": "write-only"}));
+    web.ok(r#"POST /api/v1/jobs/prepare {"queue":"q","partition":"acme/1"}"#);
+    let enqueue = |caller: &Caller, id: &str| {
+        let item = json!({"queue": "q", "partition": "acme/1", "transactionId": id, "payload": 1});
+        caller.ok(&format!("POST /api/v1/push {}", json!({"items": [item]})));
+    };
+    let cancel =
+        |id| format!("POST /api/v1/jobs/cancel {}", json!({"queue": "q", "transactionId": id}));
+    let resolve = "GET /api/v1/jobs/resolve?queue=q&transactionId=a&key=acme";
+    for (caller, id) in [(&web, "a"), (&web, "b"), (&by_role, "c")] {
+        enqueue(caller, id);
+    }
+    let (reader, worker) = (granted("x", "read queue=q"), granted("web", "consume queue=q"));
+    let statuses = [&web, &reader, &cron, &worker, &globex].map(|it| it.send(resolve).0);
+    assert_eq!(statuses, [200, 200, 403, 403, 404]);
+    let statuses =
+        [&cron, &by_role, &reader, &worker, &globex, &web].map(|it| it.send(&cancel("a")).0);
+    assert_eq!(statuses, [403, 403, 403, 403, 404, 200]);
+    granted("x", "manage queue=q").ok(&cancel("b"));
+    by_role.ok(&cancel("c"));
+}
+
+#[test]
+fn a_checkpoint_needs_consume_and_a_repair_needs_produce() {
+    let node = start(&[]);
+    let admin = Caller::admin(node.address());
+    let granted = |grants| Caller::granted(node.address(), grants);
+    admin.ok(&super::push(&[("q", "p")]));
+    let job = admin.pop("q", "p");
+    let note = json!({"job": {"queue": "q", "partition": "p", "consumerGroup": "g", "offset": 0,
+        "leaseId": job["leaseId"], "checkpoint": 1}});
+    let note = format!("POST /api/v1/transaction {note}");
+    granted("consume queue=q group=h; produce queue=q").refused(&note);
+    assert_eq!(granted("consume queue=q group=g").ok(&note)["success"], true);
+
+    let mut ack = ack_of(&job);
+    ack["status"] = json!("dlq");
+    admin.ok(&format!("POST /api/v1/ack {ack}"));
+    let letter = admin.ok("GET /api/v1/dlq?queue=q")["messages"][0]["id"].clone();
+    let repair = format!(r#"POST /api/v1/dlq/{}/replay {{"payload":2}}"#, letter.as_str().unwrap());
+    granted("manage queue=q").refused(&repair);
+    granted("manage,produce queue=q").ok(&repair);
+    assert_eq!(admin.pop("q", "p")["producerSub"], "d1");
+}

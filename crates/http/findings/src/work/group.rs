@@ -23,6 +23,8 @@ const FAILURES_MIN: u64 = 10;
 const KEYS_MIN: usize = 5;
 /// A job is named once its handler has asked for waits for so long.
 const POSTPONED_S: u64 = 3600;
+/// A deploy explains an unknown kind for so long.
+const UNKNOWN_KIND_S: u64 = 60;
 /// The group of the Celery transport, whose leases can be those of prefetched tasks.
 const CELERY: &str = "celery";
 /// The advice for reported failures, whose errors only the workers have.
@@ -52,6 +54,7 @@ impl<'a> Judge<'a> {
             None => found.extend(self.of_keys(&failing, Self::failing_key)),
         }
         found.extend(self.stuck(&keys));
+        found.extend(self.unknown_kind());
         if let Some(finding) = self.no_worker() {
             found.push(finding);
         } else if self.group.workers.is_whole {
@@ -192,6 +195,24 @@ impl<'a> Judge<'a> {
         let effect = format!("Its jobs wait for another {}.", span(seconds + 1));
         let effect = effect + &last_error(key.failure.as_ref());
         Finding::new(Code::KeyDelayed, Info, [&cause, &effect, "The delay ends by itself."])
+    }
+
+    fn unknown_kind(self) -> Option<Finding> {
+        let (PostponedJob { partition, since, .. }, error) = self.group.unhandled.as_ref()?;
+        let seconds =
+            Some(seconds_between(*since, self.evidence.now)).filter(|it| *it >= UNKNOWN_KIND_S)?;
+        let cause = format!("The workers of {} return a job that they cannot run.", self.subject());
+        let effect = format!(
+            "It has been tried for {} in partition {}. After 15 minutes it becomes a dead letter, unless the queue holds or drops failed jobs.{}",
+            span(seconds),
+            quoted(partition),
+            error_sentence(Some(error))
+        );
+        let next =
+            "Deploy a worker that has a handler for its kind, or let the workers skip that kind.";
+        let finding = Finding::new(Code::UnknownKind, Warning, [&cause, &effect, next]);
+        let finding = finding.with_command(self.command("lag", Some(("partition", partition))));
+        Some(at(self.queue, partition, Finding { size: seconds, ..finding }))
     }
 
     fn postponed_job(self) -> Option<Finding> {

@@ -115,6 +115,17 @@ fn a_worker_that_reports_and_does_not_poll_is_not_missing() {
 }
 
 #[test]
+fn an_unknown_kind_is_named_after_a_minute() {
+    for (seconds, expected) in [(59, ""), (60, "unknown_kind Warning!")] {
+        let since = NOW.plus_seconds(-seconds);
+        let job = queen_api::PostponedJob { partition: "acme/1".into(), offset: Offset(7), since };
+        let unhandled = Some((job, "no handler".to_owned()));
+        let group = GroupWork { unhandled, ..seen(backlog(0), 1) };
+        assert_eq!(judged(&queue(group), &known()), expected);
+    }
+}
+
+#[test]
 fn a_job_is_named_after_an_hour_of_requested_waits() {
     for (seconds, expected) in [(3599, ""), (3600, "postponed_job Info")] {
         let since = NOW.plus_seconds(-seconds);

@@ -8,7 +8,7 @@ use queen_api::{
     SkipReason,
 };
 use queen_http_core::shared::{MessageStatus, shown_status};
-use queen_http_core::wire::{Id, TimeMicros};
+use queen_http_core::wire::{Id, Payload, TimeMicros};
 use queen_model::Failure;
 use queen_record::ids::{Micros, Tenant};
 use serde::Serialize;
@@ -73,6 +73,15 @@ pub(crate) struct JobGroupRow<'a> {
     /// That of the dead letter.
     #[schema(required)]
     retry_count: Option<u32>,
+    /// What its handler has reported last. Null once the job has ended.
+    #[schema(required)]
+    progress: Option<JobProgress<'a>>,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct JobProgress<'a> {
+    value: Payload<'a>,
+    at: TimeMicros,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -185,6 +194,7 @@ impl<'a> JobGroupRow<'a> {
             last_error: None,
             dead_letter_id: None,
             retry_count: None,
+            progress: None,
         }
     }
 
@@ -268,6 +278,10 @@ impl<'a> JobGroupRow<'a> {
         self.deliveries = attempts.deliveries;
         self.key_delays = Some(attempts.key_delays);
         self.last_error = failure.map(JobError::of);
+        self.progress = attempts
+            .progress
+            .as_ref()
+            .map(|it| JobProgress { value: Payload(&it.json), at: TimeMicros(it.at) });
     }
 
     /// They come last, because an error need not end like a sentence.

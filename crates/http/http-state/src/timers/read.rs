@@ -106,7 +106,7 @@ fn checked(raw: Ops<'_>, limits: Option<TimerLimits>) -> Result<TimerOps, ApiErr
     Ok(read)
 }
 
-/// `op` is `schedule`, `reschedule` or `cancel`. The first two require `payload`, and one of `delayMs`, `deliverAt` and `cron`.
+/// `op` is `schedule`, `reschedule`, `cancel` or `run`. The first two require `payload`, and one of `delayMs`, `deliverAt` and `cron`.
 /// Without `cron`, they also require `txn`.
 #[derive(Debug, Default, ToSchema)]
 pub struct TimerOperation<'a> {
@@ -120,6 +120,10 @@ pub struct TimerOperation<'a> {
     #[serde(rename = "delayMs")]
     #[schema(value_type = Option<f64>)]
     pub(super) delay: Option<&'a RawValue>,
+    /// With `delayMs`, the longest time from the creation of the timer that this one replaces.
+    #[serde(rename = "maxWaitMs")]
+    #[schema(value_type = Option<u64>)]
+    max_wait: Option<&'a RawValue>,
     /// When to push the message, in RFC 3339.
     #[serde(rename = "deliverAt")]
     #[schema(value_type = Option<String>)]
@@ -165,6 +169,7 @@ impl<'de> Fields<'de> for TimerOperation<'de> {
             "queue" => &mut self.queue,
             "timerKey" => &mut self.key,
             "delayMs" => &mut self.delay,
+            "maxWaitMs" => &mut self.max_wait,
             "deliverAt" => &mut self.at,
             "cron" => &mut self.cron,
             "timezone" => &mut self.timezone,
@@ -210,8 +215,8 @@ fn operation(
         return bad("timers_server_owned_field", text);
     }
     let named = text(given.op).unwrap_or_default();
-    if !["schedule", "reschedule", "cancel"].contains(&&*named) {
-        let text = format!("unknown operation {named:?}: use schedule, reschedule or cancel");
+    if !["schedule", "reschedule", "cancel", "run"].contains(&&*named) {
+        let text = format!("unknown operation {named:?}: use schedule, reschedule, cancel or run");
         return bad("timers_bad_op", text);
     }
     let is_named = |name: &String| !name.is_empty() && !name.contains('\0');
@@ -224,6 +229,17 @@ fn operation(
     let txn = text(given.txn);
     if named == "cancel" {
         return Ok((TimerOp { queue, key, action: TimerAction::Cancel }.into(), txn));
+    }
+    if named == "run" {
+        let is_valid = |txn: &String| (1..=TRANSACTION_ID_BYTES_MAX).contains(&txn.len());
+        if present(given.txn).is_some() && !txn.as_ref().is_some_and(is_valid) {
+            let text = format!("txn must be a string of 1 to {TRANSACTION_ID_BYTES_MAX} bytes");
+            return bad("timers_bad_op", text);
+        }
+        return Ok((
+            TimerOp { queue, key, action: TimerAction::Run { transaction_id: txn } }.into(),
+            None,
+        ));
     }
     let Due { delay_us, at, schedule } = Due::of(&given, limits)?;
     let suffix = schedule.as_ref().map_or(0, |_| queen_time::OCCURRENCE_SUFFIX_BYTES);
@@ -270,11 +286,22 @@ fn operation(
     };
     let mut change = TimerChange::from(TimerOp { queue, key, action });
     (change.at, change.options.schedule) = (at, schedule);
+    change.max_wait_us = max_wait_us(&given)?;
     if let Some(raw) = present(given.headers) {
         let headers = serde_json::from_str::<RequestHeaders>(raw.get());
         change.options.headers = headers.map_err(|error| Bad::Headers(error.to_string()))?.0;
     }
     Ok((change, None))
+}
+
+#[expect(clippy::cast_possible_truncation, reason = "the cast saturates")]
+fn max_wait_us(given: &TimerOperation<'_>) -> Result<Option<i64>, Bad> {
+    let Some(raw) = present(given.max_wait) else { return Ok(None) };
+    match raw.get().parse::<f64>() {
+        _ if present(given.delay).is_none() => bad("timers_bad_op", "maxWaitMs needs delayMs"),
+        Ok(millis) if millis >= 0.0 => Ok(Some((millis * 1000.0) as i64)),
+        _ => bad("timers_bad_op", "maxWaitMs must be a number of at least 0"),
+    }
 }
 
 /// A field that is given and not null.

@@ -32,6 +32,12 @@ pub(super) const SUBJECTS: &[Subject] = &[
         transcript: include_str!("examples/transactions.txt"),
     },
     Subject {
+        tag: "jobs",
+        title: "Jobs",
+        description: "Prepare a queue for jobs, find or cancel a job by its ID, and ask about running jobs.",
+        transcript: include_str!("examples/jobs.txt"),
+    },
+    Subject {
         tag: "queues",
         title: "Queues",
         description: "Create, configure, inspect and delete queues.",

@@ -48,6 +48,7 @@ routes! {
 /// - `delayMs` sets the [retry delay](retries.md) of a `failed` or `retry` ack. With `delayKey`, it [delays the whole key](limits.md#delay-a-key-after-a-429).
 /// - With `withBackoff`, the message waits for `delayMs` or the queue's backoff, whichever is longer.
 /// - `waitingForRoom` marks a `retry` with `delayMs` whose job [waits for room](removing.md#jobs-that-wait-for-room).
+/// - `unknownKind` marks a `retry` with `delayMs` whose worker has [no handler for that kind](job-kinds.md#unknown-kinds).
 /// - `waitedMicros` is how long a [spare job](worker-reference.md#spare-leases) waited in its worker. Job time and shared time omit it.
 /// - A dead letter keeps the first 8 KiB of the ack's `error`.
 /// - In a batch, `"answer":"counts"` returns three counts and the first error instead of the list.
@@ -286,6 +287,8 @@ pub(crate) struct Acknowledgment<'a> {
     pub(super) delays_key: Option<bool>,
     #[serde(rename = "waitingForRoom")]
     pub(super) waits_for_room: Option<bool>,
+    #[serde(rename = "unknownKind")]
+    pub(super) unknown_kind: Option<Text<'a>>,
     #[serde(rename = "withBackoff")]
     pub(super) backs_off: Option<bool>,
     #[serde(rename = "waitedMicros")]
@@ -304,6 +307,7 @@ impl<'de> Fields<'de> for Acknowledgment<'de> {
             "delayMs" => self.delay = map.next_value()?,
             "delayKey" => self.delays_key = map.next_value()?,
             "waitingForRoom" => self.waits_for_room = map.next_value()?,
+            "unknownKind" => self.unknown_kind = map.next_value()?,
             "withBackoff" => self.backs_off = map.next_value()?,
             "waitedMicros" => self.waited_us = map.next_value()?,
             "error" => {
@@ -333,6 +337,16 @@ impl Acknowledgment<'_> {
         if self.waits_for_room == Some(true) && !is_delayed_retry() {
             return Err("waitingForRoom needs the status retry and delayMs");
         }
+        let is_plain_wait = || {
+            is_delayed_retry()
+                && self.delay.is_some_and(|delay| delay.0 > 0)
+                && ![self.delays_key, self.waits_for_room].contains(&Some(true))
+        };
+        if self.unknown_kind.is_some() && !is_plain_wait() {
+            return Err(
+                "unknownKind needs the status retry and delayMs above 0, without delayKey or waitingForRoom",
+            );
+        }
         Ok(())
     }
 
@@ -351,6 +365,15 @@ impl Acknowledgment<'_> {
             .with_delay_ms(self.delay.map(|delay| delay.0));
         ack.delays_key = self.delays_key == Some(true);
         ack.waits_for_room = self.waits_for_room == Some(true);
+        if let Some(Text(kind)) = self.unknown_kind {
+            ack.lacks_handler = true;
+            ack.error = Some(match &*kind {
+                "" => "no handler for jobs without a kind".to_owned(),
+                kind => {
+                    format!("no handler for the kind {}", quoted(kind))
+                }
+            });
+        }
         ack.backs_off = self.backs_off == Some(true);
         ack.waited_us = self.waited_us.unwrap_or(0);
         ack.unknown_status = self.report.unknown_word().map(str::to_owned);

@@ -4,6 +4,7 @@ pub(crate) mod batch;
 mod body;
 mod cursors;
 pub(crate) mod framed;
+mod job;
 mod key;
 
 use bytes::Bytes;
@@ -65,6 +66,8 @@ routes! {
 /// - A `link` [copies a stored message](transactions.md#links) with its IDs and headers. A duplicate link is skipped, and the rest commits.
 /// - `kv` and `timers` take the same operations as the [KV](api/kv.md) and [timer](api/timers.md) routes, and their results include the same fields.
 ///   A transaction can write each key and timer once, and has up to `QUEEN_KV_MAX_OPS_PER_CALL` (256) key operations.
+/// - `job` stores the [progress or the checkpoint](job-kinds.md#progress-and-checkpoints) of a running job, and needs no other
+///   operation. The transaction then fails with `rejected_ack` unless `leaseId` still holds the job, and with `job_cancelled` after its cancellation.
 /// - A transaction is limited to 131,072 acks and pushes, 16,384 positions and a 64 MiB response. A larger one is rejected with 413
 ///   or 400, and nothing is applied.
 /// - The binary format starts with `QTB1` and contains the JSON body without its pushes, followed by framed message groups.
@@ -131,7 +134,8 @@ async fn run_as(
     let hidden = HiddenPartition::of(call, pushes, &timers);
     let mut request = Transaction::new(call.tenant, pushes, call.request);
     (request.acks, request.positions, request.kv, request.timers) = (acks, positions, kv, timers);
-    (request.idempotency_key, request.member) = (idempotency_key, member);
+    (request.idempotency_key, request.member, request.job) =
+        (idempotency_key, member, bundle.job());
     let answer = call.api()?.transaction(request, call.deadline()).await;
     let answer = answer.map_err(key::error)?;
     Ok(match answer {
@@ -210,7 +214,7 @@ fn timers_json_max(timers: &TimerOps) -> u64 {
                 escaped_len(transaction_id) + wide(queen_time::OCCURRENCE_SUFFIX_BYTES)
             }
             // Of the timer that it removes: mostly short, and never a reason to refuse a cancel.
-            TimerAction::Cancel => USUAL_ID,
+            TimerAction::Cancel | TimerAction::Run { .. } => USUAL_ID,
         };
         ELEMENT_JSON_MAX + escaped_len(&op.queue) + escaped_len(&op.key) + id
     };

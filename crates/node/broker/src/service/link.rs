@@ -46,12 +46,17 @@ impl Broker {
                 let state = data.state.read();
                 let stamp = Stamp { now, entropy: &mut || 0 };
                 let mut draft = Draft::new(stamp, state.next_partition(), state.kv_version_next());
-                Ok(match kv::judge(&state, &overlay, &draft, tenant, &ops) {
+                let mut outcome = match kv::judge(&state, &overlay, &draft, tenant, &ops) {
                     Ok(plan) => {
                         KvOutcome::Done(plan.carry_out(&mut draft, &mut overlay, 0, tenant))
                     }
                     Err(refused) => KvOutcome::Refused(refused),
-                })
+                };
+                drop(state);
+                if ops.iter().any(|op| op.namespace == queen_api::RESULTS_NAMESPACE) {
+                    queen_views::open_results(&data.views, outcome.values_mut())?;
+                }
+                Ok(outcome)
             })
             .await
     }

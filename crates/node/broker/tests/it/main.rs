@@ -39,5 +39,6 @@ mod support;
 mod timers;
 mod together;
 mod transactions;
+mod unknown_kinds;
 mod waits;
 mod wide;

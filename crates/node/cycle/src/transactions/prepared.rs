@@ -4,6 +4,7 @@ use queen_api::{
     GroupAck, IdempotencyKey, PositionSet, QueryCycle, RequestMember, Rollback, TransactionStep,
 };
 use queen_model::OpenTransactionId;
+use queen_ops::job::JobNote;
 use queen_ops::kv::KvOp;
 use queen_ops::timer::TimerChange;
 use queen_planner_ingest::push::PushPart;
@@ -53,6 +54,8 @@ pub struct PreparedTransaction {
     pub rollback: Option<Rollback>,
     /// Its place among the transactions of a shared request.
     pub member: Option<RequestMember>,
+    /// The progress or the checkpoint that it stores.
+    pub job: Option<Box<JobNote>>,
     /// The size of its writes, and whether the disk limit has refused them.
     pub writes: Writes,
 }
@@ -80,6 +83,7 @@ impl PreparedTransaction {
             flush_read_at: None,
             rollback: None,
             member: None,
+            job: None,
             writes: Writes::default(),
         }
     }

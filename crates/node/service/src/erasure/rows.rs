@@ -7,8 +7,9 @@ use queen_cycle::{
     CANCELLED_TIMERS_NAMESPACE, Command, DeleteLettersCommand, KvCommand, Reply, is_erased_timer,
 };
 use queen_model::{DeliveryLimits, Erasure, INTERNAL_TENANT, LimitsPatch, Partitions};
+use queen_ops::job::{RESULTS_NAMESPACE, StoredResult};
 use queen_record::ids::{PartitionId, Tenant};
-use queen_state::ERASURES_NAMESPACE;
+use queen_state::{ERASURES_NAMESPACE, JOB_NOTES_NAMESPACE, KvView, NoteKey, State};
 use tokio::task::yield_now;
 
 use super::traces;
@@ -68,6 +69,7 @@ pub(super) async fn remove(
         yield_now().await;
     }
     traces::remove(service, scope).await?;
+    remove_job_values(service, scope).await?;
     remove_names(service, scope, erasure.keeps_limits).await?;
     // A deleted queue of this name may still have rows.
     (!service.data.state.read().has_garbage()).then_some(())?;
@@ -80,26 +82,51 @@ async fn remove_cancelled_timers(service: &Service<impl Node>, scope: Scope<'_>)
     let namespace = CANCELLED_TIMERS_NAMESPACE;
     let owners: Vec<Tenant> = service.data.state.read().kv_tenants(namespace).collect();
     for tenant in owners {
-        let mut from = Some(String::new());
-        while let Some(first) = from {
-            let ops: Vec<KvOp>;
-            (ops, from) = {
-                let state = service.data.state.read();
-                let mut rows = state.kv_from(tenant, namespace, Bound::Included(&first));
-                let erased = rows
-                    .by_ref()
-                    .take(ROWS_PER_STEP)
-                    .filter(|row| is_erased_timer(row.value(), scope));
-                let ops = erased.map(|row| delete((namespace, row.key().to_owned()))).collect();
-                (ops, rows.next().map(|row| row.key().to_owned()))
-            };
-            if !ops.is_empty() {
-                service
-                    .ask(|reply| Command::Kv(KvCommand { tenant, ops, request: None, reply }))
-                    .await?;
-            }
-            yield_now().await;
+        remove_rows(service, (tenant, namespace), |_, row| is_erased_timer(row.value(), scope))
+            .await?;
+    }
+    Some(())
+}
+
+/// Removes the results of the scope's jobs, and their progress and checkpoints. Call it when the
+/// partitions are gone, so that no worker can commit another.
+async fn remove_job_values(
+    service: &Service<impl Node>,
+    (tenant, queue, partitions): Scope<'_>,
+) -> Option<()> {
+    remove_rows(service, (tenant, RESULTS_NAMESPACE), |_, row| {
+        let origin = StoredResult::read(row.value()).and_then(|result| result.origin);
+        origin.is_some_and(|(own, partition)| own == queue && partitions.covers(partition))
+    })
+    .await?;
+    remove_rows(service, (INTERNAL_TENANT, JOB_NOTES_NAMESPACE), |state, row| {
+        NoteKey::parse(row.key()).is_some_and(|key| !state.is_note_needed(key))
+    })
+    .await
+}
+
+/// Removes the selected KV rows of a namespace.
+async fn remove_rows(
+    service: &Service<impl Node>,
+    (tenant, namespace): (Tenant, &str),
+    is_erased: impl Fn(&State, &KvView<'_>) -> bool + Send + Sync,
+) -> Option<()> {
+    let mut from = Some(String::new());
+    while let Some(first) = from {
+        let ops: Vec<KvOp>;
+        (ops, from) = {
+            let state = service.data.state.read();
+            let mut rows = state.kv_from(tenant, namespace, Bound::Included(&first));
+            let erased = rows.by_ref().take(ROWS_PER_STEP).filter(|row| is_erased(&state, row));
+            let ops = erased.map(|row| delete((namespace, row.key().to_owned()))).collect();
+            (ops, rows.next().map(|row| row.key().to_owned()))
+        };
+        if !ops.is_empty() {
+            service
+                .ask(|reply| Command::Kv(KvCommand { tenant, ops, request: None, reply }))
+                .await?;
         }
+        yield_now().await;
     }
     Some(())
 }

@@ -64,11 +64,6 @@ impl History {
         own.chain(self.copies.values().flat_map(|it| it.values().copied()))
     }
 
-    /// Whether the IDs of the messages are needed.
-    pub(super) fn names_messages(&self) -> bool {
-        self.entries.iter().any(|(_, id)| id.is_some())
-    }
-
     /// Call it for the newest message first.
     pub(super) fn add_message(&mut self, position: i64, created: Option<Micros>, id: Option<Uuid>) {
         if self.entries.is_empty() {

@@ -5,19 +5,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use queen_api::{
-    CallError, DeliveryStatus, GroupReport, JobBlocker, JobDeadLetter, JobMatch, JobWait, LagReason,
+    CallError, DeliveryStatus, GroupReport, JobBlocker, JobDeadLetter, JobMatch, JobPlace,
+    JobStamp, JobWait, LagReason, NoteKind,
 };
 use queen_record::ids::{Micros, Offset, Uuid};
 use queen_state::{Group, LetterEntry};
 
-use super::{Partition, Step};
+use super::{Partition, Step, stamp};
 use crate::backlog::{self, Backlogs};
 use crate::control::attempts;
+use crate::job_values::note;
 use crate::message::group_report;
 use crate::parts::CursorParts;
 use crate::reasons::{Head, Reasons};
 use crate::status::Tally;
-use crate::stored_letters::load_error;
+use crate::stored_letters::{load_error, load_metadata};
 use crate::walk::{At, Target};
 
 /// Bytes that are shown of a dead letter's error.
@@ -84,6 +86,8 @@ impl Step<'_> {
         })?;
         let Some((mut found, letters)) = described else { return Ok(None) };
         self.name_blockers(partition, &mut found.groups)?;
+        self.add_progress(&mut found)?;
+        found.stamp = self.stamp_of(partition, &found, &letters)?;
         for entry in &letters {
             let Some(error) = load_error(self.views, entry)? else { continue };
             let (shown, _) = error.split_at(error.floor_char_boundary(ERROR_BYTES_MAX));
@@ -120,18 +124,36 @@ impl Step<'_> {
         Ok(())
     }
 
-    /// The message ID of a match, from the log or from a dead letter.
-    pub(super) fn message_id(
+    /// The stamp of a match, from the log or from a dead letter.
+    fn stamp_of(
         &self,
         partition: &Partition,
-        position: i64,
         found: &JobMatch,
-    ) -> Result<Option<Uuid>, CallError> {
-        if let Some(offset) = found.status.and(found.offset) {
-            return Ok(self.ids_at(partition, offset)?.map(|(id, _)| id));
+        letters: &[LetterEntry],
+    ) -> Result<JobStamp, CallError> {
+        if let Some(offset) = found.status.and(found.offset)
+            && let Some((stamp, _)) = self.ids_at(partition, offset)?
+        {
+            return Ok(stamp);
         }
-        let of_letter = |at: At<'_>| self.letters_at(at, position).first()?.header().message_id;
-        Ok(self.with(partition.id, of_letter).flatten())
+        let Some(entry) = letters.first() else { return Ok(JobStamp::default()) };
+        let metadata = load_metadata(self.views, entry)?.unwrap_or_default();
+        let producer = metadata.producer_sub.as_deref();
+        Ok(stamp(entry.header().message_id, metadata.headers.block(), producer))
+    }
+
+    fn add_progress(&self, found: &mut JobMatch) -> Result<(), CallError> {
+        for report in &mut found.groups {
+            let Some(attempts) = &mut report.attempts else { continue };
+            let job = JobPlace {
+                queue: found.queue.clone(),
+                partition: found.partition.clone(),
+                group: report.group.name.clone(),
+                offset: report.offset,
+            };
+            attempts.progress = note(self.views, self.query.tenant, &job, NoteKind::Progress)?;
+        }
+        Ok(())
     }
 
     fn letters_at(&self, at: At<'_>, position: i64) -> Vec<LetterEntry> {

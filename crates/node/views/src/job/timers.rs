@@ -21,12 +21,14 @@ fn timer_match(queue: &str, stored: &StoredTimer<'_>, shows_key: bool) -> (JobMa
         key: shows_key.then(|| view.key.to_owned()),
         transaction_id: view.transaction_id.to_owned(),
         due: view.due,
+        is_recurring: stored.options.schedule.is_some(),
         ..JobTimer::default()
     };
     let job = JobMatch {
         queue: queue.to_owned(),
         partition: view.partition.to_owned(),
         created: Some(view.created),
+        stamp: super::stamp(Some(view.id), stored.options.headers.block(), view.producer_sub),
         ..JobMatch::default()
     };
     (job, timer)

@@ -19,6 +19,7 @@ mod reports;
 mod spans;
 mod spares;
 
+pub use leases::Hold;
 use std::sync::Arc;
 
 use queen_planner_ingest::consume::Start;

@@ -105,7 +105,7 @@ impl Flows {
             if matches!(result, ItemVerdict::Done | ItemVerdict::DeadLettered) {
                 let has_error = item.error.as_ref().is_some_and(|error| !error.is_empty());
                 failed += u64::from(matches!(item.verdict, Verdict::Failed | Verdict::Dead));
-                let is_deferred = item.waits_for_room || item.delays_key;
+                let is_deferred = item.waits_for_room || item.delays_key || item.lacks_handler;
                 retried += u64::from(item.verdict == Verdict::Retry && has_error && !is_deferred);
             }
         }

@@ -41,6 +41,7 @@ pub(super) const RECOGNISED_BELOW: u64 = 65_536;
 
 /// The acknowledgment of one message.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "they are the fields of a request")]
 pub struct MessageAck {
     /// Hash of the transactionId.
     pub hash: TxHash,
@@ -54,6 +55,8 @@ pub struct MessageAck {
     pub delays_key: bool,
     /// Whether that delay is for room under a cap or quota.
     pub waits_for_room: bool,
+    /// Whether that delay is because the worker has no handler for the job's kind.
+    pub lacks_handler: bool,
     /// Whether that delay is a minimum beside the queue's backoff.
     pub backs_off: bool,
     /// The part of its lease in which the job did not run.
@@ -70,6 +73,7 @@ impl MessageAck {
             delay_ms: None,
             delays_key: false,
             waits_for_room: false,
+            lacks_handler: false,
             backs_off: false,
             waited_us: 0,
         }

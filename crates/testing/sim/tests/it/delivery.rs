@@ -5,6 +5,7 @@
 
 mod acks;
 mod cases;
+mod checkpoints;
 mod compare;
 mod declarations;
 mod events;

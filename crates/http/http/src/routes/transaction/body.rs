@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::fmt;
 
-use queen_api::{GroupAck, NewMessage, PositionSet, Subscribe};
+use queen_api::{GroupAck, JobNote, NewMessage, PositionSet, Subscribe};
 use queen_http_core::ack_status::Report;
 use queen_http_core::error::ApiError;
 use queen_http_core::link::LinkSource;
@@ -22,6 +22,7 @@ use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
 use super::Slot;
+use super::job::TransactionJob;
 use crate::routes::ack;
 use crate::routes::schemas::TransactionOperation;
 
@@ -36,6 +37,7 @@ pub(crate) struct Bundle<'a> {
     kv: KvOps,
     timers: TimerOps,
     key: Option<Text<'a>>,
+    job: Option<Box<JobNote>>,
 }
 
 /// A checked transaction.
@@ -84,7 +86,8 @@ impl<'a> Bundle<'a> {
             )));
         }
         let key = super::key::read(top.key)?;
-        Ok(Self { operations, required, positions: positions.items, kv, timers, key })
+        let job = super::job::read(top.job)?.map(Box::new);
+        Ok(Self { operations, required, positions: positions.items, kv, timers, key, job })
     }
 
     /// The `idempotencyKey`.
@@ -97,9 +100,15 @@ impl<'a> Bundle<'a> {
         (std::mem::take(&mut self.kv), std::mem::take(&mut self.timers))
     }
 
+    /// The progress or the checkpoint that it stores.
+    pub(crate) fn job(&self) -> Option<Box<JobNote>> {
+        self.job.clone()
+    }
+
     /// The checked parts; an error rolls the transaction back. `others` says that it has more parts than these.
     pub(crate) fn shape(&self, others: bool) -> Result<Shape<'_>, String> {
-        let others = others || !self.kv.ops.is_empty() || !self.timers.ops.is_empty();
+        let others =
+            others || self.job.is_some() || !self.kv.ops.is_empty() || !self.timers.ops.is_empty();
         let ack_count = self.operations.iter().map(Operation::ack_count).sum();
         let item_count = self.operations.iter().map(Operation::item_count).sum();
         let mut acks = Vec::with_capacity(ack_count);
@@ -229,6 +238,8 @@ pub(crate) struct TransactionRequest<'a> {
     #[serde(rename = "idempotencyKey")]
     #[schema(value_type = Option<String>)]
     key: Option<&'a RawValue>,
+    #[schema(value_type = Option<TransactionJob<'static>>)]
+    job: Option<&'a RawValue>,
 }
 
 fields!(TransactionRequest<'de>, "an object with \"operations\"", {
@@ -238,6 +249,7 @@ fields!(TransactionRequest<'de>, "an object with \"operations\"", {
     "kv" => kv as Some,
     "timers" => timers as Some,
     "idempotencyKey" => key as Some,
+    "job" => job as Some,
 });
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -261,6 +273,7 @@ struct Operation<'a> {
     delay: Option<ack::Delay>,
     delays_key: Option<bool>,
     waits_for_room: Option<bool>,
+    unknown_kind: Option<Text<'a>>,
     backs_off: Option<bool>,
     waited_us: Option<u32>,
     items: Option<Leading<Item<'a>>>,
@@ -300,6 +313,7 @@ impl<'de> Fields<'de> for Operation<'de> {
             "delayMs" => self.delay = map.next_value()?,
             "delayKey" => self.delays_key = map.next_value()?,
             "waitingForRoom" => self.waits_for_room = map.next_value()?,
+            "unknownKind" => self.unknown_kind = map.next_value()?,
             "withBackoff" => self.backs_off = map.next_value()?,
             "waitedMicros" => self.waited_us = map.next_value()?,
             "items" => self.items = map.next_value()?,
@@ -381,6 +395,7 @@ impl Operation<'_> {
             delay: self.delay,
             delays_key: self.delays_key,
             waits_for_room: self.waits_for_room,
+            unknown_kind: self.unknown_kind.as_ref().map(lent),
             backs_off: self.backs_off,
             waited_us: self.waited_us,
         };

@@ -78,7 +78,7 @@ pub(super) async fn transaction(call: &Call<'_>, body: &Bytes, pop_group: Option
     let hidden = HiddenPartition::of(call, pushes, &timers);
     let mut request = Transaction::new(call.tenant, pushes, call.request);
     (request.acks, request.positions, request.kv, request.timers) = (acks, positions, kv, timers);
-    request.idempotency_key = idempotency_key;
+    (request.idempotency_key, request.job) = (idempotency_key, bundle.job());
     let answer = call.api()?.transaction(request, call.deadline()).await;
     let (acks, pushes, kv, timers) = match answer.map_err(key::error)? {
         TransactionAnswer::RolledBack(rollback) => return Ok(rolled_back(&id, &rollback)),

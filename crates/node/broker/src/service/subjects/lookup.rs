@@ -1,13 +1,15 @@
 //! The broker's [`Lookup`].
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use queen_api::subjects::Lookup;
 use queen_api::{
-    CallError, JobPage, JobQuery, KeyPage, KeyQuery, Limited, OutcomeQuery, PartitionRef,
-    SearchHits, SearchRequest, Selection, Uncompleted, async_trait,
+    CallError, JobPage, JobPlace, JobQuery, KeyPage, KeyQuery, Limited, OutcomeQuery, PartitionRef,
+    RunningState, SearchHits, SearchRequest, Selection, Uncompleted, async_trait,
 };
 use queen_record::ids::{PartitionId, Tenant, Uuid};
+use queen_service::Node as _;
 use queen_views as views;
 
 use crate::service::Broker;
@@ -33,6 +35,23 @@ impl Lookup for Broker {
         queries: Vec<OutcomeQuery>,
     ) -> Result<Vec<Option<Uncompleted>>, CallError> {
         self.shared.service.read(move |data| views::outcomes(&data.views, tenant, &queries)).await
+    }
+
+    async fn running_jobs(
+        &self,
+        tenant: Tenant,
+        jobs: Vec<JobPlace>,
+        with_checkpoints: bool,
+        deadline: Duration,
+    ) -> Result<Vec<RunningState>, CallError> {
+        // A late cancellation is found by the next request, but an old checkpoint would repeat work.
+        if with_checkpoints {
+            self.shared.node.read_barrier(deadline).await?;
+        }
+        let service = &self.shared.service;
+        service
+            .read(move |it| views::running_jobs(&it.views, tenant, &jobs, with_checkpoints))
+            .await
     }
 
     fn partition_names(&self, tenant: Tenant, id: PartitionId) -> Option<(String, String)> {

@@ -55,7 +55,15 @@ impl State for Broker {
         if query.tenant != queen_api::INTERNAL_TENANT {
             self.shared.check_flag(Flag::Kv)?;
         }
-        self.shared.service.read(move |data| Ok(views::kv_page(&data.views, &query))).await
+        let page = move |data: &queen_service::Data| {
+            let mut page = views::kv_page(&data.views, &query);
+            if query.namespace == queen_api::RESULTS_NAMESPACE {
+                let values = page.rows.iter_mut().filter_map(|row| row.value.as_mut());
+                views::open_results(&data.views, values)?;
+            }
+            Ok(page)
+        };
+        self.shared.service.read(page).await
     }
 
     fn stored(&self, tenant: Tenant) -> Stored {

@@ -127,6 +127,7 @@ impl Part {
     /// has failed too, the failure is taken back.
     pub(super) fn uncount_last_failure(&mut self, offset: Offset) {
         let has_failed = match self.last_failure() {
+            Some(last) if last.lacks_handler => false,
             Some(last) => last.attempt >= self.attempts && !last.error.starts_with(MAX_DELIVERIES),
             None => self.retries >= self.attempts,
         };

@@ -2,12 +2,24 @@
 
 use std::collections::BTreeSet;
 
-use queen_record::ids::{Micros, Offset, PartitionId, Tenant, Uuid};
+use queen_model::Failure;
+use queen_record::ids::{Micros, Offset, PartitionId, Tenant, TxHash, Uuid};
 use queen_state::State;
 
 use super::Engine;
 use crate::consume::throttle::Ended;
-use crate::consume::{EngineGroup, PartKey, holds};
+use crate::consume::{CursorParts, EngineGroup, PartKey, holds};
+
+/// Whether a lease holds a job.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Hold {
+    /// It does.
+    Live,
+    /// It does, but the job has been cancelled.
+    Cancelled,
+    /// The lease has ended, or does not have the job.
+    Lost,
+}
 
 impl Engine {
     /// Moves the expiry of the live parts under a lease id whose queue, partition and group names `is_allowed` accepts. Returns how
@@ -91,6 +103,48 @@ impl Engine {
     /// Whether a group has a live lease on a partition.
     pub fn is_leased(&self, key: (PartitionId, EngineGroup), now: Micros) -> bool {
         self.cursors.of(key).and_then(|it| it.find(|part| part.live_lease(now).is_some())).is_some()
+    }
+
+    /// Whether a lease still holds the job at an offset.
+    pub fn hold_of(
+        &self,
+        state: &State,
+        key: (PartitionId, EngineGroup),
+        offset: Offset,
+        (lease, now): (Uuid, Micros),
+    ) -> Hold {
+        let view = || {
+            let part = self.cursors.of(key)?.at(offset);
+            let held = part.live_lease(now).filter(|it| it.worker == lease)?;
+            let view = self.view(state, (key.0, key.1, part.end))?;
+            (part.wanted()..=held.batch_end).contains(&offset).then_some(view)
+        };
+        match view() {
+            Some(view) if view.is_cancelled(offset) => Hold::Cancelled,
+            Some(_) => Hold::Live,
+            None => Hold::Lost,
+        }
+    }
+
+    /// The ID hashes of a lease's messages in a partition whose last failure is selected. It finds
+    /// none for a lease that an earlier leader has granted.
+    pub fn failed_under(
+        &self,
+        key: (PartitionId, EngineGroup),
+        lease: Uuid,
+        is_selected: impl Fn(&Failure) -> bool,
+    ) -> Vec<TxHash> {
+        let parts = self.cursors.of(key).into_iter().flat_map(CursorParts::iter);
+        let failed = parts.filter_map(|part| {
+            let held = part.lease.filter(|it| it.worker == lease)?;
+            let failure = part.last_failure().filter(|it| is_selected(it))?;
+            let first = if held.conflated { held.batch_end } else { part.lease_low };
+            let mut leased = part.keys.as_ref()?.iter().enumerate();
+            leased
+                .find(|(at, _)| part.offset_at(first, *at) == failure.offset)
+                .map(|(_, hash)| *hash)
+        });
+        failed.collect()
     }
 
     /// The name of another group that holds a partition: under `lease`, or under any lease if that is `None`.

@@ -74,7 +74,9 @@ impl Acks {
                 piece.settlement.rejections = Rejections::default();
             }
             piece.settlement.is_parkable = has_rejected
-                && items.iter().any(|it| it.verdict == Verdict::Retry && it.error.is_some());
+                && items.iter().any(|it| {
+                    it.verdict == Verdict::Retry && it.error.is_some() && !it.lacks_handler
+                });
             is_deferred |= piece.settlement.deferral.is_some();
             has_rejected |= items.iter().any(|item| item.verdict != Verdict::Completed);
         }

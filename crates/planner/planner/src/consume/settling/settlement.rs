@@ -191,7 +191,9 @@ impl Settlement {
         let is_deferral = rejected.values().next().is_some_and(is_deferred)
             && rejected.values().all(|item| item.verdict == Verdict::Retry)
             || waits_since.is_some_and(|since| now < since.plus_seconds(FREE_WAITS_S));
-        settlement.deferral = is_deferral.then_some(true);
+        let lacks_handler =
+            waits_since.is_some() && rejected.values().next().is_some_and(|it| it.lacks_handler);
+        settlement.deferral = (is_deferral || lacks_handler).then_some(!lacks_handler);
         settlement.rejects_removed = rejected.range(..view.start).next().is_some();
         let Some((&offset, blocker)) = rejected.range(view.start..).next() else {
             return settlement;
@@ -219,6 +221,15 @@ impl Settlement {
                     || part.held(view).is_some_and(|held| decided.leaves(held));
             failure.waits_for_room = is_deferral && blocker.waits_for_room && !failure.is_held;
             failure.waits_for_disk = rules.is_without_room() && !failure.is_held;
+            if lacks_handler
+                && blocker.lacks_handler
+                && !(failure.is_held || failure.waits_for_disk)
+            {
+                let before =
+                    part.last_failure().filter(|it| it.lacks_handler && it.offset == offset);
+                failure.lacks_handler = true;
+                failure.attempt = before.map_or(0, |it| it.attempt).saturating_add(1);
+            }
             settlement.last = Some(failure);
         }
         settlement
@@ -252,11 +263,15 @@ fn waits_since(
 ) -> Option<Micros> {
     let (offset, first) = rejected.first_key_value()?;
     let is_request = |item: &&MessageAck| {
-        item.verdict == Verdict::Retry && item.error.as_deref().is_none_or(str::is_empty)
+        item.verdict == Verdict::Retry
+            && (item.lacks_handler || item.error.as_deref().is_none_or(str::is_empty))
     };
     if first.delay_ms <= Some(0) || first.waits_for_room || !rejected.values().all(is_request) {
         return None;
     }
     let earlier = part.failures.as_ref().and_then(|failures| failures.request());
-    Some(earlier.filter(|it| it.offset == *offset && !it.waits_for_room).map_or(now, |it| it.at))
+    let is_same = |it: &&Failure| {
+        it.offset == *offset && !it.waits_for_room && it.lacks_handler == first.lacks_handler
+    };
+    Some(earlier.filter(is_same).map_or(now, |it| it.at))
 }

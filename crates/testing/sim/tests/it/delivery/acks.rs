@@ -84,6 +84,7 @@ impl World {
         (ack.error, ack.delay_ms, ack.delays_key) =
             (item.has_error().then(|| "boom".into()), item.delay_ms, item.delays_key);
         (ack.waits_for_room, ack.backs_off) = (item.waits_for_room, item.backs_off());
+        ack.lacks_handler = item.lacks_handler();
         // It changes only the measured time, even if it exceeds the lease's.
         ack.waited_us = [0, 1500, u32::MAX][offset % 3];
         ack
@@ -248,6 +249,9 @@ impl Model {
         self.delay_key(key, verdicts);
         if delays_only && lease.is_some() {
             self.give_back(key);
+            if rejected[0].1.lacks_handler() && rejected.iter().all(|it| !it.1.has_error()) {
+                return true;
+            }
             let (at, delays) = self.delays(key, rejected[0].0);
             let was_delivered = lease.is_some_and(|it| it.messages.last() >= Some(&at));
             self.progress(key).delays = was_delivered.then_some((at, delays + 1));

@@ -101,6 +101,8 @@ pub(super) struct Slot {
     pub(super) is_own_replay: bool,
     /// Whether a committed position has completed it, and no ack.
     pub(super) is_committed: bool,
+    /// The value of its last checkpoint.
+    pub(super) checkpoint: Option<u64>,
 }
 
 impl Slot {
@@ -113,6 +115,7 @@ impl Slot {
         matches: None,
         is_own_replay: false,
         is_committed: false,
+        checkpoint: None,
     };
 
     pub(super) fn skip(&mut self, reason: SkipReason) {

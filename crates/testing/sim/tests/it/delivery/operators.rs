@@ -315,7 +315,9 @@ impl World {
         let write = self.write_of(Way::Replay, &prepared.parts);
         let mut transaction = PreparedTransaction::new(self.tenant, prepared.parts);
         let only_for = is_group_only.then(|| (kind.name.to_owned(), (0, 0)));
-        transaction.letters = vec![ReplayedLetter { queue: QUEUE.into(), id, only_for }];
+        let is_repaired = is_group_only && pick % 2 == 1;
+        transaction.letters =
+            vec![ReplayedLetter { queue: QUEUE.into(), id, only_for, is_repaired }];
         transaction.copies = prepared.places;
         let is_superseded = model.is_superseded(key.1, offset, None, 0..usize::MAX);
         let conflates = kind.conflates && model.groups[key.0].start.is_some();
@@ -329,7 +331,7 @@ impl World {
         let has_copy = model.partitions[key.1]
             .messages
             .iter()
-            .any(|it| it.copy_of == Some(offset) && it.only_for.is_none());
+            .any(|it| it.copy_of == Some(offset) && it.only_for.is_none() && !is_repaired);
         let outcome = self.node.ask(|reply| Command::Transaction(Box::new(transaction), reply))?;
         if Full::of(&outcome) == Some(Full::Quota) {
             return self.check_refused(&write);

@@ -111,6 +111,11 @@ impl Item {
         let is_wait = self.status == AckStatus::Retry && self.delay_ms.is_some();
         !is_wait || self.delays_key || self.waits_for_room || self.pick.is_multiple_of(2)
     }
+
+    /// Half of those are for lack of a handler.
+    pub(super) fn lacks_handler(self) -> bool {
+        !self.has_error() && self.pick % 4 == 3
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -189,6 +194,8 @@ pub(super) enum Step {
         bits: u64,
     },
     CancelTimer(usize),
+    /// Makes a one-time timer due.
+    RunTimer(usize),
     /// Timers fire. The commits take so many tenths of a second.
     Fire(u64),
     Extend(Target),
@@ -432,6 +439,7 @@ impl Dice {
                 bits: self.rng.below(1 << 8),
             },
             5 => self.cap(),
+            6 => Step::RunTimer(key),
             _ => Step::Fire(self.pick(&[0, 0, 30])),
         }
     }

@@ -22,6 +22,8 @@ pub(super) struct Timer {
     pub(super) partition: usize,
     pub(super) due: i64,
     is_recurring: bool,
+    /// When its key got a timer. An import does not keep that.
+    pub(super) created: Option<i64>,
     message: Message,
     /// Its payload and its headers.
     content: (String, Headers),
@@ -78,10 +80,16 @@ impl World {
         change.options.headers = headers;
         change.options.schedule =
             delay.is_none().then(|| TimerSchedule::new("* * * * * *".into(), "UTC".into()));
+        let now = self.model.now;
+        let created = self.timers.get(&key).map_or(Some(now), |old| old.created);
+        let is_debounce = self.timers.get(&key).is_some_and(|old| !old.is_recurring);
+        let latest =
+            created.filter(|_| is_debounce && bits.is_multiple_of(2)).map(|it| it + SECOND);
+        change.max_wait_us = latest.map(|_| SECOND);
         let result = self.change_timer(change)?;
-        let (old, now) = (self.timers.get(&key), self.model.now);
+        let old = self.timers.get(&key);
         let due = match old {
-            _ if delay.is_some() => now + delay_us,
+            _ if delay.is_some() => (now + delay_us).min(latest.unwrap_or(i64::MAX)),
             Some(old) if old.is_recurring => old.due,
             _ => next_second(now),
         };
@@ -89,8 +97,10 @@ impl World {
             matches!(result, TimerResult::Set { is_new, due: found, .. } if is_new == old.is_none() && (due..due + STEP).contains(&found.0)),
             "timer {key} ended as {result:?}, expected it at {due} after {old:?}"
         );
-        self.timers
-            .insert(key, Timer { partition, due, is_recurring: delay.is_none(), message, content });
+        self.timers.insert(
+            key,
+            Timer { partition, due, is_recurring: delay.is_none(), created, message, content },
+        );
         Ok(())
     }
 
@@ -100,6 +110,21 @@ impl World {
         let expected = old
             .map_or(TimerResult::Absent, |it| TimerResult::Cancelled { transaction_id: it.id() });
         check!(result == expected, "cancelling timer {key} ended as {result:?}");
+        Ok(())
+    }
+
+    pub(super) fn run_timer(&mut self, key: usize) -> Result<(), String> {
+        if self.timers.get(&key).is_some_and(|timer| timer.is_recurring) {
+            return Ok(());
+        }
+        let action = TimerAction::Run { transaction_id: None };
+        let op = TimerOp { queue: QUEUE.into(), key: key.to_string(), action };
+        let (result, now) = (self.change_timer(op.into())?, self.model.now);
+        let expected = self.timers.get_mut(&key).map_or(TimerResult::Absent, |timer| {
+            timer.due = timer.due.min(now);
+            TimerResult::Due { transaction_id: timer.id() }
+        });
+        check!(result == expected, "running timer {key} ended as {result:?}");
         Ok(())
     }
 

@@ -85,14 +85,23 @@ impl World {
             self.step(step)?;
             return self.set_disk_full(false);
         }
+        let ended_notes = self.ended_notes();
         self.pass_time(match step {
             Step::Advance(tenths) => *tenths,
             // A timer that waits for room is looked at a hundred times in a second.
             Step::Fire(_) => 1,
             _ => 0,
         })?;
+        if matches!(step, Step::Advance(10..)) {
+            let is_left = self.ended_notes().iter().any(|note| ended_notes.contains(note));
+            check!(!is_left, "the sweep has left one of {ended_notes:?}");
+        }
         self.for_each_tenant(Self::check_polls)?;
         self.carry_out(step)?;
+        let moves_cursors = matches!(
+            step,
+            Step::Seek { .. } | Step::Position(..) | Step::DeleteGroup { .. } | Step::Transfer
+        );
         self.for_each_tenant(|world| {
             world.check_polls()?;
             world.check_bound(false)
@@ -100,6 +109,7 @@ impl World {
         self.for_each_tenant(|world| {
             let lags = world.explained_lag()?;
             world.compare(&lags)?;
+            world.check_checkpoints(moves_cursors)?;
             if matches!(step, Step::Transfer) { world.look_up_all() } else { world.look_up_one() }?;
             world.check_reasons(&lags)
         })
@@ -173,8 +183,12 @@ impl World {
                 self.set_timer((key, partition), delay, bits)
             }
             Step::CancelTimer(key) => self.cancel_timer(key),
+            Step::RunTimer(key) => self.run_timer(key),
             Step::Fire(commit_tenths) => self.fire(commit_tenths),
-            Step::Extend(target) => self.extend(self.choose(target)),
+            Step::Extend(target) => {
+                let key = self.choose(target);
+                self.checkpoint(key).and_then(|()| self.extend(key))
+            }
             Step::Release(target) => self.release(self.choose(target), false),
             Step::ReleasePartition(target) => self.release(self.choose(target), true),
             Step::ClaimQuiet(target) => self.claim_quiet((target.group, target.partition)),
@@ -214,7 +228,10 @@ impl World {
                 self.erase(partition).and_then(|()| self.check_late_events(id))
             }
             Step::Import(target, bits) => self.import(self.choose(target), bits),
-            Step::Transfer => self.transfer(),
+            Step::Transfer => {
+                self.timers.values_mut().for_each(|timer| timer.created = None);
+                self.transfer()
+            }
             Step::Retention => self.retain(),
             Step::Reclaim => self.retain().and_then(|()| self.node.reclaim()),
             Step::ResumeExpiry => {

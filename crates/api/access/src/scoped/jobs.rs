@@ -1,0 +1,215 @@
+//! Jobs as applications use them: their queues, one job by its ID, and those that a worker runs.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use queen_api::{
+    CallError, CancelRequest, CancelledJob, JobMatch, JobName, JobPlace, JobQuery, LimitScope,
+    QueueChange, ReadFilter, RequestId, Resolution, ResolvedJob, RunningState, TimerAction,
+    TimerOp, TimerResult,
+};
+use queen_model::{DeliveryLimits, OptionChanges, Partitions, Refusal};
+use queen_record::ids::Tenant;
+
+use super::Scoped;
+use crate::Action::{self, Consume, Manage, Produce, Read};
+use crate::grants::{Names, Resource};
+use crate::{Error, Forbidden, Grants};
+
+/// The timers, messages and dead letters with one ID that a search keeps in memory.
+const MATCHES_MAX: usize = 1000;
+
+/// Who asks for a job by its ID.
+#[derive(Clone, Copy, Debug)]
+pub struct JobCaller<'a> {
+    /// The subject of its token.
+    pub subject: Option<&'a str>,
+    /// Whether its roles limit it to its own jobs, whatever its grants.
+    pub is_producer_only: bool,
+}
+
+/// The partitions that a caller may read or push to.
+#[derive(Debug)]
+struct Reachable(Arc<Grants>);
+
+impl ReadFilter for Reachable {
+    fn may_read(&self, queue: &str, partition: &str, group: Option<&str>) -> bool {
+        self.0.may_read(queue, partition, group)
+            || self.0.allows(Produce, Resource::partition(queue, partition))
+    }
+
+    /// No key is shown to the caller.
+    fn may_read_timer_key(&self, _: &str, _: &str) -> bool {
+        true
+    }
+}
+
+/// A lookup also matches schedules, the keys of timers, Celery tasks and removed messages.
+fn has_id(job: &JobMatch, id: &str) -> bool {
+    match &job.timer {
+        Some(timer) => !timer.is_recurring && timer.transaction_id == id,
+        None => {
+            job.transaction_id.is_none() && (job.status.is_some() || !job.dead_letters.is_empty())
+        }
+    }
+}
+
+impl Scoped<'_> {
+    /// Gives a queue that is new or unused the preset `jobs`, and returns its separator. Needs
+    /// `produce` on the partition, with which a push would create the queue too.
+    pub async fn prepare_jobs(
+        self,
+        tenant: Tenant,
+        (queue, partition): (&str, &str),
+        deadline: Duration,
+    ) -> Result<Option<String>, Error> {
+        self.require(Produce, Resource::partition(queue, partition))?;
+        let mut change = QueueChange::new(tenant, queue.to_owned(), OptionChanges::jobs());
+        change.only_if_unused = true;
+        self.api.queues.configure_queue(change, deadline).await?;
+        Ok(self.limits_of(tenant, queue).and_then(|limits| limits.separator))
+    }
+
+    /// `None` if the queue does not exist.
+    fn limits_of(self, tenant: Tenant, queue: &str) -> Option<DeliveryLimits> {
+        self.api.delivery.limits(&LimitScope::new(tenant, queue.to_owned(), None))
+    }
+
+    /// Needs `read` on the job's partition, or `produce` if the caller's subject has pushed it.
+    pub async fn resolve_job(
+        self,
+        name: &JobName,
+        caller: JobCaller<'_>,
+    ) -> Result<Resolution<ResolvedJob>, Error> {
+        self.resolve_for(Read, name, caller).await
+    }
+
+    /// Cancels a job's timers and messages. Needs `manage` for all groups on its partition, or
+    /// `produce` if the caller's subject has pushed all of them.
+    pub async fn cancel_job(
+        self,
+        (name, caller): (JobName, JobCaller<'_>),
+        request: RequestId,
+        deadline: Duration,
+    ) -> Result<Resolution<CancelledJob>, Error> {
+        let job = match self.resolve_for(Manage, &name, caller).await? {
+            Resolution::One(job) => job,
+            Resolution::Missing => return Ok(Resolution::Missing),
+            Resolution::Ambiguous(names) => return Ok(Resolution::Ambiguous(names)),
+        };
+        let JobName { tenant, queue, id, .. } = name;
+        let mut timers = 0;
+        // The timers go first, so that one which fires meanwhile is found as a message.
+        if !job.timer_keys.is_empty() {
+            let cancel = |key| TimerOp { queue: queue.clone(), key, action: TimerAction::Cancel };
+            let ops = job.timer_keys.into_iter().map(|key| cancel(key).into()).collect();
+            let results = self.api.state.change_timers(tenant, ops, request, deadline).await?;
+            timers = results.iter().filter(|result| **result != TimerResult::Absent).count();
+        }
+        let request = CancelRequest::new(tenant, queue, job.partition.clone(), id);
+        let messages = self.api.tenants.cancel(request, deadline).await?;
+        if timers == 0 && messages.is_none() {
+            return Ok(Resolution::Missing);
+        }
+        let messages = messages.unwrap_or_default();
+        Ok(Resolution::One(CancelledJob { partition: job.partition, timers, messages }))
+    }
+
+    async fn resolve_for(
+        self,
+        action: Action,
+        name: &JobName,
+        caller: JobCaller<'_>,
+    ) -> Result<Resolution<ResolvedJob>, Error> {
+        let queue = Names::One(&name.queue);
+        let anywhere = Resource { queue, partition: Names::Irrelevant, group: Names::Irrelevant };
+        if !self.allows(Produce, anywhere) {
+            self.require(action, anywhere)?;
+        }
+        let is_allowed = |job: &JobMatch| {
+            let partition = Resource::partition(&name.queue, &job.partition);
+            let needed = if action == Manage { partition.groups(None) } else { partition };
+            let is_own =
+                caller.subject.is_some() && caller.subject == job.stamp.producer.as_deref();
+            !caller.is_producer_only && self.allows(action, needed)
+                || is_own && self.allows(Produce, partition)
+        };
+        let (allowed, others): (Vec<_>, Vec<_>) =
+            self.jobs_with_id(name).await?.into_iter().partition(is_allowed);
+        let not_own = || {
+            let text =
+                format!("another subject has pushed this job, and the token may not {action} it");
+            Err(Forbidden(text).into())
+        };
+        // The timers come first, and then the newest message.
+        let Some(first) = allowed.first() else {
+            return if others.is_empty() { Ok(Resolution::Missing) } else { not_own() };
+        };
+        if let Some(second) = allowed.iter().find(|job| job.partition != first.partition) {
+            return Ok(Resolution::Ambiguous([first, second].map(|job| job.partition.clone())));
+        }
+        if action == Manage && others.iter().any(|job| job.partition == first.partition) {
+            return not_own();
+        }
+        let timer_keys = allowed.iter().filter_map(|job| job.timer.as_ref()?.key.clone());
+        Ok(Resolution::One(ResolvedJob {
+            partition: first.partition.clone(),
+            offset: first.offset,
+            stamp: first.stamp.clone(),
+            timer_keys: timer_keys.collect(),
+        }))
+    }
+
+    async fn jobs_with_id(self, name: &JobName) -> Result<Vec<JobMatch>, Error> {
+        let scope = match (&name.key, &name.partition) {
+            (Some(key), _) => {
+                let Some(limits) = self.limits_of(name.tenant, &name.queue) else {
+                    return Ok(Vec::new());
+                };
+                Partitions::of_key(key, limits.separator.as_deref())
+                    .map_err(|text| CallError::from(Refusal::BadRequest(text.to_owned())))?
+            }
+            (None, Some(partition)) => Partitions::One(partition.clone()),
+            (None, None) => Partitions::All,
+        };
+        let mut query = JobQuery {
+            tenant: name.tenant,
+            transaction_id: name.id.clone(),
+            queue: Some(name.queue.clone()),
+            scope,
+            filter: self.grants.map(|it| Arc::new(Reachable(it.clone())) as Arc<dyn ReadFilter>),
+            ..JobQuery::default()
+        };
+        let mut found = Vec::new();
+        loop {
+            let page = self.api.lookup.find_job(query.clone()).await?;
+            found.extend(page.jobs.into_iter().filter(|job| has_id(job, &name.id)));
+            query.cursor = page.next;
+            if query.cursor.is_none() {
+                return Ok(found);
+            }
+            if found.len() > MATCHES_MAX {
+                let text = format!(
+                    "more than {MATCHES_MAX} jobs have this ID: give each job its own, or name the partition"
+                );
+                return Err(CallError::from(Refusal::BadRequest(text)).into());
+            }
+        }
+    }
+
+    /// Needs `consume` for the group on each partition.
+    pub async fn running_jobs(
+        self,
+        tenant: Tenant,
+        jobs: Vec<JobPlace>,
+        with_checkpoints: bool,
+        deadline: Duration,
+    ) -> Result<Vec<RunningState>, Error> {
+        jobs.iter().try_for_each(|job| self.check_job(job))?;
+        Ok(self.api.lookup.running_jobs(tenant, jobs, with_checkpoints, deadline).await?)
+    }
+
+    pub(super) fn check_job(self, job: &JobPlace) -> Result<(), Forbidden> {
+        self.require(Consume, Resource::partition(&job.queue, &job.partition).group(&job.group))
+    }
+}

@@ -1,0 +1,142 @@
+//! Writes and removes the progress and the checkpoints of jobs.
+//!
+//! - N1: a note is written only under the job's live lease, and not after its cancellation.
+//! - N2: a seek, a position and the deletion of a group remove the notes of their cursors, in the
+//!   same entry. So a job that runs again after one of those starts without a checkpoint.
+//! - N3: a sweep removes the notes of jobs that have ended. No ack pays for that.
+
+use std::ops::Bound;
+
+use queen_api::{RefusalKind, Rollback};
+use queen_model::{Feature, Features, INTERNAL_TENANT};
+use queen_ops::job::JobNote;
+use queen_ops::kv::{Expiry, KvAction};
+use queen_planner::consume::Hold;
+use queen_planner_ingest::draft::Draft;
+use queen_record::ids::{Micros, PartitionId, Tenant};
+use queen_state::{JOB_NOTES_NAMESPACE as NAMESPACE, NoteKey, Queue, State, StoredNote};
+
+use crate::transaction_outcome::of_refusal;
+use crate::{Context, acks, kv};
+
+/// The rows that one step of the sweep looks at.
+const SWEEP_ROWS: usize = 256;
+/// The pause after a whole pass, and that between its steps.
+const PASS_PAUSE_US: i64 = 1_000_000;
+const STEP_PAUSE_US: i64 = 10_000;
+
+/// What the leader knows of the rows.
+#[derive(Default)]
+pub(super) struct JobNotes {
+    /// False if no row is applied or in flight.
+    may_exist: bool,
+    /// The last plan that has written one.
+    written_by: u64,
+    sweeps_at: Micros,
+    /// The key at which the sweep continues.
+    sweeps_from: String,
+}
+
+impl JobNotes {
+    pub(super) fn new(state: &State) -> Self {
+        Self { may_exist: has_rows(state), ..Self::default() }
+    }
+
+    pub(super) fn applied(&mut self, state: &State, plan: u64) {
+        self.may_exist = self.may_exist && (self.written_by > plan || has_rows(state));
+    }
+
+    pub(super) fn sweep_due(&self) -> Option<Micros> {
+        self.may_exist.then_some(self.sweeps_at)
+    }
+}
+
+fn has_rows(state: &State) -> bool {
+    state.kv_from(INTERNAL_TENANT, NAMESPACE, Bound::Unbounded).next().is_some()
+}
+
+/// Returns the key of a note that may be written (N1).
+pub(super) fn judge(
+    cx: &mut Context,
+    state: &State,
+    (tenant, now): (Tenant, Micros),
+    note: &JobNote,
+) -> Result<NoteKey, Rollback> {
+    Features::of(cx.plans.cluster_version(state))
+        .require(Feature::Jobs, "a job's progress or checkpoint")
+        .map_err(|refusal| of_refusal(&refusal))?;
+    let rollback =
+        |reason, error| Rollback { reason, error: format!("transaction rolled back: {error}") };
+    let lost = || rollback(RefusalKind::RejectedAck, acks::LEASE_LOST);
+    let place = &note.place;
+    let queue = state.queue(tenant, &place.queue).ok_or_else(lost)?;
+    let partition = state.partition_named(queue, &place.partition).ok_or_else(lost)?;
+    let group = queue.group(&place.group).ok_or_else(lost)?.number;
+    let cursor = (partition, cx.engine.group(tenant, &place.queue, &place.group));
+    match cx.engine.hold_of(state, cursor, place.offset, (note.lease, now)) {
+        Hold::Live => Ok(NoteKey { partition, group, offset: place.offset, kind: note.kind }),
+        Hold::Cancelled => Err(rollback(RefusalKind::JobCancelled, "the job has been cancelled")),
+        Hold::Lost => Err(lost()),
+    }
+}
+
+pub(super) fn write(
+    cx: &mut Context,
+    state: &State,
+    draft: &mut Draft<'_>,
+    key: NoteKey,
+    note: &JobNote,
+) {
+    let value = StoredNote { data: &note.value, is_encrypted: note.is_encrypted }.to_bytes().into();
+    let put = KvAction::Put { key: key.to_string(), value, expires: Expiry::Never, expect: None };
+    kv::change_internal_rows(cx, state, draft, NAMESPACE, vec![put]);
+    (cx.job_notes.may_exist, cx.job_notes.written_by) = (true, cx.plans.current());
+}
+
+/// Removes a group's notes in the selected partitions (N2). `only` spares the search of the others.
+pub(super) fn forget(
+    cx: &mut Context,
+    state: &State,
+    draft: &mut Draft<'_>,
+    (group, only): (&str, Option<PartitionId>),
+    is_selected: impl Fn(&Queue, PartitionId) -> bool,
+) {
+    if !cx.job_notes.may_exist {
+        return;
+    }
+    let is_forgotten = |key: NoteKey| {
+        let queue = state.partition(key.partition).and_then(|it| state.queue_by_number(it.queue));
+        queue.is_some_and(|queue| {
+            queue.group(group).is_some_and(|group| group.number == key.group)
+                && is_selected(queue, key.partition)
+        })
+    };
+    let prefix = only.map(NoteKey::prefix).unwrap_or_default();
+    let rows = kv::read_rows(cx, state, draft, NAMESPACE, &prefix, true).into_iter();
+    let forgotten = rows.filter(|row| NoteKey::parse(&row.key).is_some_and(is_forgotten));
+    let deletes = forgotten.map(|row| KvAction::Delete { key: row.key, expect: None }).collect();
+    kv::change_internal_rows(cx, state, draft, NAMESPACE, deletes);
+}
+
+/// Takes one step of the sweep, if that is due (N3).
+pub(super) fn sweep(cx: &mut Context, state: &State, draft: &mut Draft<'_>) {
+    let now = draft.now();
+    if cx.job_notes.sweep_due().is_none_or(|due| due > now) {
+        return;
+    }
+    let from = std::mem::take(&mut cx.job_notes.sweeps_from);
+    let mut rows = state.kv_from(INTERNAL_TENANT, NAMESPACE, Bound::Included(&from));
+    let ended = rows
+        .by_ref()
+        .take(SWEEP_ROWS)
+        .filter(|row| NoteKey::parse(row.key()).is_some_and(|key| !state.is_note_needed(key)));
+    // The version spares a note that was written again after a seek which is not applied yet.
+    let deletes = ended
+        .map(|row| KvAction::Delete { key: row.key().to_owned(), expect: Some(row.version()) })
+        .collect();
+    let next = rows.next().map(|row| row.key().to_owned());
+    let pause_us = if next.is_some() { STEP_PAUSE_US } else { PASS_PAUSE_US };
+    cx.job_notes.sweeps_at = Micros(now.0 + pause_us);
+    cx.job_notes.sweeps_from = next.unwrap_or_default();
+    kv::change_internal_rows(cx, state, draft, NAMESPACE, deletes);
+}
