@@ -1,7 +1,7 @@
 // Sends a worker's acks and commits. Concurrent ones share a request, which also pops for the slots that they free.
 
 import { randomUUID } from "node:crypto";
-import type { Plan } from "./consumer.js";
+import type { Plan, Router } from "./consumer.js";
 import { describe, InvalidError, type QueenError, refusal, rejection, UnauthorizedError, UnavailableError } from "./errors.js";
 import type { Outcome } from "./handler.js";
 import type { Message } from "./job.js";
@@ -140,15 +140,15 @@ class Line<T extends Ack> {
 export class Acks {
   readonly #transport: Transport;
   readonly #group: string;
-  readonly #resultTtlSeconds: number | undefined;
+  readonly #router: Router;
   readonly #owner: Owner;
   readonly #acks: Line<Ack>;
   readonly #commits: Line<Commit>;
 
-  constructor(transport: Transport, { group, concurrency, resultTtlSeconds }: Plan, owner: Owner) {
+  constructor(transport: Transport, { group, concurrency, router }: Plan, owner: Owner) {
     this.#transport = transport;
     this.#group = group;
-    this.#resultTtlSeconds = resultTtlSeconds;
+    this.#router = router;
     this.#owner = owner;
     const { batchSize } = transport.settings;
     const requests = Math.max(requestsMax(batchSize), Math.ceil(concurrency / POP_PARTITIONS_MAX));
@@ -224,9 +224,9 @@ export class Acks {
   }
 
   #fields({ message: { transactionId, partitionId }, lane, outcome }: Ack): object {
-    const { status, error, delayMs, delayKey, waitingForRoom } = outcome;
+    const { status, error, delayMs, delayKey, waitingForRoom, unknownKind } = outcome;
     const waitedMicros = Math.round(lane.waitedMs * 1000) || undefined;
-    return { transactionId, partitionId, leaseId: lane.lease.id, status, error, delayMs, delayKey, waitingForRoom, waitedMicros };
+    return { transactionId, partitionId, leaseId: lane.lease.id, status, error, delayMs, delayKey, waitingForRoom, unknownKind, waitedMicros };
   }
 
   #repeats(ack: Ack): object[] {
@@ -251,7 +251,8 @@ export class Acks {
       return this.#owner.receive(undefined);
     }
     const { result, isRepeated, next } = answer;
-    if (this.#resultTtlSeconds) await Promise.all(acks.filter((_, index) => result[index]!.dlq).map((ack) => this.#storeFailure(ack)));
+    const failed = acks.filter((ack, index) => result[index]!.dlq && this.#router.resultTtlSeconds(ack.message));
+    if (failed.length > 0) await Promise.all(failed.map((ack) => this.#storeFailure(ack)));
     acks.forEach((ack, index) => this.#owner.settled(ack, result[index]!, isRepeated, false));
     this.#owner.receive(next);
   }
@@ -261,7 +262,7 @@ export class Acks {
     const limit = "the message has reached maxDeliveries";
     const error = outcome.status === "retry" && outcome.error ? `${limit}; last error: ${outcome.error}` : (outcome.error ?? limit);
     try {
-      const options = { ttlSeconds: this.#resultTtlSeconds! };
+      const options = { ttlSeconds: this.#router.resultTtlSeconds(message)! };
       await commit(this.#transport, "kv", keyWrite("put", RESULTS, resultKey(this.#group, message.id), { error }, options));
     } catch (cause) {
       this.#transport.log(`cannot store the failure of message ${JSON.stringify(message.transactionId)} as its result: ${describe(cause)}`);

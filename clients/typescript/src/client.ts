@@ -1,27 +1,35 @@
 // The entry point of the library.
 
+import { CancelWatch } from "./cancel-watch.js";
+import { Consumer, type Shared } from "./consumer.js";
 import { DeadLetters } from "./dead-letters.js";
+import { type Draft, draftOf, type EnqueueOptions, enqueuing, type RecurringOptions } from "./enqueue.js";
 import { fromEnvironment } from "./environment.js";
 import { InvalidError, NotFoundError } from "./errors.js";
+import { requireJobs } from "./features.js";
 import type { BatchHandler, Handler } from "./handler.js";
-import { integer, json, type PushOptions, type Query, text, withQuery } from "./input.js";
+import { checkHandler, integer, json, type PushOptions, type Query, text, withQuery } from "./input.js";
+import { JobHandle, type Origin } from "./job-handle.js";
 import type { Job } from "./job.js";
 import type { KeyBacklog, KeyLimits, KeyOptions, KeySettings, Purged, PurgeOptions } from "./keys.js";
 import { changeLimits, configureKeys, keyBacklog, purgeKey, scopeOf, switchKey } from "./keys.js";
+import type { JobDefinition, KindHandler } from "./kinds.js";
 import { checkOptions } from "./known-options.js";
 import { Kv } from "./kv.js";
 import { Locks } from "./locks.js";
 import { type ClientOptions, settingsOf } from "./options.js";
-import { pushing } from "./outgoing.js";
+import { type Item, pushing } from "./outgoing.js";
+import { Preflight } from "./preflight.js";
 import { Producer, type Pushed } from "./producer.js";
 import { checkQueueOptions, type QueueOptions } from "./queue-options.js";
 import { findJob, type FindOptions, type JobReport, trace, type TraceOptions } from "./reports.js";
 import { resultKey, Results } from "./results.js";
+import { type KindWorkerOptions, routerOf } from "./routes.js";
 import { TIMER_MAX_MS } from "./time.js";
 import { type LaterOptions, pushingLater, Timers } from "./timers.js";
 import { commit } from "./transaction.js";
 import { having, Transport } from "./transport.js";
-import { Worker, type WorkerOptions } from "./worker.js";
+import { planOf, Worker, type WorkerOptions } from "./worker.js";
 import { type CommitOptions, Transaction } from "./writes.js";
 
 /** Longer than an idle worker needs to stop. */
@@ -41,7 +49,7 @@ export interface RequestOptions {
 export interface Cancellation {
   /** The groups that had completed it. */
   completedBy: string[];
-  /** The groups that had it under a lease. A worker aborts its job's signal at the next renewal, unless the job finishes first. */
+  /** The groups that had it under a lease. A worker aborts its job's signal within 2 s, unless the job finishes first. */
   heldBy: string[];
 }
 
@@ -50,6 +58,7 @@ export class Client {
   readonly #transport: Transport;
   readonly #producer: Producer;
   readonly #results: Results;
+  readonly #shared: Shared;
   /** The running workers, each with a promise of its end that never rejects. */
   readonly #workers = new Map<{ stop(): void }, Promise<unknown>>();
   /** The ends of calls that are not in the push buffer, or not yet. They never reject. */
@@ -66,6 +75,7 @@ export class Client {
     this.#transport = new Transport(urls, settingsOf(options));
     this.#producer = new Producer(this.#transport);
     this.#results = new Results(this.#transport);
+    this.#shared = { transport: this.#transport, preflight: new Preflight(this.#transport), cancelWatch: new CancelWatch(this.#transport) };
     this.kv = new Kv(this.#transport);
     this.locks = new Locks(this.#transport);
     this.timers = new Timers(this.#transport);
@@ -92,13 +102,44 @@ export class Client {
     }
   }
 
+  /** Stores a job of a kind, in shared requests and in order, as `push` does. A queue that does not exist is created with the preset `jobs`. */
+  async enqueue<Payload, Result, Data>(definition: JobDefinition<Payload, Result, Data>, payload: NoInfer<Payload>, options: EnqueueOptions = {}): Promise<JobHandle<Result>> {
+    return new JobHandle(this.#transport, this.#results, await this.#store(draftOf("enqueue", definition, payload, options)));
+  }
+
+  /** Enqueues a job at each occurrence of a cron schedule. `timers.run` and `timers.cancel` take its name. */
+  async schedule<Payload, Result, Data>(definition: JobDefinition<Payload, Result, Data>, payload: NoInfer<Payload>, options: RecurringOptions): Promise<void> {
+    await this.#store(draftOf("schedule", definition, payload, options));
+  }
+
+  #store(draft: Draft): Promise<Origin> {
+    if (this.#isClosed) throw new InvalidError("the client is closed");
+    const { id } = draft;
+    let stored: Promise<Origin> | undefined;
+    const push = (item: Item): Promise<Origin> => (stored = this.#producer.push(item, undefined).then((pushed) => ({ ...pushed, queue: item.queue, id })));
+    const timer = (text: string): Promise<Origin> => commit(this.#transport, "timers", [text]).then(() => ({ ...(JSON.parse(text) as Origin), id }));
+    const outcome = enqueuing(this.#transport.settings, this.#shared.preflight, draft, { isSent: true, push, timer });
+    // `close` waits for the push buffer anyway.
+    return outcome === stored ? outcome : this.#track(outcome);
+  }
+
+  /** A job by its ID, also one that another process has enqueued. `key` shortens the search. It sends nothing. */
+  job<Payload, Result, Data>(source: JobDefinition<Payload, Result, Data> | string, id: string, options: { key?: string } = {}): JobHandle<Result> {
+    checkOptions("job", options, new Set(["key"]));
+    const key = options.key === undefined ? undefined : text("key", options.key);
+    return new JobHandle(this.#transport, this.#results, { queue: text("queue", typeof source === "string" ? source : source?.queue), id: text("id", id), key });
+  }
+
   /**
    * Stores a message that is pushed after a delay or at a time. Resolves to the key of its timer,
    * for `timers.cancel`. Without `transactionId` and `debounce`, the message's ID is the part of
    * the key after its last slash.
    */
   async pushLater(queue: string, data: unknown, options: LaterOptions): Promise<string> {
-    const send = (timer: string, key: string) => commit(this.#transport, "timers", [timer]).then(() => key);
+    const send = async (timer: string, key: string): Promise<string> => {
+      if ("delayMs" in options && options.maxWaitMs !== undefined) await requireJobs(this.#transport, "maxWaitMs");
+      return commit(this.#transport, "timers", [timer]).then(() => key);
+    };
     return this.#track(pushingLater(this.#transport.settings, queue, data, options, send));
   }
 
@@ -146,7 +187,7 @@ export class Client {
 
   /** Starts collecting writes for `commit`. */
   transaction(): Transaction {
-    return new Transaction(this.#transport.settings);
+    return new Transaction(this.#transport.settings, this.#shared.preflight);
   }
 
   /**
@@ -196,27 +237,39 @@ export class Client {
 
   /** Resolves when the push buffer has room. A producer that does not await each push awaits this, to bound its memory. */
   ready(): Promise<void> {
-    return this.#producer.ready();
+    return this.#shared.preflight.settled().then(() => this.#producer.ready());
   }
 
   /** Creates a worker for a consumer group. It starts when `run` is called. */
   worker<T = unknown>(queue: string, group: string, handler: Handler<T>, options: WorkerOptions = {}): Worker<T> {
-    return this.#worker(queue, group, handler, options, false);
+    checkHandler(handler);
+    return this.#worker([new Consumer(this.#shared, planOf(queue, group, options, false), handler)]);
   }
 
   /** Creates a worker whose handler takes up to `prefetch` consecutive jobs of one partition. */
   batchWorker<T = unknown>(queue: string, group: string, handler: BatchHandler<T>, options: WorkerOptions = {}): Worker<T> {
-    return this.#worker(queue, group, handler, options, true);
+    checkHandler(handler);
+    return this.#worker([new Consumer(this.#shared, planOf(queue, group, options, true), handler)]);
   }
 
-  #worker<T>(queue: string, group: string, handler: Handler<T> | BatchHandler<T>, options: WorkerOptions, isBatch: boolean): Worker<T> {
+  /** Creates a worker for the queues of these kinds, each with all the options. A job of another kind is returned for 5 s, which uses no attempt. */
+  workerFor(group: string, handlers: readonly KindHandler[], options: KindWorkerOptions = {}): Worker {
+    if (!handlers?.length || !handlers.every((handler) => handler?.run)) throw new InvalidError("invalid handlers: use a list of definition.handle(fn)");
+    const common = { ...options, skip: undefined, withoutKind: undefined };
+    const consumerOf = (queue: string): Consumer<unknown> => {
+      const router = routerOf(queue, handlers, options, this.#transport.settings);
+      return new Consumer(this.#shared, planOf(queue, group, common, false, router), router.run);
+    };
+    return this.#worker([...new Set(handlers.map(({ queue }) => queue))].map(consumerOf));
+  }
+
+  #worker<T>(consumers: Consumer<T>[]): Worker<T> {
     const started = (finished: Promise<void>) => {
       if (this.#isClosing) worker.stop();
       const forget = () => this.#workers.delete(worker);
       this.#workers.set(worker, finished.then(forget, forget));
     };
-    const host = { transport: this.#transport, started, drained: () => this.#drained() };
-    const worker: Worker<T> = new Worker(host, queue, group, handler, options, isBatch);
+    const worker: Worker<T> = new Worker({ started, drained: () => this.#drained() }, consumers);
     return worker;
   }
 

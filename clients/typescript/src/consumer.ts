@@ -3,15 +3,18 @@
 import { AsyncResource } from "node:async_hooks";
 import { isDeepStrictEqual } from "node:util";
 import { type Ack, type AckResult, Acks, isPopped, type Next, type Owner, POP_PARTITIONS_MAX, type Popped } from "./acks.js";
+import type { CancelWatch } from "./cancel-watch.js";
 import { ConflictError, describe, ForbiddenError, FullError, type QueenError, UnavailableError } from "./errors.js";
 import { type BatchHandler, COMPLETED, failure, type Handler, invoke, type Outcome } from "./handler.js";
-import { Delivery, type Message, Payloads } from "./job.js";
+import { Delivery, type Message, Payloads, type Workplace } from "./job.js";
 import { Lane, Lease } from "./lease.js";
 import { LostPops } from "./lost-pops.js";
 import { Poll } from "./poll.js";
 import { Pop } from "./pop.js";
+import type { Preflight } from "./preflight.js";
 import { Reserve } from "./reserve.js";
 import { Slots } from "./slots.js";
+import { leasedSteps } from "./steps.js";
 import { isTurnOverdue, now, sharedController, sleepUntil } from "./time.js";
 import type { Transport } from "./transport.js";
 import type { Writes } from "./writes.js";
@@ -33,6 +36,16 @@ const RESERVE_LEASES_MAX = 10_000;
 /** After the stop timeout, handlers get this time to end, and then so do the last requests. */
 const STOP_GRACE_MS = 2000;
 
+/** What depends on a job's kind. */
+export interface Router {
+  /** The outcome of a job that gets no handler. */
+  bypass(message: Message): Outcome | undefined;
+  resultTtlSeconds(message: Message): number | undefined;
+}
+
+/** What the workers of one client share. */
+export type Shared = { transport: Transport; preflight: Preflight; cancelWatch: CancelWatch };
+
 export interface Plan {
   queue: string;
   group: string;
@@ -50,7 +63,7 @@ export interface Plan {
   pollTimeoutMs: number;
   stopTimeoutMs: number | undefined;
   timeLimitMs: number | undefined;
-  resultTtlSeconds: number | undefined;
+  router: Router;
 }
 
 function overTime(limitMs: number, cause?: string): string {
@@ -59,6 +72,8 @@ function overTime(limitMs: number, cause?: string): string {
 
 export class Consumer<T> implements Owner {
   readonly #transport: Transport;
+  readonly #cancelWatch: CancelWatch;
+  readonly #workplace: Workplace;
   readonly #plan: Plan;
   readonly #handler: Handler<T> | BatchHandler<T>;
   readonly #acks: Acks;
@@ -90,8 +105,10 @@ export class Consumer<T> implements Owner {
   #error: Error | undefined;
   #outageLoggedAt = -Infinity;
 
-  constructor(transport: Transport, plan: Plan, handler: Handler<T> | BatchHandler<T>) {
+  constructor({ transport, preflight, cancelWatch }: Shared, plan: Plan, handler: Handler<T> | BatchHandler<T>) {
     this.#transport = transport;
+    this.#cancelWatch = cancelWatch;
+    this.#workplace = { queue: plan.queue, group: plan.group, settings: transport.settings, preflight };
     this.#plan = plan;
     this.#handler = handler;
     this.#expectsFilter = plan.isFiltered;
@@ -112,11 +129,13 @@ export class Consumer<T> implements Owner {
       if (this.#plan.spareLeases) this.#slots.offers = this.#reserve.offers(leasesMax, this.#plan.queue, this.#plan.group);
     }
     const sweeps = setInterval(() => this.#sweep(), Math.min(leaseMs / 20, timeLimitMs / 10, 250));
+    const unwatch = this.#cancelWatch.add(() => [...this.#lanes.values()].flat());
     while (this.#stoppedAt === undefined || (this.#laneCount + this.#releases > 0 && !this.#ended.signal.aborted)) {
       if (this.#mayPoll()) await this.#poll();
       else await new Promise<void>((resolve) => (this.#wake = resolve));
     }
     clearInterval(sweeps);
+    unwatch();
     this.#reserve?.close();
     await this.lostPops.close(this.#stoppedAt, this.#ended.signal);
     this.#ended.abort();
@@ -138,7 +157,7 @@ export class Consumer<T> implements Owner {
     const { signal } = this.#ended;
     await sleepUntil(now() + timeoutMs, signal);
     this.#isStopOverdue = true;
-    for (const lane of [...this.#lanes.values()].flat()) lane.cancel(`its worker has reached the stop timeout of ${timeoutMs} ms`);
+    for (const lane of [...this.#lanes.values()].flat()) lane.cancel(`its worker has reached the stop timeout of ${timeoutMs} ms`, "stopped");
     await sleepUntil(now() + STOP_GRACE_MS, signal);
     for (const lane of [...this.#lanes.values()].flat()) if (lane.running) this.#abandon(lane, lane.running);
     this.#changed();
@@ -223,7 +242,7 @@ export class Consumer<T> implements Owner {
   #enforceLimit(lane: Lane, limitMs: number, time: number): void {
     const delivery = lane.running;
     if (!delivery || this.#isStopOverdue || time < delivery.beganAt + limitMs) return;
-    if (delivery.overTimeAt === undefined) delivery.abort(new DOMException(overTime(limitMs), "TimeoutError"));
+    if (delivery.overTimeAt === undefined) delivery.abort(new DOMException(overTime(limitMs), "TimeoutError"), "timeLimit");
     delivery.overTimeAt ??= time;
     if (time < delivery.overTimeAt + Math.min(limitMs, LIMIT_GRACE_MS)) return;
     this.#report(delivery.message, "has a handler that ignores its signal, and is left running");
@@ -351,12 +370,14 @@ export class Consumer<T> implements Owner {
     } else if (lane.isWithdrawn(lane.messages[lane.next]!)) {
       this.#passWithdrawn(lane);
     } else {
-      const [{ queue, group, resultTtlSeconds, isBatch }, message] = [this.#plan, lane.messages[lane.next]!];
+      const [{ router, isBatch }, message] = [this.#plan, lane.messages[lane.next]!];
       const followers = isBatch ? this.#followers(lane, message) : undefined;
-      const delivery = (lane.running = new Delivery(message, queue, group, this.#transport.settings, time, followers));
+      const delivery = (lane.running = new Delivery(message, this.#workplace, (own) => leasedSteps(this.#transport, lane, own), time, followers));
+      const bypass = router.bypass(message);
+      if (bypass) return queueMicrotask(() => this.#handled(lane, delivery, bypass));
       // `AsyncLocalStorage.enterWith` changes the current resource, so each job has its own.
       const context = this.#context!.runInAsyncScope(() => new AsyncResource("QueenJob"));
-      void context.runInAsyncScope(() => invoke(this.#handler, delivery, resultTtlSeconds)).then((outcome) => this.#handled(lane, delivery, outcome));
+      void context.runInAsyncScope(() => invoke(this.#handler, delivery, router.resultTtlSeconds(message))).then((outcome) => this.#handled(lane, delivery, outcome));
     }
   }
 
@@ -403,7 +424,7 @@ export class Consumer<T> implements Owner {
       return this.#changed();
     }
     if (outcome.status !== "completed") return this.#reject(lane, outcome, followers);
-    const isOnlyResult = Boolean(this.#plan.resultTtlSeconds) && writes.pushes.length + writes.keys.length === 1 && !writes.timers;
+    const isOnlyResult = Boolean(this.#plan.router.resultTtlSeconds(message)) && writes.pushes.length + writes.keys.length === 1 && !writes.timers;
     const last = followers?.at(-1) ?? message;
     const ack = { lane, message: last, outcome, freesSlot: last === lane.messages.at(-1), followers, isOnlyResult };
     if (hasWrites) return this.#acknowledge(lane, () => this.#acks.commit(ack, writes));

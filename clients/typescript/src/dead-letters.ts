@@ -1,18 +1,20 @@
-// Lists and replays dead letters.
+// Lists, replays and deletes dead letters.
 
 /// <reference lib="es2018.asynciterable" preserve="true" />
 
 import { NotFoundError } from "./errors.js";
+import { requireJobs } from "./features.js";
 import { type MessageHeaders, type Query, segment, text, withQuery } from "./input.js";
 import { checkOptions } from "./known-options.js";
+import { encodePayload } from "./outgoing.js";
 import { payloadTexts } from "./payloads.js";
 import { having, type Transport } from "./transport.js";
 
 const PAGE_MAX = 1000;
-const FILTER_OPTIONS = new Set(["group", "partition", "key", "from", "to"]);
+const FILTER_OPTIONS = new Set(["group", "partition", "key", "from", "to", "error", "where"]);
 const LIST_OPTIONS = new Set([...FILTER_OPTIONS, "limit", "offset"]);
-const REPLAY_OPTIONS = new Set(["failedGroupOnly"]);
-const REPLAY_ALL_OPTIONS = new Set([...FILTER_OPTIONS, ...REPLAY_OPTIONS]);
+const REPLAY_OPTIONS = new Set(["failedGroupOnly", "payload"]);
+const REPLAY_ALL_OPTIONS = new Set([...FILTER_OPTIONS, "failedGroupOnly"]);
 
 export interface DeadLetterEntry<T = unknown> {
   /** The argument of `replay`. */
@@ -40,6 +42,10 @@ export interface DeadLetterFilter {
   from?: Date;
   /** Only failures before this time. */
   to?: Date;
+  /** Only those whose error contains this text. Case matters. */
+  error?: string;
+  /** Only those that match this filter, such as `headers.kind = 'mail.send'`. */
+  where?: string;
 }
 
 export interface ReplayOptions {
@@ -47,8 +53,11 @@ export interface ReplayOptions {
   failedGroupOnly?: boolean;
 }
 
-function queryOf(queue: string, { group, partition, key, from, to }: DeadLetterFilter): Query {
-  return { queue: text("queue", queue), consumerGroup: group, partition, key: key === undefined ? undefined : text("key", key), from, to };
+async function queryOf(transport: Transport, queue: string, { group, partition, key, from, to, error, where }: DeadLetterFilter): Promise<Query> {
+  for (const [name, value] of Object.entries({ key, error, where })) if (value !== undefined) text(name, value);
+  const query = { queue: text("queue", queue), consumerGroup: group, partition, key, from, to, error, where };
+  if (error !== undefined || where !== undefined) await requireJobs(transport, "a filter by error or where");
+  return query;
 }
 
 export class DeadLetters {
@@ -65,13 +74,13 @@ export class DeadLetters {
     options: DeadLetterFilter & { limit?: number; offset?: number } = {},
   ): Promise<DeadLetterEntry<T>[]> {
     checkOptions("list", options, LIST_OPTIONS);
-    return this.#page<T>({ ...queryOf(queue, options), limit: options.limit, offset: options.offset });
+    return this.#page<T>({ ...(await queryOf(this.#transport, queue, options)), limit: options.limit, offset: options.offset });
   }
 
   /** Every match, with the most recent failure first. `replayAll` replays them in order. */
   async *iterate<T = unknown>(queue: string, filter: DeadLetterFilter = {}): AsyncIterableIterator<DeadLetterEntry<T>> {
     checkOptions("iterate", filter, FILTER_OPTIONS);
-    for (let query = queryOf(queue, filter); ; ) {
+    for (let query = await queryOf(this.#transport, queue, filter); ; ) {
       const letters = await this.#newest<T>(query);
       if (letters.length === 0) return;
       // The text has microseconds, which a `Date` would lose.
@@ -111,10 +120,16 @@ export class DeadLetters {
     });
   }
 
-  /** Appends a copy of the message to its partition, and deletes the dead letter. */
-  async replay(id: string, options: ReplayOptions = {}): Promise<void> {
+  /** Appends a copy of the message to its partition, and deletes the dead letter. A copy with a new `payload` goes only to the group that failed. */
+  async replay(id: string, options: ReplayOptions & { payload?: unknown } = {}): Promise<void> {
     checkOptions("replay", options, REPLAY_OPTIONS);
-    const [path, body] = [`/api/v1/dlq/${segment("id", id)}/replay`, JSON.stringify({ failedGroupOnly: options.failedGroupOnly })];
+    const { failedGroupOnly, payload } = options;
+    const path = `/api/v1/dlq/${segment("id", id)}/replay`;
+    let body = JSON.stringify({ failedGroupOnly });
+    if (payload !== undefined) {
+      body = `{"failedGroupOnly":${JSON.stringify(failedGroupOnly ?? true)},"payload":${encodePayload(this.#transport.settings, payload)}}`;
+      await requireJobs(this.#transport, "a replay with a payload");
+    }
     try {
       await this.#transport.send({ path, body, accepts: having("replayedAs") });
     } catch (error) {
@@ -126,8 +141,9 @@ export class DeadLetters {
   /** Replays the current matches, each partition in order, and resolves to their number. */
   async replayAll(queue: string, options: DeadLetterFilter & ReplayOptions = {}): Promise<number> {
     checkOptions("replayAll", options, REPLAY_ALL_OPTIONS);
+    const filter = await queryOf(this.#transport, queue, options);
     const send = async (more: Query) => {
-      const query = { ...queryOf(queue, options), failedGroupOnly: options.failedGroupOnly, ...more };
+      const query = { ...filter, failedGroupOnly: options.failedGroupOnly, ...more };
       const call = { path: withQuery("/api/v1/dlq/replay", query), accepts: having("remaining") };
       return (await this.#transport.send<{ matched: number; remaining: number; to: string }>(call)).body;
     };
@@ -135,5 +151,12 @@ export class DeadLetters {
     const { matched, to } = await send({ dryRun: true });
     for (let remaining = matched; remaining > 0; ) ({ remaining } = await send({ to }));
     return matched;
+  }
+
+  /** Deletes every match, and resolves to their number. After a lost response, that number can be too low. */
+  async deleteAll(queue: string, filter: DeadLetterFilter = {}): Promise<number> {
+    checkOptions("deleteAll", filter, FILTER_OPTIONS);
+    const path = withQuery("/api/v1/dlq", await queryOf(this.#transport, queue, filter));
+    return (await this.#transport.send<{ deleted: number }>({ method: "DELETE", path, accepts: having("deleted") })).body.deleted;
   }
 }

@@ -2,6 +2,7 @@
 
 import { types } from "node:util";
 import { DeadLetter, describe, explain, InvalidError, isOutcome, Retry } from "./errors.js";
+import { GENERATOR } from "./input.js";
 import { type Delivery, Job } from "./job.js";
 import { keyWrite } from "./kv.js";
 import { resultKey, RESULTS } from "./results.js";
@@ -10,9 +11,6 @@ import type { Writes } from "./writes.js";
 
 /** The broker keeps no more of an error. */
 const ERROR_LENGTH_MAX = 8192;
-
-/** @internal */
-export const GENERATOR = "invalid handler: the body of a generator does not run when it is called, so use a plain or an async function";
 
 /** Returning completes the message, and throwing fails it. See also `Retry` and `DeadLetter`. */
 export type Handler<T = unknown> = (job: Job<T>) => unknown;
@@ -27,6 +25,7 @@ export interface Outcome {
   delayMs?: number;
   delayKey?: boolean;
   waitingForRoom?: boolean;
+  unknownKind?: string;
 }
 
 /** @internal */
@@ -39,7 +38,8 @@ export function failure(text: string, status: "failed" | "dlq" = "failed"): Outc
 
 /** Never rejects. @internal */
 export async function invoke<T>(given: Handler<T> | BatchHandler<T>, delivery: Delivery, resultTtlSeconds?: number): Promise<Outcome> {
-  const { settings, group, message, writes, followers } = delivery;
+  const { workplace, message, writes, followers } = delivery;
+  const { settings, group } = workplace;
   writes.locks = [];
   try {
     const job = new Job<T>(delivery);
@@ -50,6 +50,7 @@ export async function invoke<T>(given: Handler<T> | BatchHandler<T>, delivery: D
     const value = orOutcome(await (isPlain ? handler(job) : surrounded(handler, job, delivery)));
     delivery.hasReturned = true;
     if (writes.pending.length > 0) await finishPushes(writes);
+    if (writes.checkpoint) await writes.checkpoint;
     if (resultTtlSeconds) {
       writes.keys.push(...keyWrite("put", RESULTS, resultKey(group, message.id), { value }, { ttlSeconds: resultTtlSeconds }, true));
     }
@@ -66,7 +67,7 @@ export async function invoke<T>(given: Handler<T> | BatchHandler<T>, delivery: D
   }
 }
 
-function surrounded<T>(handler: Handler<T>, job: Job<T>, { settings, writes }: Delivery): Promise<unknown> {
+function surrounded<T>(handler: Handler<T>, job: Job<T>, { workplace: { settings }, writes }: Delivery): Promise<unknown> {
   const step = async (index: number): Promise<unknown> => {
     const middleware = settings.handleMiddleware[index];
     return orOutcome(await (middleware ? around((next) => middleware.handle!(job, next), () => step(index + 1), writes) : handler(job)));
@@ -101,13 +102,15 @@ async function around(middleware: (next: () => Promise<unknown>) => unknown, inn
 async function undoneOnFailure(run: () => Promise<unknown>, writes: Writes): Promise<unknown> {
   if (writes.pending.length > 0) await finishPushes(writes);
   const [pushes, keys, timers] = [writes.pushes.length, writes.keys.length, writes.timers && new Map(writes.timers)];
-  const { guards, locks = [] } = writes;
+  const { guards, checkpoint, locks = [] } = writes;
   const earlierLocks = locks.length;
   try {
     return await run();
   } catch (error) {
     while (writes.pending.length > 0) await Promise.allSettled(writes.pending.splice(0));
-    [writes.pushes.length, writes.keys.length, writes.timers, writes.guards] = [pushes, keys, timers, guards];
+    // A checkpoint has taken the writes from before this run.
+    [writes.pushes.length, writes.keys.length, writes.timers] = writes.checkpoint === checkpoint ? [pushes, keys, timers] : [0, 0, undefined];
+    writes.guards = guards;
     // Another run may need them.
     await Promise.all(locks.splice(earlierLocks).map((lock) => lock.leave(writes)));
     throw error;

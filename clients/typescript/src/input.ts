@@ -1,8 +1,11 @@
 // Validates and encodes arguments, so that a bad one fails its own call before anything is sent.
 
+import { types } from "node:util";
 import { describe, InvalidError } from "./errors.js";
 import { stringifyExact } from "./exact-json.js";
 import { withTraceContext } from "./tracing.js";
+
+export const GENERATOR = "invalid handler: the body of a generator does not run when it is called, so use a plain or an async function";
 
 export type MessageHeaders = Record<string, string>;
 export type Query = Record<string, string | number | boolean | Date | undefined>;
@@ -32,6 +35,11 @@ export function text(name: string, value: unknown): string {
 export function integer(name: string, value: number, min: number, max = Number.MAX_SAFE_INTEGER): number {
   if (Number.isInteger(value) && value >= min && value <= max) return value;
   throw new InvalidError(`invalid ${name} ${value}: use an integer from ${min} to ${max}`);
+}
+
+export function checkHandler(handler: unknown): void {
+  if (typeof handler !== "function") throw new InvalidError("invalid handler: use a function");
+  if (types.isGeneratorFunction(handler)) throw new InvalidError(GENERATOR);
 }
 
 /** One percent-encoded segment of a path. */

@@ -1,9 +1,27 @@
 // A message as its handler sees it, and the writes that commit with its ack.
 
-import type { MessageHeaders } from "./input.js";
+import { InvalidError } from "./errors.js";
+import { json, type MessageHeaders } from "./input.js";
 import type { Settings } from "./options.js";
 import { payloadTexts } from "./payloads.js";
-import { noWrites, Transaction } from "./writes.js";
+import type { Preflight } from "./preflight.js";
+import { noWrites, takeWrites, Transaction, type Writes } from "./writes.js";
+
+const VALUE_BYTES_MAX = { progress: 4096, checkpoint: 65_536 };
+
+/** Why a job's signal was aborted: `stopped` is its worker's stop timeout. */
+export type CancelCause = "cancelled" | "stopped" | "timeLimit" | "leaseLost";
+
+/** Stores one job's progress and checkpoints, which are JSON text. @internal */
+export interface Steps {
+  progress(value: string): void;
+  refuseProgress(error: unknown): void;
+  checkpoint(value: string, writes: Writes): Promise<void>;
+  lastCheckpoint(): Promise<unknown>;
+}
+
+/** What the jobs of one worker share. @internal */
+export type Workplace = { queue: string; group: string; settings: Settings; preflight: Preflight };
 
 /** The payloads of one response, which are looked for only if a handler asks for their text. @internal */
 export class Payloads {
@@ -42,24 +60,31 @@ export class Delivery {
   hasReturned = false;
   /** Whether the signal was aborted before the handler returned. */
   isInterrupted = false;
+  cancelCause: CancelCause | undefined;
+  #steps: Steps | undefined;
   /** Created on demand, because that takes longer than the rest of a job. */
   #controller: AbortController | undefined;
 
   constructor(
     readonly message: Message,
-    readonly queue: string,
-    readonly group: string,
-    readonly settings: Settings,
+    readonly workplace: Workplace,
+    private readonly newSteps: (delivery: Delivery) => Steps,
     readonly beganAt: number,
     /** For a batch handler: the rest of the batch. Its jobs share the signal and the writes. */
     readonly followers?: Message[],
   ) {}
 
+  get steps(): Steps {
+    if (this.followers) throw new InvalidError("the jobs of a batch have no progress or checkpoints: use a worker instead of a batch worker");
+    return (this.#steps ??= this.newSteps(this));
+  }
+
   get signal(): AbortSignal {
     return (this.#controller ??= new AbortController()).signal;
   }
 
-  abort(reason: unknown): void {
+  abort(reason: unknown, cause: CancelCause): void {
+    this.cancelCause ??= cause;
     this.isInterrupted ||= !this.hasReturned;
     (this.#controller ??= new AbortController()).abort(reason);
   }
@@ -87,14 +112,14 @@ export class Job<T = unknown> extends Transaction {
 
   /** @internal */
   constructor(context: Delivery, message = context.message) {
-    super(context.settings, context.writes);
-    const { settings } = context;
+    const { queue, group, settings, preflight } = context.workplace;
+    super(settings, preflight, context.writes);
     this.#context = context;
     this.#message = message;
     this.data = (settings.decode ? settings.decode(this.json) : message.data) as T;
     this.headers = message.headers ?? {};
-    this.queue = context.queue;
-    this.group = context.group;
+    this.queue = queue;
+    this.group = group;
     this.partition = message.partition;
     this.offset = message.offset;
     this.messageId = message.id;
@@ -128,4 +153,40 @@ export class Job<T = unknown> extends Transaction {
   get signal(): AbortSignal {
     return this.#context.signal;
   }
+
+  /** Why the signal was aborted, or `undefined` while it is not. */
+  get cancelCause(): CancelCause | undefined {
+    return this.#context.cancelCause;
+  }
+
+  /** Shows a value of up to 4,096 bytes in the job's lookup. The newest is written once a second, and a failure is only logged. */
+  progress(value: unknown): void {
+    const { steps } = this.#context;
+    try {
+      steps.progress(stepValue("progress", value));
+    } catch (error) {
+      steps.refuseProgress(error);
+    }
+  }
+
+  /** Commits the writes so far, with a value of up to 65,536 bytes for the next attempt. If that fails, so does this attempt, even if it catches the error. */
+  async checkpoint(value: unknown): Promise<void> {
+    const { steps } = this.#context;
+    const text = stepValue("checkpoint", value);
+    const writes = this.open();
+    const taken = takeWrites(writes);
+    writes.checkpoint = Promise.all([taken.checkpoint, ...taken.pending]).then(() => steps.checkpoint(text, taken));
+    return writes.checkpoint;
+  }
+
+  /** Reads the value of the latest checkpoint, or `undefined` if there is none. Nothing checks that it is a `Value`. */
+  async lastCheckpoint<Value = unknown>(): Promise<Value | undefined> {
+    return (await this.#context.steps.lastCheckpoint()) as Value | undefined;
+  }
+}
+
+function stepValue(name: keyof typeof VALUE_BYTES_MAX, value: unknown): string {
+  const text = json(name, value);
+  if (Buffer.byteLength(text) <= VALUE_BYTES_MAX[name]) return text;
+  throw new InvalidError(`the ${name} is too large: use at most ${VALUE_BYTES_MAX[name]} bytes of JSON`);
 }

@@ -14,12 +14,12 @@ const ADVICE = new Map([
   ["lockDuration", "leaseSeconds"],
 ]);
 
-/** An unknown option may be `undefined`, which asks for nothing. @internal */
-export function checkOptions(subject: string, given: object, known: ReadonlySet<string>): void {
+/** An unknown option may be `undefined`, which asks for nothing. The advice is for calls that take a queue, not a definition. @internal */
+export function checkOptions(subject: string, given: object, known: ReadonlySet<string>, hasAdvice = true): void {
   if (typeof given !== "object" || given === null) throw new InvalidError(`invalid ${subject} options: use an object`);
   for (const name in given) {
     if (known.has(name) || (given as Record<string, unknown>)[name] === undefined) continue;
-    const advice = ADVICE.get(name) ?? `one of ${[...known].join(", ")}`;
+    const advice = (hasAdvice && ADVICE.get(name)) || `one of ${[...known].join(", ")}`;
     throw new InvalidError(`unknown ${subject} option ${JSON.stringify(name)}: use ${advice}`);
   }
 }

@@ -4,7 +4,7 @@
 // the request, and compares no times with the broker.
 
 import { describe, UnavailableError } from "./errors.js";
-import type { Delivery, Message } from "./job.js";
+import type { CancelCause, Delivery, Message } from "./job.js";
 import { now, sleepUntil } from "./time.js";
 import { having, type Transport } from "./transport.js";
 import type { Writes } from "./writes.js";
@@ -74,15 +74,15 @@ export class Lane {
     return areOrdered || (own[0]!.offset <= others.at(-1)!.offset && others[0]!.offset <= own.at(-1)!.offset);
   }
 
-  cancel(reason: string): void {
+  cancel(reason: string, cause: CancelCause = "leaseLost"): void {
     this.cancellation ??= reason;
-    this.running?.abort(new DOMException(`the job was cancelled, because ${reason}`, "AbortError"));
+    this.running?.abort(new DOMException(`the job was cancelled, because ${reason}`, "AbortError"), cause);
   }
 
   withdraw(offset: number): void {
     (this.#withdrawn ??= new Set()).add(offset);
     if (!this.running || !this.hasWithdrawn(this.running)) return;
-    this.running.abort(new DOMException("the job was cancelled, because its message or another of its batch was", "AbortError"));
+    this.running.abort(new DOMException("the job was cancelled, because its message or another of its batch was", "AbortError"), "cancelled");
   }
 
   isWithdrawn({ offset }: Message): boolean {

@@ -48,9 +48,10 @@ export function pushing<T>(
   options: PushOptions,
   add: (item: Item, fieldsWithoutId: string) => T,
   isSent = false,
+  generatedId?: string,
 ): T | Promise<Awaited<T>> {
   checkOptions("push", options, isSent ? PUSH_OPTIONS : WRITE_OPTIONS);
-  const transactionId = options.transactionId === undefined ? randomUUID() : text("transactionId", options.transactionId);
+  const transactionId = options.transactionId === undefined ? (generatedId ?? randomUUID()) : text("transactionId", options.transactionId);
   const message = { queue, data, partition: partitionOf(options, transactionId), headers: options.headers! };
   const encodeAndAdd = () => {
     const fields = messageFields(settings, message, settings.tracing);
@@ -82,10 +83,11 @@ export function messageFields(settings: Settings, message: OutgoingMessage, trac
   const [queue, partition] = [text("queue", message.queue), text("partition", message.partition)];
   const headers = messageHeaders(message.headers, tracing);
   const optional = headers && Object.keys(headers).length > 0 ? `${HEADERS_FIELD}${JSON.stringify(headers)},` : "";
-  return `${optional}"queue":${JSON.stringify(queue)},"partition":${JSON.stringify(partition)},"payload":${payload(settings, message.data)}`;
+  return `${optional}"queue":${JSON.stringify(queue)},"partition":${JSON.stringify(partition)},"payload":${encodePayload(settings, message.data)}`;
 }
 
-function payload({ encode }: Settings, data: unknown): string {
+/** @internal */
+export function encodePayload({ encode }: Settings, data: unknown): string {
   if (!encode) return json("payload", data);
   try {
     const encoded = encode(data);
@@ -96,7 +98,7 @@ function payload({ encode }: Settings, data: unknown): string {
   }
 }
 
-/** FNV-1a, as in the other libraries, so that every push of an ID reaches the partition that deduplicates it. @internal */
+/** @internal */
 export function partitionOf({ partition, spread, key, partitions }: PushOptions, identity: string): string {
   if (!spread && (key !== undefined || partitions !== undefined)) {
     throw new InvalidError('the options "key" and "partitions" need spread: true; for jobs in order, use the partition "KEY/NAME"');
@@ -106,9 +108,14 @@ export function partitionOf({ partition, spread, key, partitions }: PushOptions,
   if (key !== undefined && text("key", key).includes("/")) {
     throw new InvalidError(`invalid key ${JSON.stringify(key)}: it cannot contain "/", which ends a key`);
   }
+  const name = spreadPartition(identity, key, partitions);
+  return key === undefined ? name : `${key}/${name}`;
+}
+
+/** The name within the key. It uses FNV-1a, as the other libraries do, so that every push of an ID reaches the partition that deduplicates it. @internal */
+export function spreadPartition(identity: string, key: string | undefined, partitions?: number): string {
   const count = integer("partitions", partitions ?? (key === undefined ? SPREAD_PARTITIONS : KEY_PARTITIONS), 1);
   let state = 0x811c9dc5;
   for (const byte of Buffer.from(identity)) state = Math.imul(state ^ byte, 0x01000193);
-  const name = `spread-${((state ^ (state >>> 16)) >>> 0) % count}`;
-  return key === undefined ? name : `${key}/${name}`;
+  return `spread-${((state ^ (state >>> 16)) >>> 0) % count}`;
 }

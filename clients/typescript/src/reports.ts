@@ -11,6 +11,9 @@ export interface JobReport {
   queue: string;
   partition: string;
   transactionId: string;
+  /** Brokers before 0.8 send neither this nor `messageId`. */
+  kind?: string | null;
+  messageId?: string | null;
   /** With `dead_letter` and `history`, the message itself is no longer stored. */
   source: "message" | "timer" | "dead_letter" | "history";
   /** The status of a message, or `scheduled` or `not_stored`. */
@@ -53,6 +56,8 @@ export interface GroupReport {
   /** The number of failures that are retried. Brokers before 0.6 send neither this nor `blockedBy`. */
   retryLimit?: number;
   blockedBy?: BlockingJob | null;
+  /** The latest value of `job.progress`. Brokers before 0.8 do not send it. */
+  progress?: { value: unknown; at: string } | null;
 }
 
 /** A job for which another one waits. */

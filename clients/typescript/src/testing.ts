@@ -1,5 +1,6 @@
 // For an application's tests: a job without a broker, and a real broker that the test starts.
 
+import assert from "node:assert";
 import { spawn } from "node:child_process";
 import { randomUUID } from "node:crypto";
 import { mkdtemp, rm } from "node:fs/promises";
@@ -8,16 +9,20 @@ import { join } from "node:path";
 import { InvalidError } from "./errors.js";
 import { parseExact } from "./exact-json.js";
 import { json, type MessageHeaders } from "./input.js";
-import { Delivery, Job, Payloads } from "./job.js";
+import { type CancelCause, Delivery, Job, Payloads, type Steps } from "./job.js";
 import { checkOptions } from "./known-options.js";
 import { settingsOf } from "./options.js";
 import type { OutgoingMessage } from "./outgoing.js";
+import { Preflight } from "./preflight.js";
+import { type EnqueuedJob, enqueuedOf, type Operation } from "./recording.js";
 import { now } from "./time.js";
 import type { Writes } from "./writes.js";
 
+export { type EnqueuedJob, RecordingClient } from "./recording.js";
+
 const START_TIMEOUT_MS = 60_000;
 const LOG_LENGTH_MAX = 2000;
-const JOB_OPTIONS = new Set(["queue", "group", "partition", "attempt", "headers", "transactionId", "signal"]);
+const JOB_OPTIONS = new Set(["queue", "group", "partition", "attempt", "headers", "transactionId", "signal", "cancelCause", "checkpoint"]);
 const BROKER_OPTIONS = new Set(["binary", "settings"]);
 
 export interface JobOptions {
@@ -29,16 +34,25 @@ export interface JobOptions {
   transactionId?: string;
   /** Aborts the job's own signal. */
   signal?: AbortSignal;
+  /** The job's `cancelCause` once `signal` is aborted. Default: `cancelled`. */
+  cancelCause?: CancelCause;
+  /** The checkpoint of an earlier attempt. */
+  checkpoint?: unknown;
 }
 
-/** What would be committed with a job's ack. Keys and timers have the fields of the HTTP API. */
+/** What would be committed with a job's checkpoints and its ack. Keys and timers have the fields of the HTTP API. */
 export interface JobWrites {
   pushes: OutgoingMessage[];
   keys: Record<string, unknown>[];
   timers: Record<string, unknown>[];
+  /** The pushes and then the timers, as a `RecordingClient` lists them. */
+  enqueued: EnqueuedJob[];
+  /** The value of each call. */
+  progress: unknown[];
+  checkpoints: unknown[];
 }
 
-const made = new WeakMap<object, Writes>();
+const made = new WeakMap<object, Pick<JobWrites, "progress" | "checkpoints"> & { committed: Writes[]; open: Writes }>();
 
 /** A job to pass to a handler. Its `data` has been through JSON, as that of a delivered message has. */
 export function makeJob<T = unknown>(data: T, options: JobOptions = {}): Job<T> {
@@ -48,20 +62,38 @@ export function makeJob<T = unknown>(data: T, options: JobOptions = {}): Job<T> 
   const identity = { id: randomUUID(), transactionId, partition, partitionId: "0", offset: 0, createdAt: new Date().toISOString() };
   const source = { payloads: new Payloads(`{"messages":[{"data":${text}}]}`), index: 0 };
   const message = { ...identity, data: parseExact(text), headers, deliveryAttempt: attempt, source };
-  const delivery = new Delivery(message, queue, group, settingsOf({ tracing: false }), now());
-  if (signal?.aborted) delivery.abort(signal.reason);
-  signal?.addEventListener("abort", () => delivery.abort(signal.reason));
+  const record = { progress: [] as unknown[], checkpoints: [] as unknown[], committed: [] as Writes[] };
+  const steps: Steps = {
+    progress: (value) => void record.progress.push(parseExact(value)),
+    refuseProgress: (error) => assert.ifError(error),
+    checkpoint(value, writes) {
+      record.checkpoints.push(parseExact(value));
+      record.committed.push(writes);
+      return Promise.resolve();
+    },
+    lastCheckpoint: () => Promise.resolve(record.checkpoints.length > 0 ? record.checkpoints.at(-1) : options.checkpoint),
+  };
+  const delivery = new Delivery(message, { queue, group, settings: settingsOf({ tracing: false }), preflight: new Preflight() }, () => steps, now());
+  const abort = (): void => delivery.abort(signal!.reason, options.cancelCause ?? "cancelled");
+  if (signal?.aborted) abort();
+  signal?.addEventListener("abort", abort);
   const job = new Job<T>(delivery);
-  made.set(job, delivery.writes);
+  made.set(job, { ...record, open: delivery.writes });
   return job;
 }
 
 export function writesOf(job: Job): JobWrites {
-  const writes = made.get(job);
-  if (!writes) throw new InvalidError("writesOf needs a job from makeJob");
+  const record = made.get(job);
+  if (!record) throw new InvalidError("writesOf needs a job from makeJob");
   const parse = (texts: string[]) => texts.map((text) => parseExact(text) as Record<string, unknown>);
-  const pushes = parse(writes.pushes).map(({ queue, payload, partition, headers = {} }) => ({ queue, data: payload, partition, headers }));
-  return { pushes: pushes as OutgoingMessage[], keys: parse(writes.keys), timers: parse([...(writes.timers?.values() ?? [])]) };
+  const all = [...record.committed, record.open];
+  // A job whose schema is asynchronous has an empty place until that has answered.
+  const items = parse(all.flatMap((writes) => writes.pushes).filter(Boolean));
+  const keys = parse(all.flatMap((writes) => writes.keys));
+  const timers = parse(all.flatMap((writes) => [...(writes.timers?.values() ?? [])]));
+  const pushes = items.map(({ queue, payload, partition, headers = {} }) => ({ queue, data: payload, partition, headers }));
+  const enqueued = enqueuedOf([...items, ...timers] as unknown as Operation[]);
+  return { pushes: pushes as OutgoingMessage[], keys, timers, enqueued, progress: [...record.progress], checkpoints: [...record.checkpoints] };
 }
 
 export interface BrokerOptions {

@@ -2,6 +2,7 @@
 
 import { randomUUID } from "node:crypto";
 import { InvalidError } from "./errors.js";
+import { requireJobs } from "./features.js";
 import { integer, type PushOptions, text, time } from "./input.js";
 import { checkOptions } from "./known-options.js";
 import type { Settings } from "./options.js";
@@ -13,13 +14,16 @@ import type { Transport } from "./transport.js";
 export type Schedule = { delayMs: number } | { at: Date } | { cron: string; timezone?: string };
 export type TimerOptions = Schedule & Omit<PushOptions, "signal">;
 
-/** With `debounce`, the message replaces a pending one that has the same queue, partition and name. */
-export type LaterOptions = ({ delayMs: number } | { at: Date }) & { debounce?: string } & Omit<PushOptions, "signal">;
+/**
+ * With `debounce`, the message replaces a pending one that has the same queue, partition and name.
+ * With `maxWaitMs`, it is pushed at most that long after the first of those that it has replaced.
+ */
+export type LaterOptions = ({ delayMs: number; maxWaitMs?: number } | { at: Date }) & { debounce?: string } & Omit<PushOptions, "signal">;
 
-type AnyOptions = PushOptions & { delayMs?: number; at?: Date; cron?: string; timezone?: string; debounce?: string };
+type AnyOptions = PushOptions & { delayMs?: number; at?: Date; cron?: string; timezone?: string; debounce?: string; maxWaitMs?: number };
 
 const ONCE = ["partition", "transactionId", "headers", "spread", "key", "partitions", "delayMs", "at"];
-const LATER_OPTIONS = new Set([...ONCE, "debounce"]);
+const LATER_OPTIONS = new Set([...ONCE, "debounce", "maxWaitMs"]);
 /** @internal */
 export const TIMER_OPTIONS = new Set([...ONCE, "cron", "timezone"]);
 
@@ -32,10 +36,11 @@ export function pushingLater<T>(
   add: (timer: string, key: string, queue: string) => T,
 ): T | Promise<Awaited<T>> {
   checkOptions("pushLater", options, LATER_OPTIONS);
-  const { delayMs, at, debounce } = options as AnyOptions;
+  const { delayMs, at, debounce, maxWaitMs } = options as AnyOptions;
   const generated = randomUUID();
   const transactionId = options.transactionId ?? generated;
   if ((delayMs === undefined) === (at === undefined)) throw new InvalidError("give exactly one of delayMs and at");
+  if (maxWaitMs !== undefined && (debounce === undefined || delayMs === undefined)) throw new InvalidError("maxWaitMs needs debounce and delayMs");
   const partition = partitionOf(options, debounce === undefined ? transactionId : text("debounce", debounce));
   // A token that is limited to some partitions needs a key of this form, without a further slash.
   const key = `${partition}/${debounce === undefined ? generated : `debounce:${debounce.replace(/[%/]/g, encodeURIComponent)}`}`;
@@ -52,7 +57,7 @@ export function scheduling<T>(
   options: AnyOptions,
   add: (timer: string, queue: string) => T,
 ) {
-  const { delayMs, at, cron, timezone, transactionId, headers } = options;
+  const { delayMs, maxWaitMs, at, cron, timezone, transactionId, headers } = options;
   if ([delayMs, at, cron].filter((value) => value !== undefined).length !== 1) {
     throw new InvalidError("a timer needs exactly one of delayMs, at and cron");
   }
@@ -62,6 +67,7 @@ export function scheduling<T>(
     op: "schedule",
     timerKey: text("key", key),
     delayMs: delayMs === undefined ? undefined : integer("delayMs", Math.ceil(delayMs), 0),
+    maxWaitMs: maxWaitMs === undefined ? undefined : integer("maxWaitMs", Math.ceil(maxWaitMs), Math.ceil(delayMs!)),
     deliverAt: at === undefined ? undefined : time("at", at),
     cron,
     timezone,
@@ -105,5 +111,13 @@ export class Timers {
   /** Resolves to false if no such timer was pending. It may have fired already. */
   async cancel(queue: string, key: string): Promise<boolean> {
     return (await commit<{ status: string }>(this.#transport, "timers", [cancellation(queue, key)])).status === "cancelled";
+  }
+
+  /** Fires a timer now, and resolves to the ID of its message, or to `null` if no such timer is pending. A recurring one keeps its schedule. */
+  async run(queue: string, key: string): Promise<string | null> {
+    const operation = JSON.stringify({ op: "run", queue: text("queue", queue), timerKey: text("key", key), txn: randomUUID() });
+    await requireJobs(this.#transport, "running a timer");
+    const { status, txn } = await commit<{ status: string; txn: string }>(this.#transport, "timers", [operation]);
+    return status === "due" ? txn : null;
   }
 }

@@ -25,6 +25,7 @@ interface Place {
   queue: string;
   partition: string;
   transactionId: string;
+  headers?: Readonly<Record<string, string>>;
 }
 
 interface Delivery extends Place {
@@ -33,13 +34,14 @@ interface Delivery extends Place {
   headers: Readonly<Record<string, string>>;
 }
 
-function attributesOf(operation: string, { queue, partition, transactionId }: Place) {
+function attributesOf(operation: string, { queue, partition, transactionId, headers }: Place) {
   return {
     "messaging.system": "queen",
     "messaging.operation.type": operation,
     "messaging.destination.name": queue,
     "messaging.destination.partition.id": partition,
     "messaging.message.id": transactionId,
+    "queen.job.kind": headers?.kind,
   };
 }
 

@@ -20,6 +20,7 @@ const ROLLBACKS: Record<string, typeof QueenError> = {
   kv_precondition: ConflictError,
   duplicate: ConflictError,
   job_cancelled: ConflictError,
+  rejected_ack: ConflictError,
   queue_not_found: NotFoundError,
 };
 

@@ -1,13 +1,10 @@
 // The worker that an application creates, runs and stops.
 
-import { types } from "node:util";
-import { Consumer, POP_MESSAGES_MAX } from "./consumer.js";
+import { type Consumer, type Plan, POP_MESSAGES_MAX, type Router } from "./consumer.js";
 import { InvalidError } from "./errors.js";
-import { type BatchHandler, GENERATOR, type Handler } from "./handler.js";
 import { integer, segment, text, time, withQuery } from "./input.js";
 import { checkOptions } from "./known-options.js";
 import { detached } from "./tracing.js";
-import type { Transport } from "./transport.js";
 
 const OPTIONS = new Set([
   ...["concurrency", "prefetch", "leaseSeconds", "from", "where", "timeLimitMs", "resultTtlSeconds", "pipelineAcks"],
@@ -48,64 +45,74 @@ export interface WorkerOptions {
 
 /** What a worker needs from its client. @internal */
 export interface Host {
-  transport: Transport;
   started(finished: Promise<void>): void;
   drained(): Promise<void>;
 }
 
+/** @internal */
+export function planOf(queue: string, group: string, options: WorkerOptions, isBatch: boolean, router?: Router): Plan {
+  checkOptions("worker", options, OPTIONS);
+  const { concurrency = 1, leaseSeconds = 30, from = "earliest", where, timeLimitMs, resultTtlSeconds, pipelineAcks = false } = options;
+  const { prefetch = isBatch || pipelineAcks ? BATCH_PREFETCH : 1, spareLeases = true } = options;
+  if (typeof spareLeases !== "boolean") throw new InvalidError("invalid spareLeases: use true or false");
+  if (typeof pipelineAcks !== "boolean") throw new InvalidError("invalid pipelineAcks: use true or false");
+  if (isBatch && resultTtlSeconds !== undefined) throw new InvalidError("a batch worker stores no results: remove resultTtlSeconds, or use a worker");
+  if (resultTtlSeconds !== undefined) integer("resultTtlSeconds", resultTtlSeconds, 1);
+  const query = {
+    consumerGroup: text("group", group),
+    perPartition: integer("prefetch", prefetch, 1, POP_MESSAGES_MAX),
+    leaseSeconds: integer("leaseSeconds", leaseSeconds, 1, 86_400),
+    where: where === undefined ? undefined : text("where", where),
+    ...(from === "earliest" || from === "latest" ? { subscriptionMode: from } : { subscriptionFrom: time("from", from) }),
+  };
+  return {
+    queue,
+    group,
+    target: withQuery(segment("queue", queue), query),
+    concurrency: integer("concurrency", concurrency, 1),
+    prefetch,
+    isBatch,
+    pipelineAcks,
+    spareLeases: spareLeases && prefetch === 1,
+    leaseMs: leaseSeconds * 1000,
+    checksGroup: options.from === undefined,
+    isFiltered: where !== undefined,
+    pollTimeoutMs: integer("pollTimeoutMs", options.pollTimeoutMs ?? 3000, 1),
+    stopTimeoutMs: options.stopTimeoutMs === undefined ? undefined : integer("stopTimeoutMs", options.stopTimeoutMs, 0),
+    timeLimitMs: timeLimitMs === undefined ? undefined : integer("timeLimitMs", timeLimitMs, 1),
+    router: router ?? { bypass: () => undefined, resultTtlSeconds: () => resultTtlSeconds },
+  };
+}
+
 export class Worker<T = unknown> {
   readonly #host: Host;
-  readonly #consumer: Consumer<T>;
+  /** One for each queue. */
+  readonly #consumers: Consumer<T>[];
   #finished: Promise<void> | undefined;
 
   /** @internal */
-  constructor(host: Host, queue: string, group: string, handler: Handler<T> | BatchHandler<T>, options: WorkerOptions, isBatch: boolean) {
-    checkOptions("worker", options, OPTIONS);
-    const { concurrency = 1, leaseSeconds = 30, from = "earliest", where, timeLimitMs, resultTtlSeconds, pipelineAcks = false } = options;
-    const { prefetch = isBatch || pipelineAcks ? BATCH_PREFETCH : 1, spareLeases = true } = options;
-    if (typeof spareLeases !== "boolean") throw new InvalidError("invalid spareLeases: use true or false");
-    if (typeof pipelineAcks !== "boolean") throw new InvalidError("invalid pipelineAcks: use true or false");
-    if (isBatch && resultTtlSeconds !== undefined) throw new InvalidError("a batch worker stores no results: remove resultTtlSeconds, or use a worker");
-    if (typeof handler !== "function") throw new InvalidError("invalid handler: use a function");
-    if (types.isGeneratorFunction(handler)) throw new InvalidError(GENERATOR);
-    const query = {
-      consumerGroup: text("group", group),
-      perPartition: integer("prefetch", prefetch, 1, POP_MESSAGES_MAX),
-      leaseSeconds: integer("leaseSeconds", leaseSeconds, 1, 86_400),
-      where: where === undefined ? undefined : text("where", where),
-      ...(from === "earliest" || from === "latest" ? { subscriptionMode: from } : { subscriptionFrom: time("from", from) }),
-    };
-    const plan = {
-      queue,
-      group,
-      target: withQuery(segment("queue", queue), query),
-      concurrency: integer("concurrency", concurrency, 1),
-      prefetch,
-      isBatch,
-      pipelineAcks,
-      spareLeases: spareLeases && prefetch === 1,
-      leaseMs: leaseSeconds * 1000,
-      checksGroup: options.from === undefined,
-      isFiltered: where !== undefined,
-      pollTimeoutMs: integer("pollTimeoutMs", options.pollTimeoutMs ?? 3000, 1),
-      stopTimeoutMs: options.stopTimeoutMs === undefined ? undefined : integer("stopTimeoutMs", options.stopTimeoutMs, 0),
-      timeLimitMs: timeLimitMs === undefined ? undefined : integer("timeLimitMs", timeLimitMs, 1),
-      resultTtlSeconds: resultTtlSeconds === undefined ? undefined : integer("resultTtlSeconds", resultTtlSeconds, 1),
-    };
+  constructor(host: Host, consumers: Consumer<T>[]) {
     this.#host = host;
-    this.#consumer = new Consumer(host.transport, plan, handler);
+    this.#consumers = consumers;
   }
 
   /** Resolves when the worker has stopped. It outlasts any outage, and rejects only if the broker refuses the worker for good. */
   run(): Promise<void> {
     if (!this.#finished) {
-      const running = detached(() => this.#consumer.run());
+      const running = detached(() => this.#runAll());
       this.#host.started(running);
       activeCalls += 1;
       // A promise of its own, so that an error that the caller ignores is an unhandled rejection.
       this.#finished = running.finally(() => (activeCalls -= 1));
     }
     return this.#finished;
+  }
+
+  /** The end of one consumer stops the others. */
+  async #runAll(): Promise<void> {
+    const runs = this.#consumers.map((consumer) => consumer.run().finally(() => this.stop()));
+    await Promise.allSettled(runs);
+    await Promise.all(runs);
   }
 
   /** Runs until SIGTERM or SIGINT, stops gracefully, and waits for the buffered pushes. A second signal exits the process. */
@@ -125,12 +132,12 @@ export class Worker<T = unknown> {
       for (const name of Object.keys(EXIT_CODES)) process.off(name, onSignal);
       activeCalls -= 1;
       // A handler must not outlive its lease, which is no longer renewed.
-      if (exitCode && this.#consumer.hasLeftWork) setInterval(() => activeCalls === 0 && process.exit(exitCode), EXIT_DELAY_MS).unref();
+      if (exitCode && this.#consumers.some((consumer) => consumer.hasLeftWork)) setInterval(() => activeCalls === 0 && process.exit(exitCode), EXIT_DELAY_MS).unref();
     }
   }
 
   /** Lets running handlers finish, and releases the messages that have not begun. Await `run` for the end. */
   stop(): void {
-    this.#consumer.stop();
+    for (const consumer of this.#consumers) consumer.stop();
   }
 }

@@ -1,13 +1,17 @@
 // Collects writes that are committed together, by `client.commit` or with a job's ack.
 
 import { randomUUID } from "node:crypto";
+import { draftOf, type EnqueueOptions, enqueuing } from "./enqueue.js";
 import { InvalidError } from "./errors.js";
+import { requireJobs } from "./features.js";
 import { type PushOptions, text } from "./input.js";
+import type { JobDefinition } from "./kinds.js";
 import { checkOptions } from "./known-options.js";
 import { type DeleteOptions, type Guarded, type IncrOptions, keyWrite, merged, type PutOptions } from "./kv.js";
 import { Lock } from "./locks.js";
 import type { Settings } from "./options.js";
 import { type Item, pushing } from "./outgoing.js";
+import type { Preflight } from "./preflight.js";
 import { cancellation, type LaterOptions, pushingLater, scheduling, TIMER_OPTIONS, type TimerOptions } from "./timers.js";
 import { commitBody } from "./transaction.js";
 import type { Transport } from "./transport.js";
@@ -25,12 +29,14 @@ export interface Writes {
   keys: string[];
   /** By queue and key, because a transaction may name a timer only once. */
   timers?: Map<string, string>;
-  /** How many calls have named a timer, and the number of the latest one in effect for each. */
-  timerCalls?: { count: number; latest: Map<string, number> };
+  /** How many calls have named a timer, and the number of the latest one in effect for each. They add to `target`. */
+  timerCalls?: { count: number; latest: Map<string, number>; target: Writes };
   /** The locks that are renewed in the background. Their guards are added at the commit. */
   guards?: Lock[];
-  /** Middleware that has not finished. */
+  /** Middleware and enqueues that have not finished. */
   pending: Promise<unknown>[];
+  /** The job's latest checkpoint. It rejects if that or an earlier one has failed. */
+  checkpoint?: Promise<void>;
   /** Under a worker: every lock that guards the job. */
   locks?: Lock[];
   isJob: boolean;
@@ -40,6 +46,14 @@ export interface Writes {
 /** @internal */
 export function noWrites(isJob: boolean): Writes {
   return { pushes: [], keys: [], pending: [], locks: undefined, isJob, isClosed: false };
+}
+
+/** Moves the writes so far into a new object, which also receives those that are pending. The locks go on guarding the job. @internal */
+export function takeWrites(writes: Writes): Writes {
+  const taken = { ...writes };
+  if (taken.timerCalls) taken.timerCalls.target = taken;
+  Object.assign(writes, { pushes: [], keys: [], pending: [], timers: undefined, timerCalls: undefined });
+  return taken;
 }
 
 /** The fields of a request to commit them, without braces. @internal */
@@ -52,26 +66,43 @@ export function encodeWrites({ pushes, keys, timers }: Writes, acks: string[], c
 /** Writes that are applied atomically. Its methods only encode them, and send nothing. */
 export class Transaction {
   readonly #settings: Settings;
+  readonly #preflight: Preflight;
   readonly #writes: Writes;
 
   /** @internal */
-  constructor(settings: Settings, writes = noWrites(false)) {
+  constructor(settings: Settings, preflight: Preflight, writes = noWrites(false)) {
     this.#settings = settings;
+    this.#preflight = preflight;
     this.#writes = writes;
   }
 
   /** If the partition already has the `transactionId`, the transaction is rolled back. */
   push(queue: string, data: unknown, options: Omit<PushOptions, "signal"> = {}): void {
-    const { pushes, isJob } = this.#open();
+    const { pushes, isJob } = this.open();
     // Without generated IDs, a restarted program builds the same bytes for its idempotency key.
     const add = (item: Item, fields: string) => void pushes.push(item.hasGeneratedId && !isJob ? `{${fields}}` : item.json);
     this.#track(pushing(this.#settings, queue, data, options, add));
+  }
+
+  /** Like `client.enqueue`. If the partition already has the ID of a job without a delay, the transaction is rolled back. */
+  enqueue<Payload, Result, Data>(definition: JobDefinition<Payload, Result, Data>, payload: NoInfer<Payload>, options: EnqueueOptions = {}): void {
+    const { pushes, isJob } = this.open();
+    const draft = draftOf("enqueue", definition, payload, options);
+    const timer = this.#timerCall();
+    // A job that waits for its queue's separator keeps its place among the pushes.
+    const place = pushes.length;
+    const push = (item: Item, fields: string): undefined => void (pushes[place] = item.hasGeneratedId && !isJob ? `{${fields}}` : item.json);
+    const waiting = enqueuing(this.#settings, this.#preflight, draft, { isSent: false, push, timer: (text, key, queue) => timer(queue, key, text) });
+    if (!draft.timing) pushes[place] ??= "";
+    this.#track(waiting);
   }
 
   /** Like `client.pushLater`. */
   pushLater(queue: string, data: unknown, options: LaterOptions): void {
     const add = this.#timerCall();
     this.#track(pushingLater(this.#settings, queue, data, options, (timer, key, target) => add(target, key, timer)));
+    const { transport } = this.#preflight;
+    if (transport && "delayMs" in options && options.maxWaitMs !== undefined) this.#track(requireJobs(transport, "maxWaitMs"));
   }
 
   /** Like `client.timers.schedule`. */
@@ -117,7 +148,7 @@ export class Transaction {
   }
 
   #addKey(operations: string[], { guard }: Guarded): void {
-    const writes = this.#open();
+    const writes = this.open();
     writes.keys.push(...operations);
     if (guard?.isKept && !writes.guards?.includes(guard)) writes.guards = [...(writes.guards ?? []), guard];
     if (writes.locks && guard?.holdFor(writes)) writes.locks.push(guard);
@@ -125,14 +156,14 @@ export class Transaction {
 
   /** Numbers a call, so that it cannot replace a later one after middleware has delayed it. */
   #timerCall(): (queue: string, key: string, operation: string) => undefined {
-    const writes = this.#open();
-    const calls = (writes.timerCalls ??= { count: 0, latest: new Map<string, number>() });
+    const writes = this.open();
+    const calls = (writes.timerCalls ??= { count: 0, latest: new Map<string, number>(), target: writes });
     const number = ++calls.count;
     return (queue, key, operation) => {
       const name = JSON.stringify([queue, key]);
       if (number < (calls.latest.get(name) ?? 0)) return;
       calls.latest.set(name, number);
-      (writes.timers ??= new Map()).set(name, operation);
+      (calls.target.timers ??= new Map()).set(name, operation);
     };
   }
 
@@ -142,7 +173,8 @@ export class Transaction {
     if (middleware) this.#writes.pending.push(middleware);
   }
 
-  #open(): Writes {
+  /** @internal */
+  protected open(): Writes {
     if (!this.#writes.isClosed) return this.#writes;
     const reason = this.#writes.isJob ? "the job's handler has returned" : "the transaction has been passed to commit";
     throw new InvalidError(`${reason}: await the work that adds writes`);

@@ -1,0 +1,71 @@
+// Turns a definition and a payload into a push or a timer.
+
+import { randomUUID } from "node:crypto";
+import { types } from "node:util";
+import { describe, InvalidError } from "./errors.js";
+import { text } from "./input.js";
+import { type JobSettings, validated } from "./kinds.js";
+import { checkOptions } from "./known-options.js";
+import type { Settings } from "./options.js";
+import { encodePayload, type Item, pushing, spreadPartition } from "./outgoing.js";
+import type { Destination, Preflight } from "./preflight.js";
+import { type LaterOptions, pushingLater, scheduling } from "./timers.js";
+
+const OPTIONS = { enqueue: new Set(["delayMs", "at", "id"]), schedule: new Set(["name", "cron", "timezone"]) };
+/** The default for the longest wait of a debounced job, in delays. */
+const DEBOUNCE_DELAYS_MAX = 10;
+
+/** `id` replaces the definition's ID, and `delayMs` the delay of its debounce. */
+export type EnqueueOptions = { delayMs?: number; at?: Date; id?: string };
+/** `name` is the key of the timer, which replaces the queue's timer with that key. */
+export type RecurringOptions = { name: string; cron: string; timezone?: string };
+
+/** A job that lacks only its queue's separator. Without `timing`, it is pushed at once. @internal */
+export type Draft = Destination & { kind: string; id: string; hasGeneratedId: boolean; payload: unknown; timing?: LaterOptions | RecurringOptions };
+/** Receives the encoded job. With `isSent`, `push` resolves when it is durable. @internal */
+export type Outlet<T> = { isSent: boolean; push: (item: Item, fieldsWithoutId: string) => T; timer: (timer: string, key: string, queue: string) => T };
+
+/** @internal */
+export function draftOf<Payload, Data>(call: keyof typeof OPTIONS, definition: JobSettings<Payload, Data>, payload: Payload, options: EnqueueOptions & Partial<RecurringOptions>): Draft {
+  checkOptions(call, options, OPTIONS[call], false);
+  const kind = text("definition's name", definition?.name);
+  const output = definition.schema && validated(definition, payload);
+  const validation = types.isPromise(output) ? output : undefined;
+  // Its outcome is read when it is the job's turn, unless this call has failed by then.
+  validation?.catch(() => {});
+  const read = (part: string, from?: (payload: Payload) => string): string | undefined => {
+    try {
+      return from && text(part, from(payload));
+    } catch (cause) {
+      throw new InvalidError(`the payload for ${kind} gives no ${part}: ${describe(cause)}`, { cause, code: "invalid_payload" });
+    }
+  };
+  const { queue, debounce } = definition;
+  const { delayMs = debounce?.delayMs, at, name, cron, timezone } = options;
+  const givenId = call === "schedule" ? text("name", name) : (options.id ?? read("id", definition.id));
+  const id = givenId === undefined ? randomUUID() : text("id", givenId);
+  let timing: Draft["timing"] = delayMs === undefined && at === undefined ? undefined : ({ delayMs, at } as LaterOptions);
+  // Two kinds in one queue must not replace each other's jobs.
+  const debounced = debounce && call === "enqueue" ? `${kind}:${read("debounce name", debounce.name)}` : undefined;
+  if (debounced) timing = { ...timing!, debounce: debounced, maxWaitMs: Math.max(debounce!.maxWaitMs ?? DEBOUNCE_DELAYS_MAX * delayMs!, delayMs!) };
+  if (call === "schedule") timing = { name: id, cron: text("cron", cron), timezone };
+  const key = read("key", definition.key);
+  const partition = read("partition", definition.partition) ?? spreadPartition(debounced ?? id, key);
+  return { queue, key, partition, validation, kind, id, hasGeneratedId: givenId === undefined, payload, timing };
+}
+
+/** Passes the job to the outlet: at once, if the queue's separator is known and nothing else has to be awaited. @internal */
+export function enqueuing<T>(settings: Settings, preflight: Preflight, draft: Draft, outlet: Outlet<T>): T | Promise<Awaited<T>> {
+  const { queue, id, payload, timing } = draft;
+  const pass = (using: Settings, partition: string): T | Promise<Awaited<T>> => {
+    const options = { partition, headers: { kind: draft.kind }, ...timing };
+    if (!timing) return pushing(using, queue, payload, draft.hasGeneratedId ? options : { ...options, transactionId: id }, outlet.push, outlet.isSent, id);
+    if ("cron" in timing) return scheduling(using, queue, id, payload, options, (timer, target) => outlet.timer(timer, id, target));
+    return pushingLater(using, queue, payload, { ...options, ...timing, transactionId: id }, outlet.timer);
+  };
+  const known = preflight.partitionNow(draft);
+  if (known !== undefined) return pass(settings, known);
+  // The caller may change the payload while the job waits. Middleware must still get the object.
+  const encoded = settings.pushMiddleware.length === 0 && encodePayload(settings, payload);
+  return preflight.inTurn(draft, (partition) => pass(encoded ? { ...settings, encode: () => encoded } : settings, partition)) as Promise<Awaited<T>>;
+}

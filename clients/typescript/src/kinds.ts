@@ -1,0 +1,82 @@
+// Kinds of job: the definitions that producers and handlers share, and the validation of their payloads.
+
+import { types } from "node:util";
+import { InvalidError } from "./errors.js";
+import type { Handler } from "./handler.js";
+import { checkHandler, integer, text } from "./input.js";
+import type { Job } from "./job.js";
+import { checkOptions } from "./known-options.js";
+
+const OPTIONS = new Set(["name", "queue", "key", "partition", "id", "debounce", "schema", "resultTtlSeconds"]);
+
+type Issue = { message: string; path?: readonly (PropertyKey | { key: PropertyKey })[] | undefined };
+type Validation<Data> = { value: Data; issues?: undefined } | { issues: readonly Issue[] };
+
+/** A validator with the Standard Schema interface, such as one of Zod. */
+export interface Schema<Payload, Data = Payload> {
+  "~standard": { validate: (value: unknown) => Validation<Data> | Promise<Validation<Data>>; types?: { input: Payload; output: Data } | undefined };
+}
+
+export interface JobSettings<Payload, Data = Payload> {
+  /** The kind, which each job has as its header `kind`. */
+  name: string;
+  queue: string;
+  /** The customer, for limits and fairness. The queue needs a separator. */
+  key?: (payload: Payload) => string;
+  /** Jobs with the same key and partition run in order. Default: jobs are spread. */
+  partition?: (payload: Payload) => string;
+  /** A partition stores one job for each ID within the queue's `dedupWindowSeconds`. Default: a random UUID. */
+  id?: (payload: Payload) => string;
+  /** A job replaces a pending one of the same name, and waits for `delayMs`. Together they wait at most `maxWaitMs`, by default ten delays. */
+  debounce?: { name: (payload: Payload) => string; delayMs: number; maxWaitMs?: number };
+  /** Checks the payload at the enqueue and in the worker. The payload is stored as given, and the handler gets the schema's output. */
+  schema?: Schema<Payload, Data>;
+  /** Stores what the handler returns for this long. Default: it is not stored. */
+  resultTtlSeconds?: number;
+}
+
+export interface JobDefinition<Payload, Result = unknown, Data = Payload> extends Readonly<JobSettings<Payload, Data>> {
+  /** Pairs the kind with its handler, for `client.workerFor`. */
+  readonly handle: (handler: (job: Job<Data>) => Result | Promise<Result>) => KindHandler;
+}
+
+/** Its `run` validates the payload, and calls the handler. */
+export type KindHandler = Readonly<{ kind: string; queue: string; resultTtlSeconds: number | undefined; run: Handler }>;
+
+/** Defines a kind of job. It sends nothing. */
+export function defineJob<Payload, Result = unknown, Data = Payload>(settings: JobSettings<Payload, Data>): JobDefinition<Payload, Result, Data> {
+  checkOptions("defineJob", settings, OPTIONS, false);
+  const { debounce, schema, resultTtlSeconds } = settings;
+  const about = { kind: text("name", settings.name), queue: text("queue", settings.queue), resultTtlSeconds };
+  if (schema && !schema["~standard"]) throw new InvalidError("invalid schema: use a Standard Schema");
+  if (resultTtlSeconds !== undefined) integer("resultTtlSeconds", resultTtlSeconds, 1);
+  if (debounce) checkOptions("debounce", debounce, new Set(["name", "delayMs", "maxWaitMs"]), false);
+  if (debounce) integer("maxWaitMs", debounce.maxWaitMs ?? debounce.delayMs, integer("delayMs", debounce.delayMs, 1));
+  const handle = (handler: Handler<Data>): KindHandler => {
+    checkHandler(handler);
+    return { ...about, run: schema ? (job) => runValidated(settings, handler, job) : (handler as Handler) };
+  };
+  return Object.freeze({ ...settings, handle });
+}
+
+async function runValidated<Payload, Data>(settings: JobSettings<Payload, Data>, handler: Handler<Data>, job: { data: unknown }): Promise<unknown> {
+  const delivered = job.data;
+  job.data = await validated(settings, delivered);
+  // Middleware may run the handler again, and the schema may refuse its own output.
+  return new Promise((resolve) => resolve(handler(job as Job<Data>))).finally(() => (job.data = delivered));
+}
+
+/** The schema's output. It is a promise only if the schema is asynchronous. @internal */
+export function validated<Payload, Data>({ name, schema }: JobSettings<Payload, Data>, payload: unknown): Data | Promise<Data> {
+  const output = (validation: Validation<Data>): Data => {
+    if (!validation.issues) return validation.value;
+    throw new InvalidError(`invalid payload for ${name}: ${validation.issues.map(describeIssue).join("; ")}`, { code: "invalid_payload" });
+  };
+  const validation = schema!["~standard"].validate(payload);
+  return types.isPromise(validation) ? validation.then(output) : output(validation);
+}
+
+function describeIssue({ message, path = [] }: Issue): string {
+  const field = path.map((step) => String(typeof step === "object" ? step.key : step)).join(".");
+  return field ? `${field}: ${message}` : message;
+}
