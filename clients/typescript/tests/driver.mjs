@@ -117,16 +117,33 @@ async function cleanUp(job) {
   await held.release();
 }
 
+async function takeSteps(job) {
+  const { data: { n, steps, pauseAt }, partition, signal } = job;
+  const first = (await job.lastCheckpoint()) ?? 0;
+  for (let step = first; step < steps; step++) {
+    job.push(`${queue}-out`, { n, step }, { partition });
+    await job.checkpoint(step + 1);
+    emit("step", { n, step });
+    if (first > 0 || step + 1 !== pauseAt) continue;
+    job.push(`${queue}-out`, { n, step: -1 }, { partition });
+    emit("paused", { n });
+    while (!signal.aborted) await sleep(STEP_MS);
+    return;
+  }
+}
+
 async function work(jobs) {
   for (const job of jobs) {
     const { data, partition, attempt, headers, signal } = job;
-    emit("start", { n: data.n, partition, attempt, headers, batch: jobs.length });
+    emit("start", { n: data.n, partition, attempt, headers, kind: headers.kind, batch: jobs.length });
+    if (data.progress !== undefined) job.progress(data.progress);
+    if (data.steps !== undefined) await takeSteps(job);
     if (data.trace) await client.trace(job, data.trace, data.n, { names: [queue] });
     for (const write of data.writes ?? []) writes[write.op](job, write);
     for (const name of data.locks ?? []) await guardWith(job, name);
     if (attempt === 1) await wait(job);
     if (signal.aborted && data.cleanupUntil) await cleanUp(job);
-    emit("end", { n: data.n, partition, cancelled: signal.aborted });
+    emit("end", { n: data.n, partition, cancelled: signal.aborted, cause: job.cancelCause });
     if (signal.aborted && (jobs.length > 1 || data.do === "return")) break;
     signal.throwIfAborted();
     act(job);
@@ -141,7 +158,24 @@ const summary = ({ partition, status, groups, timeline }) => ({
   timeline: timeline.map((it) => [it.type, it.consumerGroup, it.error, it.data]),
 });
 
+const define = (name, settings) => queen.defineJob({ name, queue, resultTtlSeconds: given.resultTtlSeconds, ...settings });
+
 const commands = {
+  async enqueue({ kind, data, key, partition, id, delayMs }) {
+    const handle = await client.enqueue(define(kind, { key: key && (() => key), partition: partition && (() => partition) }), data, { id, delayMs });
+    return { partition: handle.partition, id: handle.id };
+  },
+  jobState: async ({ id, key }) => ({ state: await client.job(queue, id, { key }).state(group) }),
+  jobResult: async ({ id, key }) => ({ value: await client.job(queue, id, { key }).result(group) }),
+  jobCancel: ({ id, key }) => client.job(queue, id, { key }).cancel(),
+  async repair({ error, data }) {
+    let count = 0;
+    for await (const letter of client.deadLetters.iterate(queue, { group, error })) {
+      await client.deadLetters.replay(letter.id, { payload: data });
+      count += 1;
+    }
+    return { count };
+  },
   async push({ n, queue: target = queue, partition, spread, key, partitions, id, data, padBytes, withdrawMs }) {
     const signal = withdrawMs && AbortSignal.timeout(withdrawMs);
     pushed.set(n, await client.push(target, padBytes ? "x".repeat(padBytes) : data, { partition, spread, key, partitions, transactionId: id, signal }));
@@ -204,7 +238,9 @@ if (given.concurrency > 0) {
   const { concurrency, prefetch, leaseSeconds, where, timeLimitMs, resultTtlSeconds, style } = given;
   const options = { concurrency, prefetch, leaseSeconds, where, timeLimitMs, resultTtlSeconds, pipelineAcks: style === "pipelined" };
   Object.assign(options, { pollTimeoutMs: given.pollMs, stopTimeoutMs: given.stopTimeoutMs, from: given.namesStart ? "earliest" : undefined });
-  worker = style === "batch" ? client.batchWorker(queue, group, handle, options) : client.worker(queue, group, handle, options);
+  const handlers = given.kinds?.map((name) => define(name).handle(handle));
+  if (handlers?.length) worker = client.workerFor(group, handlers, { ...options, resultTtlSeconds: undefined, skip: given.skipKinds });
+  else worker = style === "batch" ? client.batchWorker(queue, group, handle, options) : client.worker(queue, group, handle, options);
   worker.run().catch((error) => {
     emit("workerError", describe(error));
     process.stdout.write("", () => process.exit(1));
