@@ -17,7 +17,8 @@ pub(crate) use tools::tools;
 const LIMIT: Duration = Duration::from_mins(30);
 /// `npm pack` uses this name if package.json has the product's version.
 const ARCHIVE_NAME: &str = concat!("queen-client-", env!("CARGO_PKG_VERSION"), ".tgz");
-const DIRECTORIES: [&str; 5] = ["src", "tests", "tests/programs", "tests/tools", "examples"];
+const DIRECTORIES: [&str; 6] =
+    ["src", "tests", "tests/programs", "tests/tools", "examples", "examples/service"];
 /// Each example, and a line that it prints.
 const EXAMPLES: [(&str, &str); 3] = [
     ("first.mjs", "billed {\"id\":1} on attempt 2\n"),
