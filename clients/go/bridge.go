@@ -17,12 +17,12 @@ func init() {
 		payload, err := encode(it.Payload)
 		return &Delivery{
 			Tx: tx, Queue: it.Queue, Group: "test", Partition: it.Partition, ID: it.ID, MessageID: newID(),
-			Attempt: 1, CreatedAt: time.Now(), Headers: it.Headers, JSON: payload,
+			Attempt: 1, CreatedAt: time.Now(), Headers: it.Headers, JSON: payload, recorded: &recordedSteps{},
 		}, err
 	}
-	bridge.Writes = func(delivery any) (body, result []byte, err error) {
+	bridge.Writes = func(delivery any) (body, result, steps []byte, err error) {
 		job := delivery.(*Delivery)
 		added := job.snapshot()
-		return added.body(nil), mustEncode(job.result.Load()), added.err
+		return added.body(nil), mustEncode(job.result.Load()), mustEncode(job.recorded), added.err
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"net/http"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"queen.invalid/queen.git/clients/go/internal/exact"
@@ -67,6 +68,11 @@ type Client struct {
 	results   results
 	// acquisitions has a channel for each request for a lock, which is closed at its end.
 	acquisitions sync.Map
+	// queues has a *queueState for each queue of an enqueue, and consumers has the running workers as its keys.
+	queues, consumers sync.Map
+	watching          sync.Once
+	// hasJobs tells that the cluster has reached jobsVersion, which it cannot leave.
+	hasJobs atomic.Bool
 
 	// closing is cancelled when Close is called, which stops the workers.
 	closing    context.Context

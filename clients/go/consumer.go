@@ -30,6 +30,8 @@ type consumer struct {
 	endRequests   context.CancelFunc
 	isStopOverdue atomic.Bool
 	lostPops      lostPops
+	// watchAt is when the client may ask again whether its jobs are cancelled.
+	watchAt time.Time
 
 	mu sync.Mutex
 	// lanes has the lanes of each partition.
@@ -94,6 +96,9 @@ func (c *consumer) run() error {
 	// These end whatever a stop timeout has left behind.
 	defer c.Abort()
 	defer c.endRequests()
+	c.client.consumers.Store(c, nil)
+	defer c.client.consumers.Delete(c)
+	c.client.watching.Do(func() { go c.client.watchCancels() })
 	stoppedAt := make(chan time.Time, 1)
 	context.AfterFunc(c.stopping, func() { stoppedAt <- time.Now(); c.limitStop() })
 	for c.stopping.Err() == nil {

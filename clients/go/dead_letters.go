@@ -41,18 +41,24 @@ type DeadLetterFilter struct {
 	Queue, Group, Partition string
 	// Key selects the partitions of one customer. The queue needs a separator.
 	Key string
+	// Error selects those whose error contains this text. Where is a filter such as
+	// "headers.kind = 'mail.send'". Both need cluster version 14.
+	Error, Where string
+}
+
+func (c *Client) checkFilter(ctx context.Context, f DeadLetterFilter) error {
+	if err := checkNames(f.Queue); err != nil || f.Error+f.Where == "" {
+		return err
+	}
+	return c.requireJobs(ctx, "a filter by Error or Where")
 }
 
 func (f DeadLetterFilter) query() url.Values {
 	query := url.Values{"queue": {f.Queue}}
-	if f.Group != "" {
-		query.Set("consumerGroup", f.Group)
-	}
-	if f.Partition != "" {
-		query.Set("partition", f.Partition)
-	}
-	if f.Key != "" {
-		query.Set("key", f.Key)
+	for name, value := range map[string]string{"consumerGroup": f.Group, "partition": f.Partition, "key": f.Key, "error": f.Error, "where": f.Where} {
+		if value != "" {
+			query.Set(name, value)
+		}
 	}
 	return query
 }
@@ -61,7 +67,7 @@ func (f DeadLetterFilter) query() url.Values {
 // [Client.ReplayAll] replays them in order.
 func (c *Client) AllDeadLetters(ctx context.Context, filter DeadLetterFilter) iter.Seq2[FailedMessage, error] {
 	return func(yield func(FailedMessage, error) bool) {
-		if err := checkNames(filter.Queue); err != nil {
+		if err := c.checkFilter(ctx, filter); err != nil {
 			yield(FailedMessage{}, err)
 			return
 		}
@@ -124,12 +130,24 @@ func (c *Client) lettersPage(ctx context.Context, query url.Values, offset int) 
 
 // Replay appends a copy of a dead letter's message to its partition, and deletes the dead letter.
 func (c *Client) Replay(ctx context.Context, letterID string) error {
+	return c.replay(ctx, letterID, struct{}{})
+}
+
+// Repair is like [Client.Replay], with a new payload. The copy keeps its ID, and goes only to the group that failed.
+func (c *Client) Repair(ctx context.Context, letterID string, payload any) error {
+	if err := c.requireJobs(ctx, "Repair"); err != nil {
+		return err
+	}
+	return c.replay(ctx, letterID, map[string]any{"payload": payload, "failedGroupOnly": true})
+}
+
+func (c *Client) replay(ctx context.Context, letterID string, body any) error {
 	if err := checkNames(letterID); err != nil {
 		return err
 	}
 	var response struct{ ReplayedAs json.RawMessage }
 	isComplete := func() bool { return response.ReplayedAs != nil }
-	err := c.transport.post(ctx, "/api/v1/dlq/"+segment(letterID)+"/replay", struct{}{}, &response, isComplete)
+	err := c.transport.post(ctx, "/api/v1/dlq/"+segment(letterID)+"/replay", body, &response, isComplete)
 	if errors.Is(err, ErrNotFound) && mayHaveTakenEffect(err) {
 		// The attempt whose response was lost has replayed it.
 		return nil
@@ -140,7 +158,7 @@ func (c *Client) Replay(ctx context.Context, letterID string) error {
 // ReplayAll replays the current matches, each partition in order, and returns their number. Each
 // copy reaches only the group that failed it. After an error, some may have been replayed.
 func (c *Client) ReplayAll(ctx context.Context, filter DeadLetterFilter) (int, error) {
-	if err := checkNames(filter.Queue); err != nil {
+	if err := c.checkFilter(ctx, filter); err != nil {
 		return 0, err
 	}
 	var step struct {
@@ -166,4 +184,15 @@ func (c *Client) ReplayAll(ctx context.Context, filter DeadLetterFilter) (int, e
 		}
 	}
 	return first.Matched, nil
+}
+
+// DeleteDeadLetters deletes every match, and returns their number. After a lost response, that number can be too low.
+func (c *Client) DeleteDeadLetters(ctx context.Context, filter DeadLetterFilter) (int, error) {
+	if err := c.checkFilter(ctx, filter); err != nil {
+		return 0, err
+	}
+	var response struct{ Deleted *int }
+	accept := into(&response, func() bool { return response.Deleted != nil })
+	_, err := c.transport.send(ctx, request{method: http.MethodDelete, path: "/api/v1/dlq?" + filter.query().Encode(), accept: accept})
+	return *cmp.Or(response.Deleted, new(int)), err
 }

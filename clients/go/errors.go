@@ -216,6 +216,8 @@ type retry struct {
 	isWholeKey bool
 	// refusal is set if a cap has refused the job's writes.
 	refusal string
+	// unknownKind is set if the worker has no handler for the job's kind.
+	unknownKind *string
 }
 
 func (r *retry) Error() string { return fmt.Sprintf("retry after %v", r.delay) }

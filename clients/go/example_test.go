@@ -8,6 +8,7 @@ import (
 	"log"
 	"log/slog"
 	"os"
+	"strings"
 	"testing"
 	"time"
 
@@ -247,5 +248,81 @@ func TestWithItsOwnBroker(t *testing.T) {
 	defer client.Close(t.Context())
 	if pushed, err := client.Push(t.Context(), queen.Message{Queue: "orders"}); err != nil || pushed.Offset != 0 {
 		t.Errorf("the push returned %v, %v", pushed, err)
+	}
+}
+
+type Mail struct{ Tenant, To string }
+
+var sendMail = queen.Kind[Mail, string]{
+	Name: "mail.send", Queue: "mail", ResultTTL: time.Hour,
+	Key: func(mail Mail) string { return mail.Tenant },
+}
+
+func send(_ context.Context, job *queen.Job[Mail]) (string, error) {
+	if strings.Contains(job.Data.To, ",") {
+		return "", queen.DeadLetter(errors.New("invalid address"))
+	}
+	return "sent to " + job.Data.To, nil
+}
+
+func ExampleKind() {
+	ctx := context.Background()
+	client, err := queen.FromEnv(queen.Options{})
+	check(err)
+	defer client.Close(ctx)
+
+	handlers := []queen.KindHandler{sendMail.Handle(send)}
+	worker := queen.NewKindWorker(client, "senders", handlers, queen.KindWorkerOptions{Skip: []string{"mail.fax"}})
+	go func() { check(worker.Run(ctx)) }()
+
+	job, err := sendMail.Enqueue(ctx, client, Mail{Tenant: "acme", To: "ada@acme,test"}, queen.EnqueueOptions{ID: "welcome-ada"})
+	check(err)
+	_, err = job.Result(ctx, "senders")
+	fmt.Println(err)
+
+	for letter, err := range client.AllDeadLetters(ctx, queen.DeadLetterFilter{Queue: "mail", Error: "invalid address"}) {
+		check(err)
+		check(client.Repair(ctx, letter.LetterID, Mail{Tenant: "acme", To: "ada@acme.test"}))
+	}
+
+	result, err := sendMail.Job(client, "welcome-ada", "acme").Result(ctx, "senders")
+	check(err)
+	fmt.Println(result)
+	// Output:
+	// queen: invalid address
+	// sent to ada@acme.test
+}
+
+func export(ctx context.Context, job *queen.Job[int]) error {
+	var page int
+	if _, err := job.LastCheckpoint(ctx, &page); err != nil {
+		return err
+	}
+	for ; page < job.Data; page++ {
+		check(job.Push(ctx, queen.Message{Queue: "pages", Data: page}))
+		check(job.Progress(page + 1))
+		if err := job.Checkpoint(ctx, page+1); err != nil {
+			return err
+		}
+	}
+	return sendMail.EnqueueTx(ctx, job.Tx, Mail{Tenant: "acme", To: "ada"}, queen.EnqueueOptions{})
+}
+
+func TestAnExportWithoutABroker(t *testing.T) {
+	job := queentest.NewJob[int](t, queen.Message{Queue: "exports", Data: 3})
+	check(job.Checkpoint(t.Context(), 1))
+	check(export(t.Context(), job))
+	writes := queentest.WritesOf(t, job)
+	if steps := fmt.Sprintf("%s %s", writes.Progress, writes.Checkpoints); steps != "[2 3] [1 2 3]" || writes.Enqueued[2].Kind != "mail.send" {
+		t.Errorf("the writes are %v", writes)
+	}
+}
+
+func TestAProducerWithoutABroker(t *testing.T) {
+	client, enqueued := queentest.NewClient(t)
+	_, err := sendMail.Enqueue(t.Context(), client, Mail{Tenant: "acme"}, queen.EnqueueOptions{When: queen.After(time.Hour)})
+	check(err)
+	if job := enqueued()[0]; job.Kind != "mail.send" || job.Key != "acme" || job.Delay != time.Hour {
+		t.Errorf("the job is %v", job)
 	}
 }

@@ -32,6 +32,10 @@ type Delivery struct {
 
 	partitionID string
 	result      atomic.Pointer[json.RawMessage]
+	// The job of a unit test has no lane, and records its steps instead.
+	lane           *lane
+	recorded       *recordedSteps
+	newestProgress atomic.Pointer[json.RawMessage]
 }
 
 // A Job is a delivery with its decoded payload.

@@ -55,6 +55,7 @@ type lane struct {
 	// withdrawn has the offsets that were cancelled in the broker.
 	withdrawn map[uint64]bool
 	batch     []*Delivery
+	beganAt   time.Time
 	interrupt context.CancelCauseFunc
 }
 
@@ -152,10 +153,12 @@ func (l *lane) step() {
 		}
 	}()
 	for _, job := range batch {
-		job.Tx = tx
+		job.Tx, job.lane = tx, l
 	}
 	switch {
 	case len(batch) == 0:
+	case l.kinds != nil && l.kinds[batch[0].Kind()].handle == nil:
+		err = l.bypass(batch[0])
 	case l.options.TimeLimit > 0 || l.unacked != nil:
 		err = l.supervise(ctx, batch, tx)
 	default:
@@ -180,7 +183,7 @@ func (l *lane) invoke(ctx context.Context, batch []*Delivery) error {
 
 // settle acts on the outcome of a handler, and reports whether the lane continues.
 func (l *lane) settle(batch []*Delivery, added writes, err error) bool {
-	if err = cmp.Or(err, added.err); err == nil && len(batch) > 0 && l.options.ResultTTL > 0 {
+	if err = cmp.Or(err, added.err); err == nil && len(batch) > 0 && l.resultTTL(batch[0]) > 0 {
 		added, err = l.withResult(added, batch[0])
 	}
 	isWithdrawn, first := l.finish(), l.jobs[0]
@@ -236,7 +239,7 @@ func (l *lane) begin(interrupt context.CancelCauseFunc) []*Delivery {
 		}
 		count++
 	}
-	l.batch, l.interrupt = l.jobs[:count], interrupt
+	l.batch, l.beganAt, l.interrupt = l.jobs[:count], time.Now(), interrupt
 	return l.batch
 }
 
@@ -323,7 +326,7 @@ func (l *lane) supervise(ctx context.Context, batch []*Delivery, tx *Tx) error {
 }
 
 func (l *lane) withResult(added writes, job *Delivery) (writes, error) {
-	write, err := putting(map[string]any{"value": job.result.Load()}, l.options.ResultTTL)
+	write, err := putting(map[string]any{"value": job.result.Load()}, l.resultTTL(job))
 	key := resultKey(l.group, job.MessageID)
 	write.Namespace, write.Key = key.Namespace, key.Name
 	added.keys = append(added.keys, write)

@@ -95,7 +95,7 @@ func (r *Receipt) Wait(ctx context.Context) (Pushed, error) {
 type Cancellation struct {
 	// CompletedBy has the groups that had completed it.
 	CompletedBy []string
-	// HeldBy has the groups that had it under a lease. A worker cancels its handler at the next renewal.
+	// HeldBy has the groups that had it under a lease. A worker cancels its handler within 2 seconds.
 	HeldBy []string
 }
 

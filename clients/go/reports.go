@@ -17,6 +17,7 @@ type JobQuery struct {
 type JobReport struct {
 	Queue, Partition string
 	ID               string `json:"transactionId"`
+	Kind, MessageID  string
 	// Source is "message" or "timer", or else "dead_letter" or "history" if the message is gone.
 	Source string
 	// Status is that of a message, or "scheduled" or "not_stored".
@@ -53,6 +54,8 @@ type GroupReport struct {
 	RetryLimit *int64
 	// BlockedBy is the job that it waits for.
 	BlockedBy *BlockingJob
+	// Progress is the latest value of [Delivery.Progress].
+	Progress *struct{ Value json.RawMessage }
 }
 
 // A BlockingJob is a job for which another one waits.

@@ -22,17 +22,18 @@ const (
 
 type ack struct {
 	// Type and Group are set in a transaction.
-	Type           string `json:"type,omitempty"`
-	Group          string `json:"consumerGroup,omitempty"`
-	ID             string `json:"transactionId"`
-	PartitionID    string `json:"partitionId"`
-	LeaseID        string `json:"leaseId"`
-	Status         string `json:"status"`
-	Error          string `json:"error,omitempty"`
-	DelayMs        *int64 `json:"delayMs,omitempty"`
-	DelayKey       bool   `json:"delayKey,omitempty"`
-	WaitingForRoom bool   `json:"waitingForRoom,omitempty"`
-	WaitedMicros   int64  `json:"waitedMicros,omitempty"`
+	Type           string  `json:"type,omitempty"`
+	Group          string  `json:"consumerGroup,omitempty"`
+	ID             string  `json:"transactionId"`
+	PartitionID    string  `json:"partitionId"`
+	LeaseID        string  `json:"leaseId"`
+	Status         string  `json:"status"`
+	Error          string  `json:"error,omitempty"`
+	DelayMs        *int64  `json:"delayMs,omitempty"`
+	DelayKey       bool    `json:"delayKey,omitempty"`
+	WaitingForRoom bool    `json:"waitingForRoom,omitempty"`
+	UnknownKind    *string `json:"unknownKind,omitempty"`
+	WaitedMicros   int64   `json:"waitedMicros,omitempty"`
 }
 
 func (l *lane) completion(job *Delivery) ack {
@@ -83,7 +84,7 @@ func (l *lane) reject(count int, cause error) bool {
 	case isRetry:
 		delay := min(roundUp(max(asked.delay, 0), time.Millisecond), 1<<32-1)
 		fields.Status, fields.DelayMs, fields.DelayKey = "retry", &delay, asked.isWholeKey
-		fields.WaitingForRoom, fields.Error = asked.refusal != "", asked.refusal
+		fields.WaitingForRoom, fields.Error, fields.UnknownKind = asked.refusal != "", asked.refusal, asked.unknownKind
 		if cause != error(asked) {
 			// The handler has wrapped the retry, or joined it with its reason.
 			fields.Error = text
@@ -106,13 +107,13 @@ func (l *lane) reject(count int, cause error) bool {
 	if result.isAccepted() && result.LeaseReleased {
 		l.jobs = nil
 	}
-	if result.Dlq && l.options.ResultTTL > 0 {
+	if result.Dlq && l.resultTTL(job) > 0 {
 		const limit = "the message has reached maxDeliveries"
 		value := map[string]string{"error": cmp.Or(fields.Error, limit)}
 		if fields.Status == "retry" && fields.Error != "" {
 			value["error"] = limit + "; last error: " + fields.Error
 		}
-		if _, err := l.client.Put(l.aborted, resultKey(l.group, job.MessageID), value, l.options.ResultTTL); err != nil {
+		if _, err := l.client.Put(l.aborted, resultKey(l.group, job.MessageID), value, l.resultTTL(job)); err != nil {
 			l.note("cannot store the failure as the job's result", job, err)
 		}
 	}
@@ -159,7 +160,7 @@ func (l *lane) commit(count int, added writes) bool {
 		// No message is at fault, so none may use up its retries.
 		l.fail(t.err)
 	case t.err.kind == ErrForbidden:
-		return l.forbidden(count, t.err, l.options.ResultTTL > 0 && added.count() == 1)
+		return l.forbidden(count, t.err, l.resultTTL(last) > 0 && added.count() == 1)
 	default:
 		return l.reject(count, t.err)
 	}

@@ -16,9 +16,7 @@ func (c *consumer) limitStop() {
 		return
 	}
 	c.isStopOverdue.Store(true)
-	c.mu.Lock()
-	lanes := slices.Concat(slices.Collect(maps.Values(c.lanes))...)
-	c.mu.Unlock()
+	lanes := c.allLanes()
 	for _, lane := range lanes {
 		lane.cancel(ErrStopTimeout)
 	}
@@ -30,6 +28,12 @@ func (c *consumer) limitStop() {
 		c.log.Warn("queen: the worker gave up its last requests, so their messages return when the leases expire")
 		c.endRequests()
 	}
+}
+
+func (c *consumer) allLanes() []*lane {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.Concat(slices.Collect(maps.Values(c.lanes))...)
 }
 
 // abandon ends the lane if its handler still runs. Its partition stays leased until the lease expires.

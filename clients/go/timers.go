@@ -12,7 +12,7 @@ import (
 
 // When tells when a timer fires, by the broker's clock. [After], [At] and [Cron] return one.
 type When struct {
-	delayMs                   *int64
+	delayMs, maxWaitMs        *int64
 	deliverAt, cron, timezone string
 }
 
@@ -20,6 +20,13 @@ type When struct {
 func After(delay time.Duration) When {
 	milliseconds := roundUp(max(delay, 0), time.Millisecond)
 	return When{delayMs: &milliseconds}
+}
+
+// AtMost limits the wait of a timer from [After] that replaces another, as in a debounce. It fires at
+// most this long after the first of those that it has replaced. This needs cluster version 14.
+func (w When) AtMost(wait time.Duration) When {
+	w.maxWaitMs = After(wait).delayMs
+	return w
 }
 
 // At fires once, at a time.
@@ -58,7 +65,7 @@ func (tx *Tx) later(ctx context.Context, when When, message Message, debounce st
 	}
 	// A token that is limited to some partitions needs a key of this form, without a further slash.
 	key := it.Partition + "/" + name
-	return key, tx.addTimer(key, when, it, err)
+	return key, tx.addTimer(ctx, key, when, it, err)
 }
 
 // Schedule sets a timer that pushes the message. It replaces the queue's timer with the same key.
@@ -74,12 +81,17 @@ func (tx *Tx) Schedule(ctx context.Context, key string, when When, message Messa
 		delete(it.Headers, "traceparent")
 		delete(it.Headers, "tracestate")
 	}
-	return tx.addTimer(key, when, it, cmp.Or(checkNames(key), err))
+	return tx.addTimer(ctx, key, when, it, cmp.Or(checkNames(key), err))
 }
 
-func (tx *Tx) addTimer(key string, when When, it item, err error) error {
+func (tx *Tx) addTimer(ctx context.Context, key string, when When, it item, err error) error {
 	if when == (When{}) {
 		err = invalid("a timer needs a time from After, At or Cron")
+	}
+	if when.maxWaitMs != nil && (when.delayMs == nil || *when.maxWaitMs < *when.delayMs) {
+		err = invalid("AtMost needs a time from After, and must not be below its delay")
+	} else if when.maxWaitMs != nil && err == nil {
+		err = tx.client.requireJobs(ctx, "AtMost")
 	}
 	timer := struct {
 		item
@@ -88,10 +100,11 @@ func (tx *Tx) addTimer(key string, when When, it item, err error) error {
 		Txn       string `json:"txn"`
 		Encoding  string `json:"payloadEncoding"`
 		DelayMs   *int64 `json:"delayMs,omitempty"`
+		MaxWaitMs *int64 `json:"maxWaitMs,omitempty"`
 		DeliverAt string `json:"deliverAt,omitempty"`
 		Cron      string `json:"cron,omitempty"`
 		Timezone  string `json:"timezone,omitempty"`
-	}{it, "schedule", key, it.ID, "json", when.delayMs, when.deliverAt, when.cron, when.timezone}
+	}{it, "schedule", key, it.ID, "json", when.delayMs, when.maxWaitMs, when.deliverAt, when.cron, when.timezone}
 	timer.ID = ""
 	var text []byte
 	if err == nil {
@@ -142,4 +155,18 @@ func (c *Client) Schedule(ctx context.Context, key string, when When, message Me
 func (c *Client) CancelTimer(ctx context.Context, queue, key string) (bool, error) {
 	result, err := c.commitOne(ctx, func(tx *Tx) error { return tx.CancelTimer(queue, key) })
 	return result.Status == "cancelled", err
+}
+
+// RunTimer fires a timer now, and returns the ID of its message. A recurring one keeps its schedule.
+// The error is [ErrNotFound] if no such timer is pending.
+func (c *Client) RunTimer(ctx context.Context, queue, key string) (string, error) {
+	if err := cmp.Or(checkNames(queue, key), c.requireJobs(ctx, "RunTimer")); err != nil {
+		return "", err
+	}
+	text := mustEncode(map[string]string{"op": "run", "queue": queue, "timerKey": key, "txn": newID()})
+	result, err := c.commitWrites(ctx, writes{timers: []timerWrite{{queue, key, text}}})
+	if err == nil && result.Status != "due" {
+		return "", newError(ErrNotFound, "the queue %q has no pending timer %q", queue, key)
+	}
+	return result.Txn, err
 }

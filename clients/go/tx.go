@@ -1,6 +1,7 @@
 package queen
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"slices"
@@ -21,6 +22,9 @@ type Tx struct {
 	// In a worker, pins has the guards whose release waits for the commit (rule L2).
 	pinsGuards bool
 	pins       []*Lock
+	// checkpointErr fails the job. It is set during a checkpoint, and after one that has failed.
+	checkpointErr error
+	checkpointing sync.Mutex
 }
 
 type writes struct {
@@ -29,6 +33,9 @@ type writes struct {
 	timers []timerWrite
 	guards []*Lock
 	err    error
+	// checkpoints counts those that have taken the earlier writes. step is set for the commit of one.
+	checkpoints int
+	step        *jobPlace
 }
 
 // Begin returns an empty transaction for [Client.Commit]. It sends nothing.
@@ -77,7 +84,7 @@ func (tx *Tx) add(err error, add func()) error {
 func (tx *Tx) snapshot() writes {
 	tx.mu.Lock()
 	defer tx.mu.Unlock()
-	return writes{slices.Clip(tx.pushes), slices.Clip(tx.keys), slices.Clip(tx.timers), slices.Clip(tx.guards), tx.err}
+	return writes{slices.Clip(tx.pushes), slices.Clip(tx.keys), slices.Clip(tx.timers), slices.Clip(tx.guards), tx.err, tx.checkpoints, nil}
 }
 
 func (tx *Tx) restore(earlier writes) {
@@ -85,15 +92,24 @@ func (tx *Tx) restore(earlier writes) {
 	unpin(tx.takePins(len(earlier.guards)))
 	tx.mu.Lock()
 	defer tx.mu.Unlock()
+	if earlier.checkpoints != tx.checkpoints {
+		earlier = writes{guards: earlier.guards, checkpoints: tx.checkpoints}
+	}
 	if !tx.isClosed {
 		tx.writes = earlier
 	}
 }
 
+func (tx *Tx) isOpen() bool {
+	tx.mu.Lock()
+	defer tx.mu.Unlock()
+	return !tx.isClosed
+}
+
 func (tx *Tx) close() writes {
 	tx.mu.Lock()
 	defer tx.mu.Unlock()
-	tx.isClosed = true
+	tx.isClosed, tx.err = true, cmp.Or(tx.err, tx.checkpointErr)
 	return tx.writes
 }
 
@@ -106,8 +122,9 @@ func (w writes) body(ack *ack) []byte {
 		Operations []any             `json:"operations,omitempty"`
 		Keys       []any             `json:"kv,omitempty"`
 		Timers     []json.RawMessage `json:"timers,omitempty"`
+		Step       *jobPlace         `json:"job,omitempty"`
 	}
-	if ack == nil {
+	if body.Step = w.step; ack == nil {
 		body.Key = newID()
 	} else {
 		body.Operations = append(body.Operations, ack)
@@ -137,6 +154,7 @@ type operationResult struct {
 	Value   json.RawMessage
 	Version uint64
 	Status  string
+	Txn     string
 }
 
 func (d *decision) isComplete() bool { return d.Success != nil && d.Results != nil }
@@ -147,14 +165,13 @@ func (c *Client) Commit(ctx context.Context, tx *Tx) error {
 	if tx.isJob {
 		return invalid("a job's writes are committed with its ack, when its handler returns")
 	}
-	_, err := c.commit(ctx, tx)
+	_, err := c.commitWrites(ctx, tx.snapshot())
 	return err
 }
 
-// commit returns the result of the last operation.
-func (c *Client) commit(ctx context.Context, tx *Tx) (operationResult, error) {
-	w := tx.snapshot()
-	if w.err != nil || w.count() == 0 {
+// commitWrites returns the result of the last operation.
+func (c *Client) commitWrites(ctx context.Context, w writes) (operationResult, error) {
+	if w.err != nil || (w.count() == 0 && w.step == nil) {
 		return operationResult{}, w.err
 	}
 	giveBack, err := takeTurns(ctx, w.guards)
@@ -163,7 +180,8 @@ func (c *Client) commit(ctx context.Context, tx *Tx) (operationResult, error) {
 	}
 	defer giveBack()
 	var response decision
-	isComplete := func() bool { return response.isComplete() && (!*response.Success || len(response.Results) > 0) }
+	hasResult := func() bool { return w.step != nil || len(response.Results) > 0 }
+	isComplete := func() bool { return response.isComplete() && (!*response.Success || hasResult()) }
 	call := request{path: transactionPath, body: w.body(nil), accept: into(&response, isComplete), timeout: guardedTimeout(w.guards)}
 	call.check = checkStrict
 	if _, err := c.transport.send(ctx, call); err != nil {
@@ -171,6 +189,8 @@ func (c *Client) commit(ctx context.Context, tx *Tx) (operationResult, error) {
 	}
 	if !*response.Success {
 		return operationResult{}, rejection(response.Reason, response.Error)
+	} else if w.step != nil {
+		return operationResult{}, nil
 	}
 	return response.Results[len(response.Results)-1], nil
 }
@@ -181,5 +201,5 @@ func (c *Client) commitOne(ctx context.Context, add func(*Tx) error) (operationR
 	if err := add(tx); err != nil {
 		return operationResult{}, err
 	}
-	return c.commit(ctx, tx)
+	return c.commitWrites(ctx, tx.snapshot())
 }

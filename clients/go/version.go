@@ -10,6 +10,39 @@ import (
 // kindsMin is the raft.kinds of release 0.7.0.
 const kindsMin = 13
 
+// jobsVersion is the cluster version that has kinds of job.
+const jobsVersion = 14
+
+func tooOld(feature string) *Error {
+	return invalid("%s needs cluster version %d: upgrade every node to 0.8.0 or later", feature, jobsVersion).withCode("cluster_version")
+}
+
+// requireJobs refuses a cluster that would ignore a field of the feature. The job of a unit test has no cluster.
+func (c *Client) requireJobs(ctx context.Context, feature string) error {
+	if c.transport == nil || c.hasJobs.Load() {
+		return nil
+	}
+	var body struct{ Raft *struct{ ClusterVersion int } }
+	call := request{method: http.MethodGet, path: "/health", accept: into(&body, func() bool { return body.Raft != nil })}
+	if _, err := c.transport.send(ctx, call); err != nil {
+		return err
+	}
+	if body.Raft.ClusterVersion < jobsVersion {
+		return tooOld(feature)
+	}
+	c.hasJobs.Store(true)
+	return nil
+}
+
+// callJobs calls a route that older nodes do not have.
+func (t *transport) callJobs(ctx context.Context, feature string, call request) *Error {
+	_, err := t.call(ctx, call)
+	if err != nil && err.kind == ErrNotFound && err.Code != "job_not_found" {
+		return tooOld(feature)
+	}
+	return err
+}
+
 // versionCheck is what a request needs to know about its node (rule R12).
 type versionCheck int
 

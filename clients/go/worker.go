@@ -57,9 +57,14 @@ type Worker struct {
 	options      WorkerOptions
 	isBatch      bool
 	handle       handler
-	hasRun       atomic.Bool
-	aborted      context.Context
-	abort        context.CancelFunc
+	// A worker of kinds only runs its parts, one for each queue, unless it has err. A part has kinds and skipped.
+	parts   map[string]*Worker
+	err     error
+	kinds   map[string]KindHandler
+	skipped []string
+	hasRun  atomic.Bool
+	aborted context.Context
+	abort   context.CancelFunc
 }
 
 // NewWorker returns a worker that decodes each payload as a T, and calls handle.
@@ -68,13 +73,17 @@ type Worker struct {
 // [Retry] and [DeadLetter]. The handler must return when its context ends, because another worker can then receive the
 // partition. [context.Cause] has the reason.
 func NewWorker[T any](client *Client, queue, group string, handle func(context.Context, *Job[T]) error, options WorkerOptions) *Worker {
-	return newWorker(client, queue, group, options, false, func(ctx context.Context, deliveries []*Delivery) error {
+	return newWorker(client, queue, group, options, false, decoding(handle))
+}
+
+func decoding[T any](handle func(context.Context, *Job[T]) error) handler {
+	return func(ctx context.Context, deliveries []*Delivery) error {
 		job, err := decodeJob[T](deliveries[0])
 		if err != nil {
 			return err
 		}
 		return handle(ctx, job)
-	})
+	}
 }
 
 // NewBatchWorker returns a worker whose handler takes up to Prefetch consecutive jobs of one partition.
@@ -111,7 +120,10 @@ func newWorker(client *Client, queue, group string, options WorkerOptions, isBat
 //
 // It outlasts any outage, and returns an error only if the broker refuses the worker for good.
 func (w *Worker) Run(ctx context.Context) error {
-	if err := w.check(); err != nil {
+	if w.parts != nil && w.err == nil {
+		return w.runParts(ctx)
+	}
+	if err := cmp.Or(w.err, w.check()); err != nil {
 		return err
 	}
 	w.client.mu.Lock()

@@ -43,14 +43,14 @@ func push(ctx context.Context, message queen.Message, next func(context.Context)
 	if message.ID != "" {
 		known = append(known, attribute.String("messaging.message.id", message.ID))
 	}
-	return inSpan(ctx, "send", message.Queue, trace.SpanKindProducer, next, known...)
+	return inSpan(ctx, "send", message.Queue, message.Headers["kind"], trace.SpanKindProducer, next, known...)
 }
 
 func handle(ctx context.Context, job *queen.Delivery, next func(context.Context) error) error {
 	// The span of the code that runs the worker is not the job's parent.
 	ctx = trace.ContextWithSpanContext(ctx, trace.SpanContext{})
 	ctx = otel.GetTextMapPropagator().Extract(ctx, propagation.MapCarrier(job.Headers))
-	return inSpan(ctx, "process", job.Queue, trace.SpanKindConsumer, next,
+	return inSpan(ctx, "process", job.Queue, job.Kind(), trace.SpanKindConsumer, next,
 		attribute.String("messaging.destination.partition.id", job.Partition),
 		attribute.String("messaging.message.id", job.ID),
 		attribute.String("messaging.consumer.group.name", job.Group),
@@ -58,7 +58,10 @@ func handle(ctx context.Context, job *queen.Delivery, next func(context.Context)
 	)
 }
 
-func inSpan(ctx context.Context, operation, queue string, kind trace.SpanKind, next func(context.Context) error, more ...attribute.KeyValue) error {
+func inSpan(ctx context.Context, operation, queue, jobKind string, kind trace.SpanKind, next func(context.Context) error, more ...attribute.KeyValue) error {
+	if jobKind != "" {
+		more = append(more, attribute.String("queen.job.kind", jobKind))
+	}
 	ctx, span := otel.Tracer("queen-client").Start(ctx, operation+" "+queue, trace.WithSpanKind(kind), trace.WithAttributes(append(more,
 		attribute.String("messaging.system", "queen"),
 		attribute.String("messaging.operation.type", operation),

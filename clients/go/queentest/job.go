@@ -3,6 +3,7 @@
 package queentest
 
 import (
+	"cmp"
 	"encoding/json"
 	"testing"
 
@@ -12,7 +13,7 @@ import (
 )
 
 // NewJob returns the first delivery of a message, to pass to a handler. Set its Attempt for a later
-// one. The payload is encoded and decoded, as on its way through a broker.
+// one, and call its Checkpoint for what an earlier one has left. The payload is encoded and decoded, as on its way through a broker.
 func NewJob[T any](t testing.TB, message queen.Message) *queen.Job[T] {
 	t.Helper()
 	delivery, err := bridge.Deliver(message)
@@ -26,13 +27,17 @@ func NewJob[T any](t testing.TB, message queen.Message) *queen.Job[T] {
 	return job
 }
 
-// Writes is what a handler has added to its job.
+// Writes is what a handler has added to its job, including what its checkpoints would have committed.
 type Writes struct {
 	Pushes []Push
 	// Keys and Timers have the merged operations, with the fields of the HTTP API.
 	Keys, Timers []map[string]any
 	// Result is the value of SetResult, or null.
 	Result json.RawMessage
+	// Enqueued has the pushes and then the timers, as [NewClient] lists them.
+	Enqueued []Enqueued
+	// Progress and Checkpoints have the value of each call.
+	Progress, Checkpoints []json.RawMessage
 }
 
 // A Push is a message that a handler has added.
@@ -50,14 +55,16 @@ func WritesOf[T any](t testing.TB, job *queen.Job[T]) Writes {
 		Operations []struct{ Items []Push }
 		KV, Timers []map[string]any
 	}
-	body, result, err := bridge.Writes(job.Delivery)
+	var jobs writesBody
+	var writes Writes
+	body, result, steps, err := bridge.Writes(job.Delivery)
 	if err == nil {
-		err = exact.Unmarshal(body, &transaction)
+		err = cmp.Or(exact.Unmarshal(body, &transaction), json.Unmarshal(body, &jobs), json.Unmarshal(steps, &writes))
 	}
 	if err != nil {
 		t.Fatalf("the job has an invalid write: %v", err)
 	}
-	writes := Writes{Keys: transaction.KV, Timers: transaction.Timers, Result: result}
+	writes.Keys, writes.Timers, writes.Result, writes.Enqueued = transaction.KV, transaction.Timers, result, jobs.enqueued()
 	for _, operation := range transaction.Operations {
 		writes.Pushes = append(writes.Pushes, operation.Items...)
 	}

@@ -8,6 +8,6 @@ type Recurring struct{}
 var (
 	// Deliver turns a queen.Message into a *queen.Delivery.
 	Deliver func(message any) (any, error)
-	// Writes returns the body of a *queen.Delivery's transaction, and its result, as JSON.
-	Writes func(delivery any) (body, result []byte, err error)
+	// Writes returns the body of a *queen.Delivery's transaction, its result and its steps, as JSON.
+	Writes func(delivery any) (body, result, steps []byte, err error)
 )

@@ -1,0 +1,101 @@
+package queen
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"slices"
+	"time"
+)
+
+const unknownKindDelay = 5 * time.Second
+
+// A KindHandler is a kind with its handler. [Kind.Handle] returns one.
+type KindHandler struct {
+	name, queue string
+	resultTTL   time.Duration
+	handle      handler
+	err         error
+}
+
+// Handle pairs the kind with its handler, for [NewKindWorker]. The handler's error has the same meaning as in [NewWorker].
+func (k Kind[P, R]) Handle(handle func(context.Context, *Job[P]) (R, error)) KindHandler {
+	return KindHandler{k.Name, k.Queue, k.ResultTTL, decoding(func(ctx context.Context, job *Job[P]) error {
+		if err := k.validate(job.Data); err != nil {
+			return err
+		}
+		result, err := handle(ctx, job)
+		if err != nil || k.ResultTTL == 0 {
+			return err
+		}
+		return job.SetResult(result)
+	}), k.check()}
+}
+
+// KindWorkerOptions configure [NewKindWorker].
+type KindWorkerOptions struct {
+	// WorkerOptions apply to each queue. Their ResultTTL is only for WithoutKind.
+	WorkerOptions
+	// Skip has the kinds whose jobs are completed without a handler.
+	Skip []string
+	// WithoutKind handles the jobs that have no header "kind".
+	WithoutKind func(context.Context, *Job[json.RawMessage]) error
+}
+
+// NewKindWorker returns one worker for the queues of these kinds. A job of another kind keeps its place,
+// and is tried every 5 seconds without using an attempt, so that a newer worker can take it.
+func NewKindWorker(client *Client, group string, handlers []KindHandler, options KindWorkerOptions) *Worker {
+	w := &Worker{parts: map[string]*Worker{}}
+	w.aborted, w.abort = context.WithCancel(context.Background())
+	if len(handlers) == 0 || options.ResultTTL < 0 || (options.ResultTTL != 0 && options.WithoutKind == nil) {
+		w.err = invalid("a worker needs a handler, and takes ResultTTL only for WithoutKind: set it in each Kind")
+	}
+	for _, it := range handlers {
+		if w.parts[it.queue] == nil {
+			kinds := map[string]KindHandler{}
+			if options.WithoutKind != nil {
+				kinds[""] = KindHandler{resultTTL: options.ResultTTL, handle: decoding(options.WithoutKind)}
+			}
+			route := func(ctx context.Context, jobs []*Delivery) error { return kinds[jobs[0].Kind()].handle(ctx, jobs) }
+			part := newWorker(client, it.queue, group, options.WorkerOptions, false, route)
+			part.aborted, part.abort = context.WithCancel(w.aborted)
+			part.kinds, part.skipped, part.options.ResultTTL, w.parts[it.queue] = kinds, slices.Clone(options.Skip), 0, part
+		}
+		if _, isTaken := w.parts[it.queue].kinds[it.name]; isTaken || slices.Contains(options.Skip, it.name) {
+			it.err = invalid("the kind %q has two handlers, or is also skipped: remove one", it.name)
+		}
+		w.parts[it.queue].kinds[it.name], w.err = it, cmp.Or(w.err, it.err)
+	}
+	return w
+}
+
+// runParts stops all parts when the first has ended.
+func (w *Worker) runParts(ctx context.Context) (err error) {
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	ended := make(chan error)
+	for _, part := range w.parts {
+		go func() { ended <- part.Run(ctx) }()
+	}
+	for range w.parts {
+		err = cmp.Or(err, <-ended)
+		stop()
+	}
+	return err
+}
+
+// Kind returns the header "kind", which is empty for a plain message.
+func (d *Delivery) Kind() string { return d.Headers["kind"] }
+
+// bypass returns the outcome of a job that gets no handler.
+func (c *consumer) bypass(job *Delivery) error {
+	if kind := job.Kind(); !slices.Contains(c.skipped, kind) {
+		c.log.Info("queen: the job is returned, because its kind has no handler", "kind", kind, "id", job.ID)
+		return &retry{delay: unknownKindDelay, unknownKind: &kind}
+	}
+	return nil
+}
+
+func (w *Worker) resultTTL(job *Delivery) time.Duration {
+	return max(w.options.ResultTTL, w.kinds[job.Kind()].resultTTL)
+}
