@@ -23,7 +23,8 @@ type command struct {
 	Timers                                  bool
 	WithdrawMs, TTLSeconds                  int
 	Seconds                                 float64
-	MessageID                               string
+	MessageID, Kind, Error                  string
+	DelayMs                                 *int
 	Partitions, PadBytes                    int
 	MaxInFlight, MaxBacklog                 *int
 	RatePerSecond                           *float64
@@ -43,6 +44,9 @@ func obey(pushes *sync.WaitGroup) {
 		must(input.Decode(&c))
 		if c.Op == "bench" {
 			c.bench()
+		} else if c.Op == "enqueue" {
+			// One at a time, so that a partition has the order of the commands.
+			c.report(c.call())
 		} else if c.Op != "push" || c.Alone || c.WithdrawMs > 0 {
 			start(&calls, func() { c.report(c.call()) })
 		} else if receipt, err := client.Submit(context.Background(), c.message()); err != nil {
@@ -116,6 +120,18 @@ func (c command) call() (fields, error) {
 	switch later := queen.After(time.Hour); c.Op {
 	case "push":
 		return c.stored(client.Push(ctx, c.message()))
+	case "enqueue":
+		return c.enqueue(ctx)
+	case "jobState":
+		state, err := c.job().State(ctx, given.Group)
+		return fields{"state": state}, err
+	case "jobResult":
+		value, err := c.job().Result(ctx, given.Group)
+		return fields{"value": value}, err
+	case "jobCancel":
+		return c.cancelJob(ctx)
+	case "repair":
+		return c.repair(ctx)
 	case "later":
 		if c.Debounce == "" {
 			key, err := client.PushLater(ctx, later, c.message())

@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"log"
 	"os"
@@ -16,7 +17,8 @@ const step = 5 * time.Millisecond
 // orders is the payload, which the handler obeys.
 type orders struct {
 	Trace, Cause              string
-	N                         int
+	N, Steps, PauseAt         int
+	Progress                  json.RawMessage
 	Writes                    []write
 	SleepMs, LockSeconds      int
 	WaitFor, BlockUntil, Do   string
@@ -68,7 +70,15 @@ func (w write) addTo(ctx context.Context, tx *queen.Tx) (err error) {
 func handle(ctx context.Context, jobs []*queen.Job[orders]) error {
 	for _, job := range jobs {
 		n := job.Data.N
-		emit("start", fields{"n": n, "partition": job.Partition, "attempt": job.Attempt, "headers": job.Headers, "batch": len(jobs)})
+		emit("start", fields{"n": n, "partition": job.Partition, "attempt": job.Attempt, "headers": job.Headers, "kind": job.Kind(), "batch": len(jobs)})
+		if job.Data.Progress != nil {
+			must(job.Progress(job.Data.Progress))
+		}
+		if job.Data.Steps > 0 {
+			if err := takeSteps(ctx, job); err != nil {
+				return err
+			}
+		}
 		if job.Data.LockSeconds > 0 && job.Attempt == 1 {
 			held, err := client.Lock(ctx, given.Queue, queen.LockOptions{TTL: time.Duration(job.Data.LockSeconds) * time.Second, Renew: true})
 			if err != nil {
@@ -92,7 +102,11 @@ func handle(ctx context.Context, jobs []*queen.Job[orders]) error {
 		if cancelled != nil && job.Data.CleanupUntil != "" {
 			cleanUp(context.WithoutCancel(ctx), job.Data)
 		}
-		emit("end", fields{"n": n, "partition": job.Partition, "cancelled": cancelled != nil})
+		end := fields{"n": n, "partition": job.Partition, "cancelled": cancelled != nil}
+		if cancelled != nil {
+			end["cause"] = causes[context.Cause(ctx)]
+		}
+		emit("end", end)
 		if cancelled != nil && (len(jobs) > 1 || job.Data.Do == "return") {
 			return nil
 		}

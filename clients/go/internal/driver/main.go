@@ -29,6 +29,7 @@ var (
 	given struct {
 		URLs                                  []string
 		Queue, Group, TokenFile, Style, Where string
+		Kinds, SkipKinds                      []string
 		CAFile                                string
 		NamesStart                            bool
 		TimeoutMs, DeadlineMs, TimeLimitMs    int
@@ -136,6 +137,9 @@ func work(ctx context.Context) {
 	worker := queen.NewWorker(client, given.Queue, given.Group, one, options)
 	if given.Style == "batch" {
 		worker = queen.NewBatchWorker(client, given.Queue, given.Group, handle, options)
+	}
+	if len(given.Kinds) > 0 {
+		worker = kindWorker(options)
 	}
 	if err := worker.Run(ctx); err != nil {
 		emit("workerError", describe(err))
