@@ -20,7 +20,7 @@ pub struct QueueState {
     severity: Option<Severity>,
     /// The live ones. Null if a new leader has not seen any yet, or if only Kafka clients consume the queue.
     #[schema(required)]
-    workers: Option<usize>,
+    pub(crate) workers: Option<usize>,
     pushed_per_second: f64,
     completed_per_second: f64,
     /// The share of the attempts that has failed, from 0 to 1. Null without any.

@@ -174,3 +174,11 @@ fn a_missing_worker_comes_before_the_other_warnings() {
     queue.groups[0].troubled = vec![failing("acme")];
     assert_eq!(judged(&queue, &known()), "no_worker Warning, failing_key Warning!");
 }
+
+#[test]
+fn the_workers_of_a_queue_with_kafka_members_are_unknown() {
+    let queues = vec![queue(backlog(0))];
+    let report = queen_api::WorkReport { are_workers_known: true, queues, ..Default::default() };
+    let workers = |has_members| crate::queues::states(&report, &[], |_| has_members)[0].workers;
+    assert_eq!([workers(false), workers(true)], [Some(0), None]);
+}
