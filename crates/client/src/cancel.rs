@@ -14,7 +14,7 @@ use crate::transport::Request;
 pub struct Cancelled {
     /// The groups that had completed it.
     pub completed_by: Vec<String>,
-    /// The groups that had it under a lease. A worker cancels its handler at the next renewal, unless it finishes first.
+    /// The groups that had it under a lease. A worker cancels its handler within about 2 seconds, unless it finishes first.
     pub held_by: Vec<String>,
 }
 

@@ -20,10 +20,12 @@ use tokio::time::{sleep, timeout};
 use crate::background::Background;
 use crate::client::ClientOptions;
 use crate::clock::Moment;
+use crate::enqueue::Separators;
 use crate::error::{Error, ErrorKind};
 use crate::lock;
 use crate::token::Tokens;
 use crate::transport::{Attempt, POLL_ID_HEADER, Reported, Request, Transport};
+use crate::worker::cancels::Watch;
 
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 /// The limits for a `Retry-After`, which may come from any proxy.
@@ -44,6 +46,10 @@ pub(crate) struct Connection {
     /// Whether the response to the latest poll said so.
     pub(crate) can_end_polls: AtomicBool,
     pub(crate) background: Background,
+    /// Whether the cluster has been seen at the version of jobs.
+    has_jobs: AtomicBool,
+    pub(crate) separators: Separators,
+    pub(crate) watch: Watch,
 }
 
 struct Route {
@@ -134,7 +140,7 @@ impl Connection {
             nodes,
             failures: 0,
         });
-        let (tokens, can_end_polls, background) = Default::default();
+        let (tokens, can_end_polls, background, has_jobs, separators, watch) = Default::default();
         Ok(Arc::new_cyclic(|this| {
             let this = this.clone();
             Self {
@@ -147,6 +153,9 @@ impl Connection {
                 departures,
                 can_end_polls,
                 background,
+                has_jobs,
+                separators,
+                watch,
             }
         }))
     }
@@ -381,6 +390,12 @@ impl Connection {
             }
             return Err(error);
         }
+    }
+}
+
+impl std::fmt::Debug for Connection {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Connection").finish_non_exhaustive()
     }
 }
 

@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use crate::client::Client;
 use crate::error::{Error, ErrorKind};
+use crate::push::not_json;
 use crate::transport::Request;
 
 const PAGE_MAX: usize = 1000;
@@ -42,12 +43,14 @@ pub struct DeadLetters<'a> {
     queue: &'a str,
     group: &'a str,
     key: Option<&'a str>,
+    error: Option<&'a str>,
+    filter: Option<&'a str>,
 }
 
 impl Client {
     /// The dead letters of a group.
     pub fn dead_letters<'a>(&'a self, queue: &'a str, group: &'a str) -> DeadLetters<'a> {
-        DeadLetters { client: self, queue, group, key: None }
+        DeadLetters { client: self, queue, group, key: None, error: None, filter: None }
     }
 }
 
@@ -57,6 +60,18 @@ impl<'a> DeadLetters<'a> {
     #[must_use]
     pub fn key(self, key: &'a str) -> Self {
         Self { key: Some(key), ..self }
+    }
+
+    /// Selects only those whose error contains this text, in the same case.
+    #[must_use]
+    pub fn error(self, text: &'a str) -> Self {
+        Self { error: Some(text), ..self }
+    }
+
+    /// Selects only those whose message meets this filter, given as for a worker.
+    #[must_use]
+    pub fn filter(self, filter: &'a str) -> Self {
+        Self { filter: Some(filter), ..self }
     }
 
     /// A page of up to 100 dead letters, newest first, after skipping `offset` of them.
@@ -102,18 +117,28 @@ impl<'a> DeadLetters<'a> {
         struct Response {
             messages: Vec<DeadLetter>,
         }
-        let request = self.select(request).with("offset", offset);
+        let request = self.select(request).await?.with("offset", offset);
         Ok(self.client.connection.call::<Response>(&request).await?.messages)
     }
 
     /// Appends a dead letter to its partition again, for the group that failed it.
     pub async fn replay(self, id: &str) -> Result<(), Error> {
+        self.replay_with(id, r#"{"failedGroupOnly":true}"#.to_owned()).await
+    }
+
+    /// As [`DeadLetters::replay`], with a new payload. The copy keeps its ID and its headers.
+    pub async fn repair(self, id: &str, data: &(impl Serialize + ?Sized)) -> Result<(), Error> {
+        let data = serde_json::to_string(data).map_err(|error| not_json(&error))?;
+        self.client.connection.require_jobs().await?;
+        self.replay_with(id, format!(r#"{{"failedGroupOnly":true,"payload":{data}}}"#)).await
+    }
+
+    async fn replay_with(self, id: &str, body: String) -> Result<(), Error> {
         #[derive(Deserialize)]
         struct Response {
             success: bool,
         }
-        let request =
-            Request::post(&["dlq", id, "replay"]).text(r#"{"failedGroupOnly":true}"#.into());
+        let request = Request::post(&["dlq", id, "replay"]).text(body);
         let connection = &self.client.connection;
         match connection
             .call_until(connection.deadline(), &request, |it: &Response| it.success)
@@ -136,7 +161,8 @@ impl<'a> DeadLetters<'a> {
             to: String,
         }
         let connection = &self.client.connection;
-        let request = self.select(Request::post(&["dlq", "replay"])).with("failedGroupOnly", true);
+        let request = self.select(Request::post(&["dlq", "replay"])).await?;
+        let request = request.with("failedGroupOnly", true);
         // The end time is fixed first, so that a repetition does not replay a message that has failed again.
         let Response { to, .. } = connection.call(&request.clone().with("dryRun", true)).await?;
         let (request, mut total) = (request.with("to", to), 0);
@@ -149,12 +175,24 @@ impl<'a> DeadLetters<'a> {
         }
     }
 
-    fn select(self, request: Request) -> Request {
-        let request = request.with("queue", self.queue).with("consumerGroup", self.group);
-        match self.key {
-            Some(key) => request.with("key", key),
-            None => request,
+    /// Deletes all that are selected, and returns their number. It is not repeated after an unknown
+    /// outcome, because that could delete newer ones.
+    pub async fn delete_all(self) -> Result<u64, Error> {
+        #[derive(Deserialize)]
+        struct Response {
+            deleted: u64,
         }
+        let request = self.select(Request::new("DELETE", &["dlq"])).await?;
+        Ok(self.client.connection.call::<Response>(&request).await?.deleted)
+    }
+
+    async fn select(self, request: Request) -> Result<Request, Error> {
+        if self.error.or(self.filter).is_some() {
+            self.client.connection.require_jobs().await?;
+        }
+        let request = request.with("queue", self.queue).with("consumerGroup", self.group);
+        let request = request.with_some("key", self.key).with_some("error", self.error);
+        Ok(request.with_some("where", self.filter))
     }
 }
 

@@ -17,12 +17,15 @@ mod client;
 mod clock;
 mod connection;
 mod dead_letters;
+mod enqueue;
 #[cfg(feature = "reqwest")]
 mod environment;
 mod error;
 #[cfg(feature = "reqwest")]
 mod http;
+mod job_handle;
 mod keys;
+mod kinds;
 mod kv;
 mod locks;
 mod middleware;
@@ -39,6 +42,8 @@ mod token;
 mod trace;
 mod transaction;
 mod transport;
+#[cfg(doctest)]
+mod type_tests;
 mod worker;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -47,10 +52,13 @@ pub use cancel::Cancelled;
 pub use client::{Client, ClientOptions};
 pub use clock::Moment;
 pub use dead_letters::{DeadLetter, DeadLetterListing, DeadLetters};
+pub use enqueue::NewJob;
 pub use error::{Error, ErrorKind};
 #[cfg(feature = "reqwest")]
 pub use http::HttpTransport;
+pub use job_handle::{JobHandle, JobState};
 pub use keys::{KeyBacklog, KeyLimits, KeyScope, KeySettings, Purged, Share};
+pub use kinds::JobKind;
 pub use kv::{Entry, Expiry, Kv, Written};
 pub use locks::{Lock, Locks};
 pub use middleware::Middleware;
@@ -58,7 +66,7 @@ pub use producer::receipt::{Pushed, Receipt};
 pub use push::Push;
 #[doc(hidden)]
 pub use push::spread_partition;
-pub use reports::{BlockingJob, GroupReport, JobEvent, JobReport, LastError};
+pub use reports::{BlockingJob, GroupReport, JobEvent, JobReport, LastError, Progress};
 pub use timers::{Timers, When};
 #[cfg(feature = "reqwest")]
 pub use tokio_rustls::rustls;
@@ -69,7 +77,8 @@ pub use transport::{
 pub use worker::control::Control;
 pub use worker::event::Event;
 pub use worker::handler::{Handler, JobError};
-pub use worker::job::{Job, Message};
+pub use worker::job::{CancelCause, Job, Message};
+pub use worker::routes::KindHandler;
 pub use worker::{Start, Worker};
 
 /// No code of the caller runs under the crate's locks, so a panic cannot leave their data half changed.

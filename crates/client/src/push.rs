@@ -29,6 +29,10 @@ pub struct Push {
     partitions: Option<u32>,
     /// The caller has set `traceparent`.
     pub(crate) has_own_context: bool,
+    /// It is a job of a kind, whose queue has yet to be prepared.
+    pub(crate) needs_separator: bool,
+    /// The key of such a job, with which its partition begins.
+    pub(crate) job_key: Option<String>,
 }
 
 impl Push {
@@ -50,6 +54,8 @@ impl Push {
             key: None,
             partitions: None,
             has_own_context: false,
+            needs_separator: false,
+            job_key: None,
         }
     }
 

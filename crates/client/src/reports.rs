@@ -21,6 +21,10 @@ pub struct JobReport {
     pub partition: String,
     /// The ID that the producer chose.
     pub transaction_id: String,
+    /// The header `kind`.
+    pub kind: Option<String>,
+    /// The ID that the broker gave the message.
+    pub message_id: Option<String>,
     /// `message` or `timer`, or else `dead_letter` or `history` if the message is gone.
     pub source: String,
     /// The status of a message, or `scheduled` or `not_stored`.
@@ -84,6 +88,18 @@ pub struct GroupReport {
     pub last_error: Option<LastError>,
     /// The ID for [`DeadLetters::replay`](crate::DeadLetters::replay).
     pub dead_letter_id: Option<String>,
+    /// What its handler has reported last, until the job ends.
+    pub progress: Option<Progress>,
+}
+
+/// A value of [`Job::progress`].
+#[derive(Clone, Debug, Deserialize)]
+#[non_exhaustive]
+pub struct Progress {
+    /// The value as JSON.
+    pub value: Box<RawValue>,
+    /// When it was written.
+    pub at: String,
 }
 
 /// A job for which another one waits.

@@ -1,19 +1,23 @@
 //! For an application's tests: a job without a broker, and a real broker that the test starts.
 
 mod broker;
+mod recording;
 
 use std::sync::Arc;
 
 use serde_json::Value;
 
+use crate::enqueue::NewJob;
 use crate::error::Error;
 use crate::middleware::Chain;
-use crate::new_id;
 use crate::push::Push;
 use crate::worker::control::Control;
 use crate::worker::job::{Job, Message};
 use crate::worker::lease::Lease;
+use crate::worker::notes::Notes;
+use crate::{lock, new_id};
 pub use broker::Broker;
+pub use recording::{Enqueued, Recording};
 
 /// A job to pass to a handler, as if `message` were delivered for this attempt, from 1.
 ///
@@ -41,7 +45,13 @@ pub fn job(message: Push, attempt: u64) -> Result<Job, Error> {
         Arc::new(Lease::endless()),
         Control::default(),
         Chain::default(),
+        Notes::default(),
     ))
+}
+
+/// As [`job`], for a job of a kind.
+pub fn job_of<R>(new: NewJob<R>, attempt: u64) -> Result<Job, Error> {
+    job(new.placed()?.message, attempt)
 }
 
 /// What a handler has added to its job.
@@ -56,15 +66,26 @@ pub struct Writes {
     pub timers: Vec<Value>,
     /// The value of [`Job::set_result`], or null.
     pub result: Value,
+    /// The jobs of [`Job::enqueue`], delayed ones last.
+    pub jobs: Vec<Enqueued>,
+    /// The last value of [`Job::progress`].
+    pub progress: Option<Value>,
+    /// The last value of [`Job::checkpoint`]. The writes before it are in the other fields.
+    pub checkpoint: Option<Value>,
 }
 
 /// Takes what would be committed with the job's ack. An invalid write, which would fail the job, is an error.
 pub fn take_writes(job: &Job) -> Result<Writes, Error> {
     let writes = job.take_writes();
-    let (pushes, [_, keys, timers]) = (writes.messages(), writes.encode()?);
+    let (pushes, [items, keys, timers]) = (writes.messages(), writes.encode()?);
     let parse = |list: Vec<String>| {
         let values = list.iter().map(|operation| serde_json::from_str(operation));
-        values.collect::<Result<_, _>>().map_err(|error| Error::invalid(error.to_string()))
+        values.collect::<Result<Vec<Value>, _>>().map_err(|error| Error::invalid(error.to_string()))
     };
-    Ok(Writes { pushes, keys: parse(keys)?, timers: parse(timers)?, result: job.take_result()? })
+    let (items, keys, timers) = (parse(items)?, parse(keys)?, parse(timers)?);
+    let items = items.iter().filter_map(|push| push.pointer("/items/0"));
+    let jobs = items.chain(&timers).filter_map(Enqueued::of).collect();
+    let progress = lock(&job.notes().progress).0.take();
+    let checkpoint = lock(&job.notes().checkpoint).clone();
+    Ok(Writes { pushes, keys, timers, result: job.take_result()?, jobs, progress, checkpoint })
 }

@@ -26,6 +26,13 @@ pub enum When {
         /// An IANA time zone, such as `UTC` or `Europe/Rome`.
         timezone: String,
     },
+    /// As [`When::After`], with a limit for a series of timers that replace each other.
+    Debounced {
+        /// The time until it fires, unless it is replaced.
+        delay: Duration,
+        /// The longest time from the first of the series.
+        max_wait: Duration,
+    },
 }
 
 /// The broker's timers.
@@ -71,6 +78,21 @@ impl Timers<'_> {
         let Cancelled { ok } = self.0.commit_one(Transaction::new().cancel(queue, key)).await?;
         Ok(ok)
     }
+
+    /// Fires a timer now, and returns the ID of its message, or `None` if it is not pending.
+    ///
+    /// A one-time timer ends with that. A recurring one keeps its schedule.
+    pub async fn run(self, queue: &str, key: &str) -> Result<Option<String>, Error> {
+        #[derive(Deserialize)]
+        struct Fired {
+            ok: bool,
+            txn: Option<String>,
+        }
+        self.0.connection.require_jobs().await?;
+        let operation = json!({"op": "run", "queue": queue, "timerKey": key, "txn": new_id()});
+        let Fired { ok, txn } = self.0.commit_one(Transaction::new().timer(&operation)).await?;
+        Ok(txn.filter(|_| ok))
+    }
 }
 
 /// The key and the message of a delayed push.
@@ -99,6 +121,9 @@ pub(crate) fn encode(key: &str, when: &When, message: Push, id: String) -> Resul
     let message = message.placed(&id)?;
     let mut fields = match when {
         When::After(delay) => json!({"delayMs": clock::millis(*delay)}),
+        When::Debounced { delay, max_wait } => {
+            json!({"delayMs": clock::millis(*delay), "maxWaitMs": clock::millis(*max_wait)})
+        }
         When::At(time) => json!({"deliverAt": time}),
         When::Cron { cron, timezone } => json!({"cron": cron, "timezone": timezone}),
     };

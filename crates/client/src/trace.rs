@@ -6,6 +6,7 @@ use opentelemetry::trace::{FutureExt, SpanKind, Status, TraceContextExt, Tracer}
 use opentelemetry::{Context, KeyValue, global};
 
 use crate::error::Error;
+use crate::kinds::KIND_HEADER;
 use crate::producer::receipt::Pushed;
 use crate::push::Push;
 use crate::worker::handler::JobError;
@@ -47,6 +48,7 @@ fn start(
     queue: &str,
     headers: &BTreeMap<String, String>,
 ) -> Context {
+    let job_kind = headers.get(KIND_HEADER).map(|it| KeyValue::new("queen.job.kind", it.clone()));
     let headers: HashMap<String, String> = headers.clone().into_iter().collect();
     let parent = global::get_text_map_propagator(|propagator| {
         propagator.extract_with_context(&Context::new(), &headers)
@@ -56,6 +58,7 @@ fn start(
         KeyValue::new("messaging.operation.type", operation),
         KeyValue::new("messaging.destination.name", queue.to_owned()),
     ];
+    let attributes = attributes.into_iter().chain(job_kind);
     let tracer = global::tracer("queen-client");
     let span = tracer.span_builder(format!("{operation} {queue}")).with_kind(kind);
     parent.with_span(span.with_attributes(attributes).start_with_context(&tracer, &parent))

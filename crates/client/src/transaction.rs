@@ -34,6 +34,8 @@ pub struct Transaction {
     guards: Vec<Arc<Held>>,
     /// The other locks, whose guards are in `kv`.
     fixed_guards: Vec<Arc<Held>>,
+    /// The job whose checkpoint it commits.
+    pub(crate) job: Option<Value>,
     error: Option<Error>,
 }
 
@@ -43,7 +45,7 @@ enum Timer {
     /// `id` is used if the message has none.
     Schedule { key: String, when: When, message: Push, id: String },
     /// The operation as JSON.
-    Cancel(String),
+    Encoded(String),
 }
 
 #[derive(Deserialize)]
@@ -131,9 +133,12 @@ impl Transaction {
     }
 
     /// Cancels a timer, if it is pending.
-    pub fn cancel(mut self, queue: &str, key: &str) -> Self {
-        let operation = json!({"op": "cancel", "queue": queue, "timerKey": key});
-        self.timers.push(Timer::Cancel(operation.to_string()));
+    pub fn cancel(self, queue: &str, key: &str) -> Self {
+        self.timer(&json!({"op": "cancel", "queue": queue, "timerKey": key}))
+    }
+
+    pub(crate) fn timer(mut self, operation: &Value) -> Self {
+        self.timers.push(Timer::Encoded(operation.to_string()));
         self
     }
 
@@ -167,11 +172,42 @@ impl Transaction {
                 Timer::Schedule { key, when, message, id } => middleware
                     .prepare(message)
                     .map(|message| Timer::Schedule { key, when, message, id }),
-                cancel @ Timer::Cancel(_) => Ok(cancel),
+                encoded @ Timer::Encoded(_) => Ok(encoded),
             });
             self.timers.extend(timer);
         }
         self
+    }
+
+    /// Prepares the queues of its jobs, and checks that the cluster obeys all its fields.
+    pub(crate) async fn prepare_jobs(&mut self, connection: &Connection) -> Result<(), Error> {
+        // The encoding reports an invalid write.
+        if self.error.is_some() {
+            return Ok(());
+        }
+        let mut has_new_fields = self.job.is_some();
+        for (message, _) in &mut self.pushes {
+            connection.prepare(message).await?;
+        }
+        for timer in &mut self.timers {
+            let Timer::Schedule { key, when, message, .. } = timer else { continue };
+            has_new_fields |= matches!(when, When::Debounced { .. });
+            // The key of a delayed job begins with its partition.
+            let name = key.strip_prefix(&message.partition).map(str::to_owned);
+            let is_of_kind = message.needs_separator;
+            connection.prepare(message).await?;
+            if let Some(name) = name.filter(|_| is_of_kind) {
+                *key = format!("{}{name}", message.partition);
+            }
+        }
+        if has_new_fields { connection.require_jobs().await } else { Ok(()) }
+    }
+
+    /// A transaction that has only its guards of locks.
+    pub(crate) fn guards_only(&self) -> Self {
+        let kv = self.fixed_guards.iter().map(|held| held.guard().to_string()).collect();
+        let (guards, fixed_guards) = (self.guards.clone(), self.fixed_guards.clone());
+        Self { kv, guards, fixed_guards, ..Self::default() }
     }
 
     pub(crate) fn put_expecting(
@@ -249,7 +285,7 @@ impl Transaction {
         });
         let timers = self.timers.into_iter().map(|timer| match timer {
             Timer::Schedule { key, when, message, id } => timers::encode(&key, &when, message, id),
-            Timer::Cancel(operation) => Ok(operation),
+            Timer::Encoded(operation) => Ok(operation),
         });
         let pushes = pushes.collect::<Result<_, Error>>()?;
         Ok([pushes, self.kv, timers.collect::<Result<_, _>>()?])
@@ -260,9 +296,10 @@ impl Transaction {
     }
 
     /// Every repetition sends these bytes, so the broker commits them once.
-    fn into_body(self, ack: Option<&Value>, key: Option<String>) -> Result<String, Error> {
+    fn into_body(mut self, ack: Option<&Value>, key: Option<String>) -> Result<String, Error> {
+        let job = self.job.take().map(|job| format!(r#""job":{job}"#));
         let [pushes, mut kv, mut timers] = self.encode()?;
-        if ack.is_some() {
+        if ack.is_some() || job.is_some() {
             (kv, timers) = (merge::keys(kv), merge::timers(timers));
         }
         let operations = ack.map(Value::to_string).into_iter().chain(pushes).collect();
@@ -270,7 +307,7 @@ impl Transaction {
         let lists = lists.into_iter().filter(|(_, list)| !list.is_empty());
         let lists = lists.map(|(name, list)| format!(r#""{name}":[{}]"#, list.join(",")));
         let key = key.map(|key| format!(r#""idempotencyKey":"{key}""#));
-        let fields: Vec<String> = key.into_iter().chain(lists).collect();
+        let fields: Vec<String> = key.into_iter().chain(job).chain(lists).collect();
         Ok(format!("{{{}}}", fields.join(",")))
     }
 
@@ -280,7 +317,7 @@ impl Transaction {
     }
 
     /// Keeps the first error for the commit.
-    fn check<T>(&mut self, result: Result<T, Error>) -> Option<T> {
+    pub(crate) fn check<T>(&mut self, result: Result<T, Error>) -> Option<T> {
         result.map_err(|error| _ = self.error.get_or_insert(error)).ok()
     }
 }
@@ -311,6 +348,7 @@ impl Connection {
         &self,
         mut transaction: Transaction,
     ) -> Result<Vec<T>, Error> {
+        transaction.prepare_jobs(self).await?;
         let timeout_max = transaction.attempt_max();
         let _turns = transaction.fix_guards().await;
         let body = transaction.into_body(None, Some(new_id()))?;

@@ -7,11 +7,13 @@
 //!   line     sends the lanes' acks or commits in shared requests, which also pop for the slots that they free
 //!   slots    bounds the running handlers, and leases ahead for short jobs
 //!   pop_keys gives back the pops whose responses were lost
+//!   cancels  one task for all of a client's workers: asks which long jobs have been cancelled
 //!   stop     one task: waits for the others, and enforces the stop timeout
 //! ```
 //!
 //! These tasks run on the library's own runtime. Only `invoke` and `handover` start tasks on the application's.
 
+pub(crate) mod cancels;
 mod claims;
 mod commit;
 pub(crate) mod control;
@@ -27,10 +29,12 @@ pub(crate) mod lease;
 mod leftovers;
 mod line;
 pub(crate) mod locks;
+pub(crate) mod notes;
 mod pipeline;
 mod poll;
 mod pop_keys;
 mod refusals;
+pub(crate) mod routes;
 mod serve;
 mod settle;
 mod slots;
@@ -41,6 +45,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use serde::de::DeserializeOwned;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -74,6 +79,8 @@ pub enum Start {
     BrokerDefault,
 }
 
+#[derive(Clone)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 struct Options {
     queue: String,
     group: String,
@@ -93,6 +100,9 @@ struct Options {
     strict_stop: bool,
     spare_leases: bool,
     consumer_name: String,
+    kinds: Vec<routes::KindHandler>,
+    skipped: Vec<String>,
+    has_plain_handler: bool,
 }
 
 /// How the messages of one partition follow each other.
@@ -109,14 +119,14 @@ impl Options {
     }
 }
 
-type OnEvent = Box<dyn Fn(&Event<'_>) + Send + Sync>;
+type OnEvent = Arc<dyn Fn(&Event<'_>) + Send + Sync>;
 
 /// Consumes a queue for a group. It retries transient failures without a limit.
 #[must_use = "a worker does nothing until it is run"]
 pub struct Worker {
     options: Options,
     connection: Arc<Connection>,
-    handler: Box<dyn Handler>,
+    handler: Arc<dyn Handler>,
     control: Control,
     on_event: OnEvent,
 }
@@ -148,11 +158,14 @@ impl Client {
                 strict_stop: false,
                 spare_leases: true,
                 consumer_name: transport::consumer_name(),
+                kinds: Vec::new(),
+                skipped: Vec::new(),
+                has_plain_handler: true,
             },
             connection: Arc::clone(&self.connection),
-            handler: Box::new(handler),
+            handler: Arc::new(handler),
             control: Control::default(),
-            on_event: Box::new(event::log),
+            on_event: Arc::new(event::log),
         }
     }
 
@@ -286,7 +299,7 @@ impl Worker {
     /// Calls `on_event` instead of logging with `tracing`. It runs on the thread that renews leases, so it must not
     /// block.
     pub fn on_event(self, on_event: impl Fn(&Event<'_>) + Send + Sync + 'static) -> Self {
-        Self { on_event: Box::new(on_event), ..self }
+        Self { on_event: Arc::new(on_event), ..self }
     }
 
     /// The handle that stops this worker and counts its results.
@@ -311,16 +324,25 @@ impl Worker {
         if options.style == Style::Batch && options.result_ttl.is_some() {
             return Err(Error::invalid("a batch worker stores no results: remove result_ttl"));
         }
-        if options.queue.is_empty() || options.group.is_empty() {
+        let queues = options.queues()?;
+        if queues.contains("") || options.group.is_empty() {
             return Err(Error::invalid("the queue and the group must not be empty"));
         }
         let background = self.connection.background.handle()?;
         let _stop = StopOnDrop(self.control());
-        let worker = Arc::new(Running::new(self));
-        if let Err(error) = background.spawn(stop::supervise(Arc::clone(&worker))).await {
-            worker.fail(Error::new(ErrorKind::Other, error.to_string()));
-        }
-        lock(&worker.error).take().map_or(Ok(()), Err)
+        // They share the control, so a failure in one queue stops the others.
+        let runs = queues.into_iter().map(|queue| {
+            let worker = Arc::new(Running::new(&self, queue));
+            let task = background.spawn(stop::supervise(Arc::clone(&worker)));
+            async move {
+                if let Err(error) = task.await {
+                    worker.fail(Error::new(ErrorKind::Other, error.to_string()));
+                }
+                lock(&worker.error).take().map_or(Ok(()), Err)
+            }
+        });
+        let runs = join_all(runs);
+        runs.await.into_iter().collect()
     }
 
     /// As [`Worker::run`], and stops gracefully when `stop` resolves, for example `tokio::signal::ctrl_c()`.
@@ -347,13 +369,15 @@ impl Drop for StopOnDrop {
 struct Running {
     options: Options,
     connection: Arc<Connection>,
-    handler: Box<dyn Handler>,
+    handler: Arc<dyn Handler>,
     control: Control,
     on_event: OnEvent,
+    source: Arc<notes::Source>,
     /// The runtime of the handlers.
     application: Handle,
     handover: handover::Handover,
     outages: Outages,
+    unknown_kinds: Outages,
     gate: gate::Gate,
     refusals: Mutex<refusals::Refusals>,
     slots: Arc<slots::Slots>,
@@ -374,18 +398,26 @@ struct Running {
 }
 
 impl Running {
-    fn new(Worker { options, connection, handler, control, on_event }: Worker) -> Self {
+    fn new(worker: &Worker, queue: &str) -> Self {
+        let Worker { options, connection, handler, control, on_event } = worker;
+        let source = notes::Source {
+            connection: Arc::clone(connection),
+            queue: queue.to_owned(),
+            is_batch: options.style == Style::Batch,
+        };
         Self {
             slots: slots::Slots::new(options.concurrency),
             expects_filter: AtomicBool::new(options.filter.is_some()),
-            options,
-            connection,
-            handler,
-            control,
-            on_event,
+            options: Options { queue: queue.to_owned(), ..options.clone() },
+            connection: Arc::clone(connection),
+            handler: Arc::clone(handler),
+            control: control.clone(),
+            on_event: Arc::clone(on_event),
+            source: Arc::new(source),
             application: Handle::current(),
             handover: handover::Handover::default(),
             outages: Outages::default(),
+            unknown_kinds: Outages::default(),
             gate: gate::Gate::default(),
             refusals: Mutex::default(),
             leases: watch::Sender::new(0),

@@ -2,6 +2,7 @@
 
 mod busy;
 mod jobs;
+mod kinds;
 mod manual;
 mod process;
 mod pushes;

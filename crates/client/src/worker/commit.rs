@@ -31,7 +31,7 @@ const FULL_DOUBLINGS_MAX: u64 = 6;
 /// The writes of a job whose handler has succeeded.
 pub(super) fn writes(worker: &Running, job: &Job) -> Result<Transaction, Error> {
     let mut writes = job.take_writes();
-    if let Some(ttl) = worker.options.result_ttl {
+    if let Some(ttl) = worker.options.result_ttl_of(job) {
         let owner = (worker.options.group.as_str(), job.message().id.as_str());
         writes.append(results::write(owner, Ok(job.take_result()?), ttl));
     }
@@ -54,7 +54,23 @@ pub(super) async fn complete(
     (mut may_pop, slot): (bool, &mut Option<Slot>),
 ) -> Result<Result<Settled, Uncommitted>, Error> {
     let failed = |error: Error| Err(Uncommitted::Outcome(JobError::Failed(error.message)));
-    let is_only_result = worker.options.result_ttl.is_some() && writes.len() == 1;
+    let is_only_result = worker.options.result_ttl_of(job).is_some() && writes.len() == 1;
+    let prepared = tokio::select! {
+        biased;
+        prepared = writes.prepare_jobs(&worker.connection) => prepared,
+        () = worker.control.aborted() => return Ok(Ok(Settled::Unacknowledged)),
+    };
+    match prepared {
+        Ok(()) => {}
+        Err(error) if error.code.as_deref() == Some("cluster_version") => return Err(error),
+        Err(error) if error.kind == ErrorKind::Forbidden => {
+            return Ok(forbidden(worker, job, error, false).map_err(Uncommitted::Outcome));
+        }
+        Err(error) if error.is_about_content() => return Ok(failed(error)),
+        Err(error) => {
+            return Ok(Err(Uncommitted::Outcome(JobError::retry(REFUSAL_DELAY).caused_by(error))));
+        }
+    }
     let guarded_limit = writes.attempt_max();
     let _turns = writes.fix_guards().await;
     let ack = serde_json::to_value(Ack::new(job, &Ok(()))).map_err(|error| not_json(&error));
@@ -244,7 +260,7 @@ fn forbidden(
 
 /// Tells those who wait for the result of a job that it is a dead letter. Only the ack's response shows that.
 pub(super) async fn store_failure(worker: &Running, job: &Job, error: &str) {
-    let Some(ttl) = worker.options.result_ttl else { return };
+    let Some(ttl) = worker.options.result_ttl_of(job) else { return };
     let message = job.message();
     let write = results::write((&worker.options.group, &message.id), Err(error), ttl);
     let reason = tokio::select! {

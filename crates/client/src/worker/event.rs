@@ -70,6 +70,9 @@ pub enum Event<'a> {
     /// A handler has outlasted the stop timeout. Its partition is neither released nor renewed.
     #[non_exhaustive]
     StillRunning { message: &'a Message },
+    /// The worker has no handler for the job's kind, and has returned it. It is reported once a minute.
+    #[non_exhaustive]
+    UnknownKind { message: &'a Message, kind: &'a str },
     /// Never reported: a cancelled handler cannot complete its job.
     #[non_exhaustive]
     CompletedAfterCancellation { message: &'a Message, stop_timeout: Option<Duration> },
@@ -81,6 +84,12 @@ impl fmt::Display for Event<'_> {
             Self::Retrying { error } => write!(f, "{error}; retrying"),
             Self::Cancelled { message } | Self::CompletedAfterCancellation { message, .. } => {
                 write!(f, "{message} was cancelled")
+            }
+            Self::UnknownKind { message, kind } => {
+                write!(
+                    f,
+                    "warning: {message} is returned, because its kind {kind:?} has no handler"
+                )
             }
             Self::Recovered => f.write_str("the broker is responding again"),
             Self::Failed { message, error, is_dead_letter } => {

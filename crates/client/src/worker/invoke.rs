@@ -10,16 +10,19 @@ use futures_util::FutureExt;
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::RecvError;
 
+use super::cancels::Watched;
 use super::control::Control;
 use super::event::Event;
-use super::handler::JobError;
+use super::handler::{Handler, JobError};
 use super::job::Job;
 use super::locks::CURRENT_JOB;
+use super::routes::Route;
 use super::{Running, handover};
 use crate::clock::Moment;
 
 /// How long after its deadline a handler's task may take to end. A runtime that is not blocked needs far less.
 const DROP_TIME: Duration = Duration::from_millis(250);
+const UNKNOWN_KIND_DELAY: Duration = Duration::from_secs(5);
 
 /// Calls [`Handler::check`](super::Handler::check). A poll therefore waits while the application's runtime is blocked,
 /// and leases nothing that no handler could start.
@@ -77,20 +80,31 @@ pub(super) async fn run(
     if worker.control.is_stopping() {
         return Err(JobError::Released);
     }
+    let chosen = match worker.options.route(&job) {
+        Route::Kind(kind) => &*kind.handler,
+        Route::Plain => &*worker.handler,
+        Route::Skip => return Ok(()),
+        Route::Unknown => return Err(JobError::retry(UNKNOWN_KIND_DELAY)),
+    };
+    let _watched = Watched::new(&worker.connection, &job);
     if let Some((limit, started)) = worker.options.time_limit.zip(started) {
         // The lane is gone only if the worker has panicked.
         _ = started.send(job.start_time_limit(limit));
     }
     let handler = async {
         job.begin_deferring_releases();
-        let result = AssertUnwindSafe(CURRENT_JOB.scope(job.clone(), call(&worker, &job)))
+        let result = AssertUnwindSafe(CURRENT_JOB.scope(job.clone(), call(&worker, chosen, &job)))
             .catch_unwind()
             .await;
         job.close();
         let result = result.unwrap_or_else(|panic| Err(JobError::Failed(panicked(&*panic))));
         // A cancelled handler may have returned before the end of its work.
         let result = result.and_then(|()| {
-            if job.was_seen_cancelled() { Err(JobError::Cancelled) } else { Ok(()) }
+            if job.was_seen_cancelled() {
+                Err(JobError::Cancelled)
+            } else {
+                Ok(job.notes().check()?)
+            }
         });
         let result = result.map_err(|error| match error {
             JobError::Fault(_) => error,
@@ -109,17 +123,17 @@ pub(super) async fn run(
     handler.await
 }
 
-async fn call(worker: &Running, job: &Job) -> Result<(), JobError> {
+async fn call(worker: &Running, chosen: &dyn Handler, job: &Job) -> Result<(), JobError> {
     let middleware = &worker.connection.options.middleware;
     if middleware.is_empty() {
-        return worker.handler.handle(job.clone()).await;
+        return chosen.handle(job.clone()).await;
     }
     let handler = async {
         // Middleware can wait for longer than the lease lasts.
         if job.is_cancelled() {
             return Err(JobError::Cancelled);
         }
-        worker.handler.handle(job.clone()).await
+        chosen.handle(job.clone()).await
     };
     middleware.handle(job, Box::pin(handler)).await
 }

@@ -17,9 +17,11 @@ use serde_json::value::RawValue;
 use super::control::Control;
 use super::lease::Lease;
 use super::locks::JobLocks;
+use super::notes::Notes;
 use super::stop;
 use crate::clock::Moment;
 use crate::error::Error;
+use crate::kinds::KIND_HEADER;
 use crate::kv::Expiry;
 use crate::lock;
 use crate::middleware::Chain;
@@ -78,6 +80,20 @@ impl fmt::Display for Message {
     }
 }
 
+/// Why a handler should stop.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum CancelCause {
+    /// The job was cancelled in the broker, and does not run again.
+    Cancelled,
+    /// The worker was aborted, or has reached its stop timeout.
+    Stopped,
+    /// The handler has reached the worker's time limit.
+    TimeLimit,
+    /// The lease could not be renewed, so another worker may get the job.
+    LeaseLost,
+}
+
 /// A message under a lease that the worker renews.
 #[derive(Clone, Debug)]
 pub struct Job(Arc<Inner>, usize);
@@ -103,6 +119,8 @@ struct Inner {
     writes: Mutex<Transaction>,
     result: Mutex<Option<Result<Value, Error>>>,
     locks: Mutex<JobLocks>,
+    cancel_cause: OnceLock<CancelCause>,
+    notes: Notes,
 }
 
 #[derive(Debug)]
@@ -117,6 +135,7 @@ impl Job {
         lease: Arc<Lease>,
         control: Control,
         middleware: Chain,
+        notes: Notes,
     ) -> Self {
         let (is_cancelled, time_limit, is_closed, writes, result) = Default::default();
         let inner = Inner {
@@ -131,6 +150,8 @@ impl Job {
             writes,
             result,
             locks: Mutex::default(),
+            cancel_cause: OnceLock::new(),
+            notes,
         };
         Self(Arc::new(inner), 0)
     }
@@ -164,6 +185,11 @@ impl Job {
         &self.message().headers
     }
 
+    /// The header `kind`.
+    pub fn kind(&self) -> Option<&str> {
+        self.headers().get(KIND_HEADER).map(String::as_str)
+    }
+
     /// The handle of the worker that runs this job.
     pub fn control(&self) -> &Control {
         &self.0.control
@@ -195,6 +221,17 @@ impl Job {
     pub fn is_cancelled(&self) -> bool {
         let is_now = self.control().is_aborted() || self.cancel_at().has_passed();
         self.0.is_cancelled.fetch_or(is_now, SeqCst) || is_now
+    }
+
+    /// Why the handler should stop, or `None` if it need not. Later calls return the same cause.
+    pub fn cancel_cause(&self) -> Option<CancelCause> {
+        let cause = || match self.withdrawn_at() {
+            Some(_) => CancelCause::Cancelled,
+            None if self.is_over_time() => CancelCause::TimeLimit,
+            None if self.control().has_cancelled_jobs() => CancelCause::Stopped,
+            None => CancelCause::LeaseLost,
+        };
+        self.is_cancelled().then(|| *self.0.cancel_cause.get_or_init(cause))
     }
 
     /// Resolves when the handler should stop.
@@ -321,6 +358,14 @@ impl Job {
 
     pub(crate) fn take_writes(&self) -> Transaction {
         std::mem::take(&mut lock(&self.0.writes))
+    }
+
+    pub(super) fn restore_writes(&self, writes: Transaction) {
+        lock(&self.0.writes).append(writes);
+    }
+
+    pub(crate) fn notes(&self) -> &Notes {
+        &self.0.notes
     }
 
     pub(super) fn lease(&self) -> &Arc<Lease> {

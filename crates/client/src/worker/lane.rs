@@ -16,6 +16,7 @@ use super::handler::JobError;
 use super::job::{Job, Message};
 use super::lease::Lease;
 use super::leftovers::{self, Leftover};
+use super::notes::Notes;
 use super::pipeline::Pipeline;
 use super::poll::Popped;
 use super::settle::{self, Settled};
@@ -172,8 +173,10 @@ async fn run_lane<'a>(
     holdings: &mut Holdings<'a>,
 ) -> Option<Leftover> {
     let middleware = &worker.connection.options.middleware;
-    let new_job =
-        |batch| Job::new(batch, Arc::clone(lease), worker.control.clone(), middleware.clone());
+    let new_job = |batch| {
+        let notes = Notes::of(&worker.source);
+        Job::new(batch, Arc::clone(lease), worker.control.clone(), middleware.clone(), notes)
+    };
     let (style, mut pipeline) = (worker.options.style, Pipeline::default());
     let extent = Extent::of(&messages)?;
     if slot.is_spare() {
@@ -210,7 +213,8 @@ async fn run_lane<'a>(
             // The other messages of the batch come again.
             _ => Err(JobError::Released),
         };
-        let is_plain = result.is_ok() && !job.has_writes() && worker.options.result_ttl.is_none();
+        let is_plain =
+            result.is_ok() && !job.has_writes() && worker.options.result_ttl_of(&job).is_none();
         if let Some(slot) = &mut slot {
             if !is_plain || job.has_used_locks() {
                 slot.be_careful();

@@ -16,6 +16,7 @@ use serde::Deserialize;
 use serde_json::json;
 use tokio::sync::watch;
 
+use super::job::Message;
 use super::{LEASE_MAX, Running, wait_for};
 use crate::clock::Moment;
 use crate::connection::{Backoff, RETRY_AFTER_MIN};
@@ -53,6 +54,13 @@ struct State {
     cancelled: BTreeMap<String, BTreeMap<u64, Moment>>,
     /// A partition waits for the release, so the others start no more jobs.
     is_closing: bool,
+}
+
+impl State {
+    fn withdraw(&mut self, partition: &str, offset: u64) {
+        let offsets = self.cancelled.entry(partition.to_owned()).or_default();
+        offsets.entry(offset).or_insert_with(Moment::now);
+    }
 }
 
 impl Lease {
@@ -93,7 +101,7 @@ impl Lease {
         (self.length / 6).min(GRACE_MAX)
     }
 
-    /// When a renewal first reported that one of these messages is cancelled.
+    /// When the broker first reported that one of these messages is cancelled.
     pub(super) fn withdrawn_at(
         &self,
         partition: &str,
@@ -116,6 +124,11 @@ impl Lease {
         self.state.send_if_modified(|state| {
             state.held.remove(partition) && state.lost.insert(partition.to_owned())
         });
+    }
+
+    /// Cancels the job of a message that was cancelled in the broker.
+    pub(super) fn withdraw(&self, message: &Message) {
+        self.state.send_modify(|state| state.withdraw(&message.partition, message.offset));
     }
 
     pub(super) fn close(&self) {
@@ -179,12 +192,7 @@ impl Lease {
             self.state.send_modify(|state| {
                 state.attempts += 1;
                 for Place { partition, offset } in result.iter().flat_map(|it| &it.cancelled) {
-                    state
-                        .cancelled
-                        .entry(partition.clone())
-                        .or_default()
-                        .entry(*offset)
-                        .or_insert_with(Moment::now);
+                    state.withdraw(partition, *offset);
                 }
                 if let Ok(Response { held, .. }) = &result {
                     let is_lost = |name: &String| held.iter().all(|it| it.partition != *name);

@@ -16,6 +16,7 @@ use super::event::Event;
 use super::handler::JobError;
 use super::job::Job;
 use super::line::{self, Item, Line};
+use super::routes::Route;
 use super::slots::Slot;
 use crate::clock::{self, Moment};
 use crate::connection::Backoff;
@@ -104,6 +105,7 @@ pub(super) async fn settle(
         (ack.error, ack.waits_for_room) = (no_room, true);
     }
     ack.waits_for_room |= ack.delay_ms.is_some() && job.has_free_retry();
+    ack.lacks_handler = is_retry && matches!(worker.options.route(job), Route::Unknown);
     if is_retry && message.is_unordered {
         ack.repeats = job.followers();
     }
@@ -126,6 +128,10 @@ pub(super) async fn settle(
         ) if !acked.dlq => {
             counts.postponed.fetch_add(1, SeqCst);
             worker.emit(&Event::Postponed { message, delay: *delay });
+            let kind = job.kind().unwrap_or_default();
+            if ack.lacks_handler && worker.unknown_kinds.is_new(&Error::invalid(kind)) {
+                worker.emit(&Event::UnknownKind { message, kind });
+            }
         }
         Err(_) => {
             counts.failed.fetch_add(1, SeqCst);
@@ -283,6 +289,7 @@ pub(super) fn attempt_timeout(worker: &Running) -> Duration {
 
 /// One acknowledgment of a request.
 #[derive(Clone)]
+#[expect(clippy::struct_excessive_bools, reason = "they are the fields of the API")]
 pub(super) struct Ack {
     job: Job,
     status: &'static str,
@@ -291,6 +298,7 @@ pub(super) struct Ack {
     delays_key: bool,
     waits_for_room: bool,
     backs_off: bool,
+    lacks_handler: bool,
     /// How many further jobs of its batch get the same retry. The broker delays an unordered job
     /// only if an ack names it (rule W17).
     repeats: usize,
@@ -306,6 +314,7 @@ impl Ack {
             delays_key: false,
             waits_for_room: false,
             backs_off: false,
+            lacks_handler: false,
             repeats: 0,
         };
         let cut = |error: &str| Some(shorten(error, ERROR_BYTES_MAX));
@@ -379,6 +388,9 @@ impl Serialize for Ack {
         }
         if self.backs_off {
             fields.serialize_entry("withBackoff", &true)?;
+        }
+        if self.lacks_handler {
+            fields.serialize_entry("unknownKind", self.job.kind().unwrap_or_default())?;
         }
         if message.waited_us > 0 {
             fields.serialize_entry("waitedMicros", &message.waited_us)?;

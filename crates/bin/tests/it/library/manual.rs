@@ -22,6 +22,7 @@ fn the_readme_quotes_only_tested_code() {
     let squeezed = |text: &str| text.split_whitespace().collect::<String>();
     let sources = [
         include_str!("manual.rs"),
+        include_str!("kinds.rs"),
         include_str!("process.rs"),
         include_str!("../../../../client/examples/orders.rs"),
     ];

@@ -1,0 +1,134 @@
+//! Kinds of job: the definitions that producers and handlers share.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::enqueue::NewJob;
+use crate::error::Error;
+use crate::push::Push;
+use crate::timers::When;
+use crate::worker::handler::JobError;
+use crate::worker::job::Job;
+use crate::worker::routes::KindHandler;
+
+pub(crate) const KIND_HEADER: &str = "kind";
+
+/// Derives one part of a job from its payload.
+type Step<P, R> = Box<dyn Fn(&P, &mut NewJob<R>) + Send + Sync>;
+type Validator<P> = Arc<dyn Fn(&P) -> Result<(), String> + Send + Sync>;
+
+/// A kind of job, with the payload `P` and the result `R`.
+#[must_use]
+pub struct JobKind<P, R = ()> {
+    name: String,
+    pub(crate) queue: String,
+    steps: Vec<Step<P, R>>,
+    validator: Validator<P>,
+    result_ttl: Option<Duration>,
+}
+
+impl<P: 'static, R> JobKind<P, R> {
+    /// Defines a kind. Its jobs have `name` as their header `kind`.
+    pub fn new(name: impl Into<String>, queue: impl Into<String>) -> Self {
+        let (name, queue) = (name.into(), queue.into());
+        Self { name, queue, steps: Vec::new(), validator: Arc::new(|_| Ok(())), result_ttl: None }
+    }
+
+    fn with(mut self, step: impl Fn(&P, &mut NewJob<R>) + Send + Sync + 'static) -> Self {
+        self.steps.push(Box::new(step));
+        self
+    }
+
+    /// A job's customer, for limits and fairness. The queue needs a separator.
+    pub fn key(self, key: impl Fn(&P) -> String + Send + Sync + 'static) -> Self {
+        self.with(move |payload, job| job.message.job_key = Some(key(payload)))
+    }
+
+    /// Jobs with the same key and partition run in order. By default they are spread.
+    pub fn partition(self, partition: impl Fn(&P) -> String + Send + Sync + 'static) -> Self {
+        self.with(move |payload, job| job.partition = Some(partition(payload)))
+    }
+
+    /// The ID by which the broker detects a duplicate. By default the client generates one.
+    pub fn id(self, id: impl Fn(&P) -> String + Send + Sync + 'static) -> Self {
+        self.with(move |payload, job| job.message.transaction_id = Some(id(payload)))
+    }
+
+    /// Delays each job. It replaces a pending one of this kind with the same name.
+    pub fn debounce(
+        self,
+        delay: Duration,
+        name: impl Fn(&P) -> String + Send + Sync + 'static,
+    ) -> Self {
+        let kind = self.name.clone();
+        self.with(move |payload, job| {
+            job.debounce = Some(format!("{kind}:{}", name(payload)));
+            job.when = Some(When::After(delay));
+        })
+    }
+
+    /// The longest time that replacements can postpone a debounced job. The default is ten delays.
+    pub fn max_wait(self, max_wait: Duration) -> Self {
+        self.with(move |_, job| job.max_wait = Some(max_wait))
+    }
+
+    /// Checks each payload. An invalid one is refused at the enqueue, and fails in a worker.
+    pub fn validate<E: fmt::Display>(
+        self,
+        check: impl Fn(&P) -> Result<(), E> + Send + Sync + 'static,
+    ) -> Self {
+        let name = self.name.clone();
+        let validator = move |payload: &P| {
+            check(payload).map_err(|error| format!("invalid payload for {name}: {error}"))
+        };
+        Self { validator: Arc::new(validator), ..self }
+    }
+
+    /// Stores what the handler returns for this time. By default it is not stored.
+    pub fn result_ttl(self, ttl: Duration) -> Self {
+        Self { result_ttl: Some(ttl), ..self }
+    }
+
+    /// A job of this kind. If the payload is invalid, the call that gets the job fails.
+    pub fn job(&self, payload: &P) -> NewJob<R>
+    where
+        P: Serialize,
+    {
+        let message = Push::new(&self.queue, payload).header(KIND_HEADER, &self.name);
+        let mut job = NewJob::new(message);
+        // The steps may rely on a valid payload.
+        if let Err(reason) = (self.validator)(payload) {
+            let code = Some("invalid_payload".to_owned());
+            job.message.payload = Err(Error { code, ..Error::invalid(reason) });
+            return job;
+        }
+        self.steps.iter().for_each(|step| step(payload, &mut job));
+        job
+    }
+
+    /// Pairs the kind with its handler, for [`Client::worker_for`](crate::Client::worker_for).
+    pub fn handle<F>(&self, handler: impl Fn(Job, P) -> F + Send + Sync + 'static) -> KindHandler
+    where
+        P: DeserializeOwned + Send,
+        R: Serialize,
+        F: Future<Output = Result<R, JobError>> + Send + 'static,
+    {
+        let shared = Arc::new((Arc::clone(&self.validator), handler));
+        let run = move |job: Job| {
+            let shared = Arc::clone(&shared);
+            async move {
+                let ((validator, handler), payload) = (&*shared, job.data()?);
+                validator(&payload)?;
+                job.set_result(&handler(job.clone(), payload).await?);
+                Ok::<(), JobError>(())
+            }
+        };
+        let Self { name, queue, result_ttl, .. } = self;
+        let (kind, queue) = (name.clone(), queue.clone());
+        KindHandler { kind, queue, result_ttl: *result_ttl, handler: Arc::new(run) }
+    }
+}

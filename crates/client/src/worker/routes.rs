@@ -1,0 +1,101 @@
+//! Chooses the handler of a job by its kind (rule D2).
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::handler::Handler;
+use super::job::Job;
+use super::{Options, Style, Worker};
+use crate::client::Client;
+use crate::error::Error;
+
+/// A kind of job and its handler, from [`JobKind::handle`](crate::JobKind::handle).
+#[derive(Clone)]
+pub struct KindHandler {
+    pub(crate) kind: String,
+    pub(crate) queue: String,
+    pub(crate) result_ttl: Option<Duration>,
+    pub(crate) handler: Arc<dyn Handler>,
+}
+
+pub(super) enum Route<'a> {
+    Kind(&'a KindHandler),
+    /// The worker's own handler.
+    Plain,
+    Skip,
+    Unknown,
+}
+
+impl Client {
+    /// A worker for these kinds. Its options, such as the concurrency, apply to each of their queues.
+    ///
+    /// It returns a job of another kind, which is tried again every 5 seconds.
+    pub fn worker_for(
+        &self,
+        group: impl Into<String>,
+        handlers: impl IntoIterator<Item = KindHandler>,
+    ) -> Worker {
+        let mut worker = self.worker("", group, async |_: Job| Ok(()));
+        worker.options.kinds = handlers.into_iter().collect();
+        worker.options.has_plain_handler = false;
+        worker
+    }
+}
+
+impl Worker {
+    /// Completes the jobs of this kind without a handler.
+    pub fn skip(mut self, kind: impl Into<String>) -> Self {
+        self.options.skipped.push(kind.into());
+        self
+    }
+
+    /// For [`Client::worker_for`], the handler of the jobs that have no header `kind`.
+    pub fn without_kind(mut self, handler: impl Handler) -> Self {
+        self.options.has_plain_handler = true;
+        Self { handler: Arc::new(handler), ..self }
+    }
+}
+
+impl Options {
+    /// The queues to consume.
+    pub(super) fn queues(&self) -> Result<BTreeSet<&str>, Error> {
+        let mut seen = BTreeSet::new();
+        for KindHandler { kind, queue, result_ttl, .. } in &self.kinds {
+            if !seen.insert((&**queue, kind)) || self.skipped.contains(kind) {
+                let text = format!("the kind {kind:?} has two handlers, or is skipped: keep one");
+                return Err(Error::invalid(text));
+            }
+            if kind.is_empty() || *result_ttl == Some(Duration::ZERO) {
+                return Err(Error::invalid("a kind needs a name, and a result_ttl above 0"));
+            }
+        }
+        if !self.has_plain_handler && self.result_ttl.is_some() {
+            return Err(Error::invalid("result_ttl is for without_kind: set it on each kind"));
+        }
+        if self.style == Style::Batch && !self.skipped.is_empty() {
+            return Err(Error::invalid("a batch worker cannot skip kinds"));
+        }
+        let own = self.kinds.is_empty().then_some(&*self.queue);
+        Ok(seen.into_iter().map(|(queue, _)| queue).chain(own).collect())
+    }
+
+    pub(super) fn route(&self, job: &Job) -> Route<'_> {
+        let kind = job.kind().unwrap_or_default();
+        match self.kinds.iter().find(|it| it.kind == kind && it.queue == self.queue) {
+            Some(handler) => Route::Kind(handler),
+            None if self.skipped.iter().any(|name| name == kind) => Route::Skip,
+            None if self.kinds.is_empty() => Route::Plain,
+            None if kind.is_empty() && self.has_plain_handler => Route::Plain,
+            None => Route::Unknown,
+        }
+    }
+
+    pub(super) fn result_ttl_of(&self, job: &Job) -> Option<Duration> {
+        match self.route(job) {
+            Route::Kind(handler) => handler.result_ttl,
+            Route::Plain => self.result_ttl,
+            Route::Skip | Route::Unknown => None,
+        }
+    }
+}
