@@ -9,6 +9,7 @@ mod headers;
 mod import;
 mod jobs_preset;
 mod keys;
+mod kinds;
 mod letters_after_removal;
 mod limits;
 mod pop;

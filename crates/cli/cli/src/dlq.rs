@@ -5,7 +5,9 @@ mod redrive;
 
 use clap::Subcommand;
 use clap::builder::NonEmptyStringValueParser;
+use queen_model::error_summary;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use serde_json::value::RawValue;
 
 use super::confirm::Confirmation;
@@ -13,8 +15,8 @@ use super::failure::Failure;
 use super::node::{Call, Connection, Node};
 use super::output::{Output, print_line};
 use super::table::Column::{Number, Text};
-use super::table::Table;
-use super::{counted, names, note};
+use super::table::{Table, or_dash};
+use super::{counted, names, note, payload};
 use filter::{Filter, FilterArgs};
 
 /// List, replay or purge.
@@ -25,11 +27,14 @@ use filter::{Filter, FilterArgs};
   queen dlq orders --group billing --since 2h
   queen dlq orders --json | jq -c '.[].payload'
   queen dlq replay 01a0fcc5-7656-7000-8144-b8981abf548a
+  queen dlq replay 01a0fcc5-7656-7000-8144-b8981abf548a --payload '[12, 7]'
+  queen dlq redrive orders --error TimeoutError
   queen dlq redrive orders --since 2h --failed-group-only
   queen dlq redrive orders --key acme
   queen dlq purge orders --until 30d
 
-The newest failure is listed first. --since and --until apply to the time of the failure. Only --json includes payloads.
+The newest failure is listed first. --since and --until apply to the time of the failure. Only --json includes payloads,
+and the stacks of errors.
 `queen dlq list` is the same as `queen dlq`, unless a queue has that name.
 If a queue has the name of a subcommand, put -- before it: queen dlq -- replay."
 )]
@@ -82,6 +87,13 @@ struct Replay {
     /// Replay to this partition instead of the original one.
     #[arg(long, value_parser = NonEmptyStringValueParser::new())]
     partition: Option<String>,
+    /// Give the copy this JSON as its payload. It keeps its ID, and goes only to the group that failed.
+    #[arg(long, value_name = "JSON", allow_negative_numbers = true,
+        conflicts_with_all = ["queue", "partition", "all_groups"])]
+    payload: Option<String>,
+    /// Send the payload as a JSON string.
+    #[arg(long, requires = "payload")]
+    text: bool,
     #[command(flatten)]
     recipients: Recipients,
 }
@@ -150,6 +162,14 @@ struct Letter {
     retry_count: u64,
     transaction_id: String,
     error_message: String,
+    #[serde(default)]
+    headers: Value,
+}
+
+impl Letter {
+    fn kind(&self) -> Option<&str> {
+        self.headers.get("kind")?.as_str()
+    }
 }
 
 fn page_of(filter: &Filter<'_>, limit: u32) -> Call {
@@ -176,7 +196,7 @@ fn list(args: &List, node: &Node) -> Result<(), Failure> {
     if args.json {
         output.json(page.messages)?;
     } else if unknown.is_none() {
-        let table = Table::of(&rows, |row| {
+        let mut table = Table::of(&rows, |row| {
             [
                 Text("ID").with(&row.id),
                 Text("FAILED").with(&row.failed_at),
@@ -186,9 +206,12 @@ fn list(args: &List, node: &Node) -> Result<(), Failure> {
                 Number("OFFSET").with(row.offset),
                 Number("RETRIES").with(row.retry_count),
                 Text("TRANSACTION").with(&row.transaction_id),
-                Text("ERROR").with(&row.error_message),
             ]
         });
+        if rows.iter().any(|row| row.kind().is_some()) {
+            table.add_column(Text("KIND"), rows.iter().map(|row| or_dash(row.kind())));
+        }
+        table.add_column(Text("ERROR"), rows.iter().map(|row| error_summary(&row.error_message)));
         output.table(&table, "no dead letters")?;
     }
     output.flush()?;
@@ -209,6 +232,8 @@ fn replay(args: &Replay, node: &Node) -> Result<(), Failure> {
         partition: Option<&'a str>,
         #[serde(rename = "failedGroupOnly", skip_serializing_if = "Option::is_none")]
         is_group_only: Option<bool>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        payload: Option<Box<RawValue>>,
     }
     #[derive(Debug, Deserialize)]
     #[serde(rename_all = "camelCase")]
@@ -223,12 +248,18 @@ fn replay(args: &Replay, node: &Node) -> Result<(), Failure> {
         transaction_id: String,
         offset: u64,
     }
+    let parse = |text| payload::argument("payload", text, args.text);
+    let payload = args.payload.as_deref().map(parse).transpose()?;
+    if payload.is_some() {
+        node.require_jobs("--payload")?;
+    }
     // A replay creates its target queue, so a misspelt name can be detected only beforehand.
     names::warn_if_missing(node, args.queue.as_deref(), None);
     let to = To {
         queue: args.queue.as_deref(),
         partition: args.partition.as_deref(),
         is_group_only: args.recipients.is_group_only(),
+        payload,
     };
     let call = Call::post(&["api", "v1", "dlq", &args.id, "replay"], &to)?;
     let reply = node.call(&call).map_err(|error| {

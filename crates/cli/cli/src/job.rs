@@ -61,6 +61,7 @@ struct Page {
 struct Job {
     partition: String,
     transaction_id: String,
+    kind: Option<String>,
     status: String,
     explanation: String,
     offset: Option<u64>,
@@ -76,6 +77,13 @@ struct Job {
 struct Group {
     name: String,
     explanation: String,
+    progress: Option<Progress>,
+}
+
+#[derive(Deserialize)]
+struct Progress {
+    value: Box<RawValue>,
+    at: String,
 }
 
 #[derive(Deserialize)]
@@ -178,6 +186,7 @@ impl Job {
             status => status.replace('_', " "),
         };
         let place = [
+            self.kind.as_ref().map(|kind| format!("kind {kind}")),
             Some(format!("partition {}", self.partition)),
             self.offset.map(|offset| format!("offset {offset}")),
             self.timer_key.as_ref().map(|key| format!("timer {key}")),
@@ -191,6 +200,9 @@ impl Job {
         lines.extend(self.warning.as_ref().map(|warning| format!("  Warning: {warning}")));
         for group in &self.groups {
             lines.push(format!("  {}: {}", group_name(&group.name), group.explanation));
+            if let Some(Progress { value, at }) = &group.progress {
+                lines.push(format!("    Progress at {at}: {}", escape::json(value.get())));
+            }
         }
         if !self.timeline.is_empty() {
             lines.push("  Timeline:".to_owned());

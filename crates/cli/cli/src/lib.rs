@@ -97,7 +97,7 @@ pub enum Command {
     Lag(lag::Args),
     /// Read and write the key-value store.
     Kv(kv::Args),
-    /// Schedule, list or cancel timers.
+    /// Schedule, list, run or cancel timers.
     Timer(timer::Args),
     /// Show the cluster's health, change its members, or transfer the leadership.
     Cluster(cluster::Args),
@@ -106,7 +106,7 @@ pub enum Command {
     /// Back up a running node without pausing it.
     Backup(backup::Args),
     /// List, replay or delete dead letters.
-    Dlq(dlq::Args),
+    Dlq(Box<dlq::Args>),
 }
 
 /// Does it; a failure is one line on standard error.

@@ -324,6 +324,12 @@ fn stored(node: &Node, queue: Option<&String>) -> Result<Rows, Failure> {
     node.call(&Call::get(&["api", "v1", "limits"]).query_some("queue", queue))?.read()
 }
 
+/// The separator of a queue's keys. Those of its groups do not count for a scope.
+pub(crate) fn separator(node: &Node, queue: &String) -> Result<Option<String>, Failure> {
+    let own = stored(node, Some(queue))?.limits.into_iter().find(|it| it.consumer_group.is_none());
+    Ok(own.and_then(|row| Some(row.limits.pointer("/perKey/separator")?.as_str()?.to_owned())))
+}
+
 fn list(args: &Listing) -> Result<(), Failure> {
     let node = Node::new(&args.connection)?;
     let listed = stored(&node, args.queue.as_ref())?;

@@ -316,6 +316,23 @@ impl Node {
         )))
     }
 
+    /// Whether `/health` shows the cluster version of jobs by ID, repairs and filters of dead letters.
+    pub(super) fn has_jobs(&self) -> Result<bool, Failure> {
+        Ok(release::has_jobs(&self.health_body(call::TIMEOUT)?))
+    }
+
+    /// For a flag that a node of 0.7.0 would ignore.
+    pub(super) fn require_jobs(&self, flag: &str) -> Result<(), Failure> {
+        if self.has_jobs()? {
+            return Ok(());
+        }
+        Err(Failure::said(format!(
+            "{flag} needs cluster version {}, which {}/health does not show: upgrade every node",
+            release::JOBS_VERSION,
+            self.url()
+        )))
+    }
+
     fn health_body(&self, timeout: Duration) -> Result<Vec<u8>, CallError> {
         let (http, request) = (Arc::clone(&self.http), Call::get(&["health"]).request);
         let response =

@@ -1,5 +1,7 @@
 //! `queen cancel`, `purge`, `erase`, `erasure` and `quota`, and the scope that they share with `queen export`.
 
+mod cancel;
+mod erase;
 mod export;
 mod import;
 
@@ -23,12 +25,12 @@ const POLL_EVERY: Duration = Duration::from_millis(500);
 /// Commands that remove or restore one customer's work.
 #[derive(Debug, clap::Subcommand)]
 pub enum RemovalCommand {
-    /// Cancel one message for all groups.
-    Cancel(Cancel),
+    /// Cancel one job for all groups, also while it is delayed.
+    Cancel(cancel::Cancel),
     /// Remove the messages and delayed jobs of some partitions, and keep everything else.
     Purge(Purge),
     /// Delete partitions with all that they have, and remove their bytes from every node's files.
-    Erase(Erase),
+    Erase(erase::Erase),
     /// Show what an erasure waits for.
     Erasure(Erasure),
     /// Show, set or remove a tenant's quota.
@@ -52,37 +54,23 @@ struct Scope {
 }
 
 impl Scope {
-    /// The body of a request, with one more field.
     fn body(&self, name: &str, value: impl Into<Value>) -> Value {
-        let given = self.partitions.field().map(|(field, text)| (field, json!(text)));
-        let (field, scope) = given.unwrap_or(("all", json!(true)));
-        json!({"queue": self.queue, field: scope, name: value.into()})
+        body(&self.queue, &self.partitions, name, value)
     }
 }
 
-const DEFAULT_PARTITION: &str = "Default";
-
-/// The arguments of `queen cancel`.
-#[derive(Debug, clap::Args)]
-pub struct Cancel {
-    /// Queue name.
-    #[arg(value_parser = NonEmptyStringValueParser::new())]
-    queue: String,
-    /// The message's partition.
-    #[arg(long, default_value = DEFAULT_PARTITION, value_parser = NonEmptyStringValueParser::new())]
-    partition: String,
-    /// The message's transactionId.
-    #[arg(long, value_parser = NonEmptyStringValueParser::new())]
-    id: String,
-    #[command(flatten)]
-    confirmation: Confirmation,
-    #[command(flatten)]
-    connection: Connection,
+/// The body of a request about some partitions, with one more field.
+fn body(queue: &str, partitions: &ScopeArgs, name: &str, value: impl Into<Value>) -> Value {
+    let given = partitions.field().map(|(field, text)| (field, json!(text)));
+    let (field, scope) = given.unwrap_or(("all", json!(true)));
+    json!({"queue": queue, field: scope, name: value.into()})
 }
 
 /// The arguments of `queen purge`.
 #[derive(Debug, clap::Args)]
 pub struct Purge {
+    #[command(flatten)]
+    scope: Scope,
     #[command(flatten)]
     removal: Removal,
     /// Keep the one-time timers, such as delayed jobs. Recurring timers always stay.
@@ -92,8 +80,6 @@ pub struct Purge {
 
 #[derive(Debug, clap::Args)]
 struct Removal {
-    #[command(flatten)]
-    scope: Scope,
     /// Only print the counts and the keys.
     #[arg(long)]
     dry_run: bool,
@@ -101,16 +87,6 @@ struct Removal {
     confirmation: Confirmation,
     #[command(flatten)]
     connection: Connection,
-}
-
-/// The arguments of `queen erase`.
-#[derive(Debug, clap::Args)]
-pub struct Erase {
-    #[command(flatten)]
-    removal: Removal,
-    /// Wait until the erasure is done.
-    #[arg(long, conflicts_with = "dry_run")]
-    wait: bool,
 }
 
 /// The arguments of `queen erasure`.
@@ -146,9 +122,9 @@ impl RemovalCommand {
     /// Runs the command.
     pub fn run(&self) -> ExitCode {
         let done = match self {
-            Self::Cancel(args) => cancel(args),
+            Self::Cancel(args) => cancel::run(args),
             Self::Purge(args) => purge(args),
-            Self::Erase(args) => erase(args),
+            Self::Erase(args) => erase::run(args),
             Self::Erasure(args) => Node::new(&args.connection)
                 .and_then(|node| show_erasure(&node, &args.id, args.wait)),
             Self::Quota(args) => quota(args),
@@ -156,49 +132,6 @@ impl RemovalCommand {
         };
         ended(done.map(|()| ExitCode::SUCCESS))
     }
-}
-
-fn cancel(
-    Cancel { queue, partition, id, confirmation, connection }: &Cancel,
-) -> Result<(), Failure> {
-    #[derive(Deserialize)]
-    #[serde(rename_all = "camelCase")]
-    struct Cancelled {
-        offsets: Vec<u64>,
-        completed_by: Vec<String>,
-        held_by: Vec<String>,
-    }
-    let node = Node::new(connection)?;
-    confirmation.ask(&format!(
-        "this cancels message {id} in partition {partition} of queue {queue} for all groups"
-    ))?;
-    let call = Call::post(
-        &["api", "v1", "cancel"],
-        &json!({"queue": queue, "partition": partition, "transactionId": id}),
-    )?
-    .repeatable();
-    let failure = |error: CallError| {
-        let is_elsewhere =
-            error.code.as_deref() == Some("message_not_found") && partition == DEFAULT_PARTITION;
-        match error.into_write_failure() {
-            Failure::Said(text) if is_elsewhere => Failure::said(format!(
-                "{text}. Only the partition {DEFAULT_PARTITION} was searched: name another with \
-                 --partition. `queen job` shows the partition of an ID"
-            )),
-            other => other,
-        }
-    };
-    let done: Cancelled = node.call(&call).map_err(failure)?.read()?;
-    let groups = [("already completed by", done.completed_by), ("being handled by", done.held_by)];
-    let groups = groups
-        .iter()
-        .filter(|(_, names)| !names.is_empty())
-        .map(|(what, names)| format!("; {what} {}", names.join(", ")));
-    print_line(&format!(
-        "cancelled {}{}",
-        counted(done.offsets.len() as u64, "message"),
-        groups.collect::<Vec<_>>().concat()
-    ))
 }
 
 #[derive(Deserialize)]
@@ -261,19 +194,16 @@ impl std::fmt::Display for Counts {
 
 /// A purge or an erasure.
 struct Request<'a> {
-    removal: &'a Removal,
-    node: Node,
+    node: &'a Node,
+    queue: &'a str,
+    partitions: &'a ScopeArgs,
     route: &'static str,
     cancels_timers: bool,
 }
 
-impl<'a> Request<'a> {
-    fn new(removal: &'a Removal, route: &'static str) -> Result<Self, Failure> {
-        Ok(Self { removal, node: Node::new(&removal.connection)?, route, cancels_timers: false })
-    }
-
+impl Request<'_> {
     fn call(&self, name: &str, value: impl Into<Value>) -> Result<Call, Failure> {
-        let mut body = self.removal.scope.body(name, value);
+        let mut body = body(self.queue, self.partitions, name, value);
         if let Some(fields) = body.as_object_mut().filter(|_| self.cancels_timers) {
             fields.insert("timers".to_owned(), true.into());
         }
@@ -286,11 +216,11 @@ impl<'a> Request<'a> {
     }
 
     /// Shows the counts of a dry run. Returns whether the removal is confirmed.
-    fn confirm(&self, verb: &str) -> Result<bool, Failure> {
-        let Removal { scope, dry_run, confirmation, .. } = self.removal;
+    fn confirm(&self, removal: &Removal, verb: &str) -> Result<bool, Failure> {
+        let Removal { dry_run, confirmation, .. } = removal;
         if *dry_run || !confirmation.yes {
             let counts = self.count()?;
-            let what = format!("{counts} of queue {}{}", scope.queue, counts.keys());
+            let what = format!("{counts} of queue {}{}", self.queue, counts.keys());
             let left = counts.left();
             if *dry_run {
                 return print_line(&format!("would {verb} {what}{left}")).map(|()| false);
@@ -307,43 +237,25 @@ impl<'a> Request<'a> {
     }
 }
 
-fn purge(Purge { removal, keep_timers }: &Purge) -> Result<(), Failure> {
+fn purge(Purge { scope, removal, keep_timers }: &Purge) -> Result<(), Failure> {
     #[derive(Deserialize)]
     struct Purged {
         replayed: bool,
         #[serde(flatten)]
         counts: Counts,
     }
-    let mut request = Request::new(removal, "purge")?;
+    let node = Node::new(&removal.connection)?;
+    let Scope { queue, partitions, .. } = scope;
+    let mut request =
+        Request { node: &node, queue, partitions, route: "purge", cancels_timers: false };
     // A broker of 0.7.0 counts no timers, and refuses the field.
     request.cancels_timers = !keep_timers && request.count()?.timers_left > 0;
-    if !request.confirm("purge")? {
+    if !request.confirm(removal, "purge")? {
         return Ok(());
     }
     let Purged { replayed, counts } = request.send()?;
     let more = if replayed { ", not counting what an interrupted attempt had removed" } else { "" };
     print_line(&format!("purged {counts}{more}{}", counts.left()))
-}
-
-fn erase(Erase { removal, wait }: &Erase) -> Result<(), Failure> {
-    #[derive(Deserialize)]
-    struct Begun {
-        id: String,
-        #[serde(flatten)]
-        counts: Counts,
-    }
-    let request = Request::new(removal, "erasures")?;
-    if !request.confirm("erase")? {
-        return Ok(());
-    }
-    let Begun { id, counts } = request.send()?;
-    note(&format!("erasing {counts}"));
-    show_erasure(&request.node, &id, *wait).map_err(|failure| match failure {
-        Failure::Said(text) => {
-            Failure::said(format!("erasure {id} continues, but its status cannot be read: {text}"))
-        }
-        Failure::ReaderGone => failure,
-    })
 }
 
 fn show_erasure(node: &Node, id: &str, waits: bool) -> Result<(), Failure> {

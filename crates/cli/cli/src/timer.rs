@@ -1,4 +1,4 @@
-//! `queen timer`: schedules, shows and cancels messages that the broker pushes later.
+//! `queen timer`: schedules, shows, runs and cancels messages that the broker pushes later.
 
 use std::collections::BTreeMap;
 
@@ -31,6 +31,7 @@ const PROPERTIES: &[Column] = &[Text("PROPERTY"), Text("VALUE")];
   queen timer set reminders order-18 '{"order":18}' --at 2030-01-31T09:00:00+01:00
   queen timer set reports weekly '{"kind":"sales"}' --cron '0 9 * * MON' --timezone Europe/Rome
   queen timer list reminders
+  queen timer run reports weekly
   queen timer cancel reminders order-17"#)]
 pub struct Args {
     #[command(subcommand)]
@@ -53,6 +54,8 @@ enum Action {
     },
     /// List the pending timers of a queue, ordered by key.
     List(List),
+    /// Fire a pending timer now. A one-time timer ends with that, and a recurring one keeps its schedule.
+    Run(Name),
     /// Cancel a pending timer.
     Cancel {
         #[command(flatten)]
@@ -174,6 +177,12 @@ impl Timer {
 struct Outcome {
     status: String,
     deliver_at: Option<String>,
+    txn: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct Outcomes {
+    results: [Outcome; 1],
 }
 
 pub(crate) fn run(args: &Args) -> Result<(), Failure> {
@@ -182,15 +191,12 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
         Action::Set(args) => set(&node, args),
         Action::Get { timer, json } => show(&get(&node, timer)?, *json),
         Action::List(args) => list(&node, args),
+        Action::Run(timer) => fire(&node, timer),
         Action::Cancel { timer, confirmation } => cancel(&node, timer, confirmation),
     }
 }
 
 fn set(node: &Node, args: &Set) -> Result<(), Failure> {
-    #[derive(Deserialize)]
-    struct Response {
-        results: [Outcome; 1],
-    }
     let Name { queue, key } = &args.timer;
     let payload = payload::argument("payload", &args.payload, args.text)?;
     let headers = args.headers.by_name()?;
@@ -224,7 +230,7 @@ fn set(node: &Node, args: &Set) -> Result<(), Failure> {
         Some(Due::At(time)) => request(&[("deliverAt", json!(time))]),
     };
     let reply = node.call(&call?);
-    let Response { results: [outcome] } = reply.map_err(CallError::into_write_failure)?.read()?;
+    let Outcomes { results: [outcome] } = reply.map_err(CallError::into_write_failure)?.read()?;
     let due = outcome.deliver_at.map(|time| format!(" for {time}")).unwrap_or_default();
     print_line(&format!("{} timer {key}{due}", outcome.status))
 }
@@ -336,6 +342,17 @@ fn list(node: &Node, args: &List) -> Result<(), Failure> {
         output.table(&table, "no timers")?;
     }
     output.flush()
+}
+
+fn fire(node: &Node, name: &Name) -> Result<(), Failure> {
+    node.require_jobs("`queen timer run`")?;
+    let Name { queue, key } = name;
+    let operation = json!({"op": "run", "queue": queue, "timerKey": key});
+    let reply = node.call(&Call::post(&["api", "v1", "timers"], &[operation])?);
+    let Outcomes { results: [outcome] } = reply.map_err(CallError::into_write_failure)?.read()?;
+    let id = outcome.txn.filter(|_| outcome.status == "due");
+    let id = id.ok_or_else(|| not_pending(node, name))?;
+    print_line(&format!("timer {key} fires now, with the transactionId {id}"))
 }
 
 fn cancel(node: &Node, name: &Name, confirmation: &Confirmation) -> Result<(), Failure> {

@@ -131,7 +131,9 @@ fn a_cancel_names_the_groups_and_keeps_the_lease() {
         rig.cli("cancel q --partition a --id 2 -y").printed(),
         "cancelled 1 message; being handled by g\n"
     );
-    assert!(rig.cli("cancel q --partition a --id 4 -y").failed().contains("no message"));
+    assert!(
+        rig.cli("cancel q --partition a --id 4 -y").failed().contains("no delayed or stored job")
+    );
     rig.node = rig.node.crashed_and_restarted(&[]);
     let renewed = rig
         .node
@@ -406,16 +408,6 @@ fn an_import_refuses_an_endless_line_with_512_mib() {
         output.status.code() == Some(1) && said.contains("more than 268435456 bytes"),
         "{output:?}"
     );
-}
-
-#[test]
-fn a_cancel_without_a_partition_names_the_flag() {
-    let rig = Fresh::new(&[]);
-    rig.push_ids("acme", &["1"]);
-    let refused = rig.cli("cancel q --id 1 --yes");
-    assert!(refused.failed().contains("--partition"), "{refused:?}");
-    assert!(!rig.cli("cancel q --id 2 --partition acme --yes").failed().contains("--partition"));
-    rig.cli("cancel q --id 1 --partition acme --yes").warned("");
 }
 
 #[test]

@@ -15,6 +15,12 @@ pub(super) struct FilterArgs {
     /// Only dead letters of this consumer group.
     #[arg(long, visible_alias = "cg", value_parser = NonEmptyStringValueParser::new())]
     group: Option<String>,
+    /// Only dead letters whose error contains this text, in the same case.
+    #[arg(long, value_name = "TEXT", value_parser = NonEmptyStringValueParser::new())]
+    error: Option<String>,
+    /// Only dead letters whose message meets this filter, as for `queen pop`.
+    #[arg(long = "where", value_name = "FILTER", value_parser = NonEmptyStringValueParser::new())]
+    condition: Option<String>,
     #[command(flatten)]
     partitions: ScopeArgs,
     #[command(flatten)]
@@ -23,7 +29,9 @@ pub(super) struct FilterArgs {
 
 impl FilterArgs {
     pub(super) fn is_set(&self) -> bool {
-        self.group.is_some() || self.partitions.field().is_some() || self.range.is_set()
+        [&self.group, &self.error, &self.condition].iter().any(|it| it.is_some())
+            || self.partitions.field().is_some()
+            || self.range.is_set()
     }
 
     pub(super) fn resolve<'a>(
@@ -32,9 +40,14 @@ impl FilterArgs {
         queue: Option<&'a str>,
     ) -> Result<Filter<'a>, Failure> {
         self.partitions.require_support(node)?;
+        if self.error.is_some() || self.condition.is_some() {
+            node.require_jobs(if self.error.is_some() { "--error" } else { "--where" })?;
+        }
         Ok(Filter {
             queue,
             group: self.group.as_deref(),
+            error: self.error.as_deref(),
+            condition: self.condition.as_deref(),
             partitions: &self.partitions,
             range: self.range.resolve()?,
         })
@@ -46,6 +59,8 @@ impl FilterArgs {
 pub(super) struct Filter<'a> {
     queue: Option<&'a str>,
     group: Option<&'a str>,
+    error: Option<&'a str>,
+    condition: Option<&'a str>,
     partitions: &'a ScopeArgs,
     /// Of the time of the failure.
     pub(super) range: Range,
@@ -57,6 +72,8 @@ impl Filter<'_> {
             .in_query(call)
             .query_some("queue", self.queue)
             .query_some("consumerGroup", self.group)
+            .query_some("error", self.error)
+            .query_some("where", self.condition)
             .query_some("from", self.range.since.as_ref())
             .query_some("to", self.range.until.as_ref())
     }
@@ -85,6 +102,12 @@ impl Display for Filter<'_> {
         }
         if self.partitions.field().is_some() {
             write!(f, " in {}", self.partitions)?;
+        }
+        if let Some(text) = self.error {
+            write!(f, " with the error {text:?}")?;
+        }
+        if let Some(condition) = self.condition {
+            write!(f, " where {condition}")?;
         }
         self.range.fmt(f)
     }

@@ -6,6 +6,7 @@ use serde_json::Value;
 
 /// The `raft.kinds` of release 0.7.0.
 const KINDS_MIN: u64 = 13;
+pub(super) const JOBS_VERSION: u64 = 14;
 /// The code of the refusal.
 pub(super) const TOO_OLD: &str = "cluster_version";
 
@@ -26,6 +27,11 @@ pub(super) fn shows_version(url: &str, health: &[u8]) -> Result<bool, Error> {
     let mut error = Error::new(ErrorKind::Invalid, text);
     error.code = Some(TOO_OLD.to_owned());
     Err(error)
+}
+
+pub(super) fn has_jobs(health: &[u8]) -> bool {
+    let health: Value = serde_json::from_slice(health).unwrap_or_default();
+    health.pointer("/raft/clusterVersion").and_then(Value::as_u64) >= Some(JOBS_VERSION)
 }
 
 #[cfg(test)]

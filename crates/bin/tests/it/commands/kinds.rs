@@ -1,0 +1,164 @@
+//! The commands for jobs of a kind: repairs, cancels by ID, early timers, and a customer's erasure.
+
+use queen_testkit::relay::{Action, EVERY, Relay};
+use serde_json::{Value, json};
+
+use super::{Fresh, cells, run};
+use crate::cluster::trio::eventually;
+
+const TRACEBACK: &str =
+    "Traceback (most recent call last):\n  File \"mail.py\", line 3, in send\nKeyError: 'to'";
+
+impl Fresh {
+    fn enqueue(&self, queue: &str, partition: &str, id: &str, payload: &Value) {
+        self.node.post("/api/v1/jobs/prepare", &json!({"queue": queue, "partition": partition}));
+        let item = json!({"queue": queue, "partition": partition, "transactionId": id,
+            "payload": payload, "headers": {"kind": "mail.send"}});
+        self.node.post("/api/v1/push", &json!({"items": [item]}));
+    }
+
+    /// Makes a dead letter in a partition that has its ID as its name.
+    fn fail_job(&self, id: &str, payload: &Value, error: &str) {
+        self.enqueue("q", id, id, payload);
+        let message = &self.pop_from(id, 1)["messages"][0];
+        let ack = json!({"transactionId": id, "partitionId": message["partitionId"],
+            "leaseId": message["leaseId"], "consumerGroup": "g", "status": "dlq", "error": error});
+        assert_eq!(self.node.post("/api/v1/ack", &ack)[0]["dlq"], true);
+    }
+
+    fn letter_ids(&self, filter: &str) -> Value {
+        let rows = self.cli(format!("dlq q --json {filter}").trim_end()).json();
+        rows.as_array().unwrap().iter().map(|row| row["transactionId"].clone()).collect()
+    }
+}
+
+#[test]
+fn dead_letters_are_selected_by_their_error_and_their_payload_and_repaired() {
+    let rig = Fresh::new(&[]);
+    for (id, error) in [("a", TRACEBACK), ("b", TRACEBACK), ("c", "Timeout"), ("d", "Timeout")] {
+        rig.fail_job(id, &json!({"too": id}), error);
+    }
+    let table = rig.cli("dlq q --error KeyError --where data.too='a'");
+    let lines: Vec<_> = table.printed().lines().map(cells).collect();
+    assert_eq!((lines.len(), &lines[0][7..]), (2, &["TRANSACTION", "KIND", "ERROR"][..]));
+    assert_eq!(lines[1][7..], ["a", "mail.send", "KeyError: 'to'"]);
+    assert_eq!(rig.letter_ids("--error keyerror"), json!([]));
+
+    let id = lines[1][0];
+    assert!(rig.cli(&format!("dlq replay {id} --payload ada")).failed().contains("--text"));
+    assert_eq!(rig.cli(&format!("dlq replay {id} --payload 1 --all-groups")).code, Some(2));
+    let replayed = rig.cli(&format!(r#"dlq replay {id} --payload {{"to":"ada"}}"#));
+    assert!(replayed.printed().ends_with("transactionId a\n"), "{replayed:?}");
+    assert_eq!(rig.pop_from("a", 1)["messages"][0]["data"], json!({"to": "ada"}));
+
+    let asked = rig.cli("dlq purge q --error Timeout --where data.too='c'");
+    let question = "1 dead letter of queue q with the error \"Timeout\" where data.too='c' would";
+    assert!(asked.failed().starts_with(question), "{asked:?}");
+    assert_eq!(rig.cli("dlq purge q --where data.too='c' -y").printed(), "deleted 1\n");
+    assert_eq!(rig.cli("dlq redrive q --error Timeout -y").printed(), "replayed 1, remaining 0\n");
+    assert_eq!(rig.letter_ids(""), json!(["b"]));
+}
+
+#[test]
+fn an_old_cluster_gets_no_flag_that_it_would_ignore() {
+    let rig = Fresh::new(&[]);
+    rig.push_ids("acme", &["1"]);
+    let relay = Relay::start(rig.node.address().parse().unwrap()).unwrap();
+    let lower = |health: &mut Value| health["raft"]["clusterVersion"] = 13.into();
+    relay.on("/health", EVERY, Action::Reshape(lower));
+    let cli = |line: &str| run(&relay.url(), &line.split(' ').collect::<Vec<_>>(), b"");
+    for line in [
+        "dlq q --error x",
+        "dlq redrive q --where data.n=1 -y",
+        "dlq purge q --error x -y",
+        "dlq replay 1 --payload 1",
+        "timer run q t",
+        "cancel q --id 1 --key acme -y",
+    ] {
+        assert!(cli(line).failed().contains("needs cluster version 14"), "{line}");
+    }
+    assert!(relay.seen("/api").is_empty());
+    assert!(cli("cancel q --id 1 -y").failed().contains("Only the partition Default"));
+    assert_eq!(cli("cancel q --id 1 --partition acme -y").printed(), "cancelled 1 message\n");
+}
+
+#[test]
+fn a_job_is_cancelled_by_its_id_also_while_it_is_delayed() {
+    let rig = Fresh::new(&[]);
+    for (partition, id) in [("acme/1", "both"), ("globex/1", "both"), ("acme/2", "one")] {
+        rig.enqueue("q", partition, id, &json!(1));
+    }
+    assert!(rig.cli("cancel q --id one").failed().contains("--yes"));
+    assert_eq!(
+        rig.cli("cancel q --id one -y").printed(),
+        "cancelled 1 message in partition acme/2\n"
+    );
+    assert!(rig.cli("cancel q --id both -y").failed().contains("key or partition"));
+    assert!(rig.cli("cancel q --id both --key acme -y").printed().ends_with("acme/1\n"));
+    for scope in ["--key acme", "--partition acme/3"] {
+        rig.cli("timer set q later 1 --in 1h --partition acme/3 --id delayed").printed();
+        let cancelled = rig.cli(&format!("cancel q --id delayed {scope} -y"));
+        assert_eq!(cancelled.printed(), "cancelled 1 timer in partition acme/3\n");
+    }
+}
+
+#[test]
+fn a_job_shows_its_kind_and_its_progress() {
+    let rig = Fresh::new(&[]);
+    rig.enqueue("q", "p", "export-1", &json!(1));
+    let lease = &rig.pop_from("p", 1)["messages"][0]["leaseId"];
+    let job = json!({"queue": "q", "partition": "p", "consumerGroup": "g", "offset": 0,
+        "leaseId": lease, "progress": {"rows": 40}});
+    assert_eq!(rig.node.post("/api/v1/transaction", &json!({"job": job}))["success"], true);
+    let shown = rig.cli("job q export-1").warned("").to_owned();
+    assert!(shown.contains("(kind mail.send, partition p,"), "{shown}");
+    let is_progress = |line: &str| line.contains("Progress at") && line.ends_with(r#"{"rows":40}"#);
+    assert!(shown.lines().any(is_progress), "{shown}");
+}
+
+#[test]
+fn a_timer_that_is_run_ends_unless_it_recurs() {
+    let rig = Fresh::new(&[]);
+    rig.cli("timer set q once 1 --in 1h --id first").printed();
+    rig.cli("timer set q yearly 2 --cron @yearly").printed();
+    let fired = rig.cli("timer run q once");
+    assert_eq!(fired.printed(), "timer once fires now, with the transactionId first\n");
+    assert!(rig.cli("timer run q yearly").printed().contains("yearly@run-"));
+    eventually(|| rig.node.get("/api/v1/messages?queue=q")["total"] == 2);
+    let timers = rig.cli("timer list q --json").json();
+    assert_eq!((&timers[0]["timerKey"], &timers[1]), (&json!("yearly"), &Value::Null));
+    assert!(rig.cli("timer run q once").failed().contains("is not pending"));
+}
+
+#[test]
+fn a_customer_is_erased_in_every_queue_that_has_keys() {
+    let rig = Fresh::new(&[]);
+    rig.push_ids("acme/1", &["plain"]);
+    let erase = |flags: &str| rig.cli(format!("erase --key acme --all-queues {flags}").trim_end());
+    assert!(erase("-y").said.contains("no queue can have the key acme"));
+    rig.enqueue("mail", "acme/1", "1", &json!(1));
+    rig.enqueue("mail", "acme2/1", "2", &json!(2));
+    rig.node.post("/api/v1/jobs/prepare", &json!({"queue": "reports", "partition": "acme/1"}));
+    rig.cli("timer set reports nightly 1 --cron @daily --partition acme/1").warned("");
+    let total = |queue| rig.node.get(&format!("/api/v1/messages?queue={queue}"))["total"].clone();
+
+    let dry = erase("--dry-run");
+    let lines: Vec<_> = dry.warned("skipping queue q: it has no separator").lines().collect();
+    assert!(
+        lines[0].starts_with("would erase 1 message") && lines[0].ends_with(" mail"),
+        "{dry:?}"
+    );
+    assert!(lines[1].contains("1 timer") && lines[1].ends_with(" reports"), "{dry:?}");
+    let asked = erase("");
+    assert_eq!((asked.code, &asked.out), (Some(1), &dry.out));
+    assert!(asked.said.contains("erases key acme in 2 queues"), "{asked:?}");
+    assert_eq!(total("mail"), 2);
+
+    assert_eq!(erase("-y --wait").warned("of queue reports").matches(": done").count(), 2);
+    assert_eq!([total("mail"), total("q")], [1, 1]);
+    assert_eq!(rig.node.get("/api/v1/timers/reports")["rows"], json!([]));
+    for line in ["mail --key a --all-queues", "--prefix a --all-queues", "--all-queues", "--key a"]
+    {
+        assert_eq!(rig.cli(&format!("erase {line} -y")).code, Some(2), "{line}");
+    }
+}

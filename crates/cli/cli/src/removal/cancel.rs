@@ -1,0 +1,100 @@
+//! `queen cancel`: cancels one job by its ID.
+
+use clap::builder::NonEmptyStringValueParser;
+use serde::Deserialize;
+use serde_json::json;
+
+use crate::confirm::Confirmation;
+use crate::counted;
+use crate::failure::Failure;
+use crate::node::{Call, CallError, Connection, Node};
+use crate::output::print_line;
+use crate::scope::ScopeArgs;
+
+const DEFAULT_PARTITION: &str = "Default";
+
+/// The arguments of `queen cancel`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  queen cancel exports --id export-7 --key acme
+  queen cancel orders --id order-1 --partition acme/7
+
+Without --key or --partition, the whole queue is searched. If several partitions have the ID, nothing is cancelled.")]
+pub struct Cancel {
+    /// Queue name.
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    queue: String,
+    /// The job's partition.
+    #[arg(long, value_parser = NonEmptyStringValueParser::new())]
+    partition: Option<String>,
+    /// Search only the partitions of this key.
+    #[arg(long, conflicts_with = "partition", value_parser = NonEmptyStringValueParser::new())]
+    key: Option<String>,
+    /// The job's transactionId.
+    #[arg(long, value_parser = NonEmptyStringValueParser::new())]
+    id: String,
+    #[command(flatten)]
+    confirmation: Confirmation,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Cancelled {
+    partition: Option<String>,
+    #[serde(default)]
+    timers: u64,
+    offsets: Vec<u64>,
+    completed_by: Vec<String>,
+    held_by: Vec<String>,
+}
+
+pub(super) fn run(args: &Cancel) -> Result<(), Failure> {
+    let Cancel { queue, partition, key, id, confirmation, connection } = args;
+    let node = Node::new(connection)?;
+    if key.is_some() {
+        node.require_jobs("--key")?;
+    }
+    // An older cluster cannot search, and knows only messages.
+    let has_jobs = node.has_jobs()?;
+    let partition = partition.clone().or_else(|| (!has_jobs).then(|| DEFAULT_PARTITION.to_owned()));
+    let scope = ScopeArgs { key: key.clone(), partition, prefix: None };
+    let place = scope.describe(queue, None);
+    confirmation.ask(&format!("this cancels job {id} in {place} for all groups"))?;
+    let body = scope.in_body(json!({"queue": queue, "transactionId": id}));
+    let search = Call::post(&["api", "v1", "jobs", "cancel"], &body)?;
+    let direct = Call::post(&["api", "v1", "cancel"], &body)?.repeatable();
+    let is_missing = |error: &CallError| error.code.as_deref() == Some("message_not_found");
+    // A node under memory pressure refuses a search, but not a direct cancel.
+    let reply = match scope.partition.as_ref().map(|_| node.call(&direct)) {
+        None => node.call(&search),
+        Some(Err(error)) if is_missing(&error) && has_jobs => node.call(&search),
+        Some(Err(error)) if is_missing(&error) && args.partition.is_none() => {
+            return Err(Failure::said(format!(
+                "{}. Only the partition {DEFAULT_PARTITION} was searched: name another with \
+                 --partition. `queen job` shows the partition of an ID",
+                error.text
+            )));
+        }
+        Some(reply) => reply,
+    };
+    print_line(&reply.map_err(CallError::into_write_failure)?.read::<Cancelled>()?.line())
+}
+
+impl Cancelled {
+    fn line(&self) -> String {
+        let messages = counted(self.offsets.len() as u64, "message");
+        let what = match (self.timers, self.offsets.is_empty()) {
+            (0, _) => messages,
+            (timers, true) => counted(timers, "timer"),
+            (timers, false) => format!("{messages} and {}", counted(timers, "timer")),
+        };
+        let place = self.partition.as_ref().map(|name| format!(" in partition {name}"));
+        let groups =
+            [("already completed by", &self.completed_by), ("being handled by", &self.held_by)];
+        let groups = groups.iter().filter(|(_, names)| !names.is_empty());
+        let groups = groups.map(|(what, names)| format!("; {what} {}", names.join(", ")));
+        format!("cancelled {what}{}", place.into_iter().chain(groups).collect::<String>())
+    }
+}
