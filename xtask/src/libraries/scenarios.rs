@@ -8,6 +8,7 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
+use queen_conformance::broker::steps;
 use queen_conformance::driver::{Library, number};
 use queen_conformance::relay::{Action, Relay};
 use queen_testkit::wait::{LIMIT, pause, until};
@@ -23,7 +24,7 @@ use crate::test::Tally;
 
 pub(crate) type Scenario = fn(&Stage<'_>) -> Result<()>;
 
-pub(crate) const SCENARIOS: [(&str, Scenario); 7] = [
+pub(crate) const SCENARIOS: [(&str, Scenario); 8] = [
     ("rolling restart", rolling_restart),
     ("leader kill", leader_kill),
     ("lost lease", lost_lease),
@@ -31,6 +32,7 @@ pub(crate) const SCENARIOS: [(&str, Scenario); 7] = [
     ("expired token", expired_token),
     ("switchover", switchover),
     ("moved leader", moved_leader),
+    ("checkpoint failover", checkpoint_failover),
 ];
 
 /// The messages that each library must handle between two faults.
@@ -181,6 +183,50 @@ fn moved_leader(stage: &Stage<'_>) -> Result<()> {
         })?;
     }
     finish(&mut teams, &mut leader(&mut cluster)?)
+}
+
+/// A worker crashes with a push that has no checkpoint yet. The leader is killed before the next
+/// worker starts, and again while that one takes its steps.
+fn checkpoint_failover(stage: &Stage<'_>) -> Result<()> {
+    const STEPS: i64 = 200;
+    let mut cluster = Cluster::new(stage.base, stage.binary)?;
+    cluster.start_all()?;
+    let mut teams = stage.empty_teams(&mut leader(&mut cluster)?)?;
+    let addresses = urls(&cluster.addresses());
+    let replace_leader = |cluster: &mut Cluster| {
+        let at = cluster.leader()?;
+        cluster.kill(at);
+        cluster.leader()?;
+        cluster.launch(at)?;
+        cluster.node(at)?.wait_serving().map(drop)
+    };
+    for team in &mut teams {
+        team.add(&addresses)?;
+        let data = json!({"n": 0, "steps": STEPS, "pauseAt": 3});
+        team.producer()?.call(json!({"op": "push", "partition": "p", "data": data}))?;
+        team.producer()?.wait_for("paused")?;
+        drop(team.drivers.remove(0));
+    }
+    replace_leader(&mut cluster)?;
+    teams.iter_mut().try_for_each(|team| team.add(&addresses))?;
+    until("a resumed job", || {
+        teams.iter_mut().try_for_each(|team| team.producer()?.read())?;
+        Ok(teams.iter().flat_map(|team| &team.drivers).any(|it| it.of("step").next().is_some()))
+    })?;
+    replace_leader(&mut cluster)?;
+    for team in &mut teams {
+        let driver = team.producer()?;
+        driver.find("the last step", |it| it.get("step") == Some(&json!(STEPS - 1)))?;
+        driver.stop()?;
+        let first = driver.of("step").find_map(|it| it.get("step")?.as_i64());
+        let stored = steps(&mut leader(&mut cluster)?, &team.queue, "p")?;
+        ensure!(
+            first >= Some(3) && stored.iter().copied().eq(0..STEPS),
+            "{} resumed at {first:?}, and has stored {stored:?}",
+            team.queue
+        );
+    }
+    Ok(())
 }
 
 fn switchover(stage: &Stage<'_>) -> Result<()> {

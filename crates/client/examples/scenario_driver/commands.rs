@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use queen_client::{
-    Client, DeadLetters, Error, ErrorKind, Expiry, JobReport, KeyLimits, KeySettings, Push, Pushed,
-    Share, Transaction, When,
+    Client, DeadLetters, Error, ErrorKind, Expiry, JobHandle, JobKind, JobReport, KeyLimits,
+    KeySettings, Push, Pushed, Share, Transaction, When,
 };
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -50,6 +50,9 @@ struct Command {
     max_backlog: Option<u64>,
     settings: BTreeMap<String, Value>,
     options: Value,
+    kind: String,
+    delay_ms: Option<u64>,
+    error: String,
 }
 
 impl Command {
@@ -218,9 +221,55 @@ async fn call(driver: &Arc<Driver>, command: &Command) -> Result<Value, Error> {
             let held = lock.write().await.take();
             held.ok_or_else(|| missing("no lock"))?.release().await?;
         }
+        "enqueue" => return enqueue(driver, command).await,
+        "jobState" | "jobResult" | "jobCancel" => return call_for_job(driver, command).await,
+        "repair" => {
+            return repair(command.letters(driver).error(&command.error), &command.data).await;
+        }
         _ => return call_for_key(driver, command).await,
     }
     Ok(json!({}))
+}
+
+async fn enqueue(driver: &Driver, command: &Command) -> Result<Value, Error> {
+    let mut kind = JobKind::<Value>::new(&command.kind, &driver.queue);
+    if let Some(key) = Some(command.key.clone()).filter(|key| !key.is_empty()) {
+        kind = kind.key(move |_| key.clone());
+    }
+    if let Some(partition) = command.partition.clone() {
+        kind = kind.partition(move |_| partition.clone());
+    }
+    let mut job = kind.job(&command.data);
+    if let Some(id) = &command.id {
+        job = job.id(id);
+    }
+    if let Some(delay) = command.delay_ms {
+        job = job.delay(Duration::from_millis(delay));
+    }
+    let job = driver.client.enqueue_job(job).await?;
+    Ok(json!({"partition": job.partition(), "id": job.id()}))
+}
+
+async fn call_for_job(driver: &Driver, command: &Command) -> Result<Value, Error> {
+    let Driver { client, queue, group, .. } = driver;
+    let mut job = JobHandle::<Value>::new(client, queue, command.id.as_deref().unwrap_or(""));
+    if !command.key.is_empty() {
+        job = job.key(&command.key);
+    }
+    Ok(match &*command.op {
+        "jobState" => json!({"state": format!("{:?}", job.state(group).await?).to_lowercase()}),
+        "jobResult" => json!({"value": job.result(group, Duration::from_mins(1)).await?}),
+        _ => json!({"heldBy": job.cancel().await?.map(|it| it.held_by)}),
+    })
+}
+
+async fn repair(letters: DeadLetters<'_>, data: &Value) -> Result<Value, Error> {
+    let (mut listing, mut count) = (letters.iterate(), 0);
+    while let Some(letter) = listing.next().await? {
+        letters.repair(&letter.id, data).await?;
+        count += 1;
+    }
+    Ok(json!({"count": count}))
 }
 
 async fn call_for_key(driver: &Driver, command: &Command) -> Result<Value, Error> {

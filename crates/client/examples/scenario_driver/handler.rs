@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use queen_client::{
-    BoxFuture, Error, Expiry, Job, JobError, Lock, Middleware, Push, Transaction, When,
+    BoxFuture, CancelCause, Error, Expiry, Job, JobError, Lock, Middleware, Push, Transaction, When,
 };
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -32,6 +32,9 @@ struct Orders {
     cause: Option<String>,
     whole_key: bool,
     trace: Option<String>,
+    progress: Option<Value>,
+    steps: Option<u64>,
+    pause_at: Option<u64>,
 }
 
 #[derive(Default, Deserialize)]
@@ -72,11 +75,15 @@ pub(crate) async fn all(driver: Arc<Driver>, jobs: Vec<Job>) -> Result<(), JobEr
         emit(
             "start",
             json!({"n": n, "partition": partition, "attempt": job.attempt(),
-            "headers": job.headers(), "batch": jobs.len()}),
+            "headers": job.headers(), "kind": job.kind(), "batch": jobs.len()}),
         );
         if let Some(kind) = &orders.trace {
             driver.client.trace(job, kind, &n, &[&driver.queue]).await;
         }
+        if let Some(value) = &orders.progress {
+            job.progress(value);
+        }
+        take_steps(&driver.queue, job, &orders).await?;
         let held = take_lock(&driver, job, &orders).await?;
         for name in &orders.locks {
             guard_with(&driver, job, name).await?;
@@ -97,12 +104,41 @@ pub(crate) async fn all(driver: Arc<Driver>, jobs: Vec<Job>) -> Result<(), JobEr
         if let Some(held) = held {
             held.release().await?;
         }
-        let is_cancelled = job.is_cancelled();
-        emit("end", json!({"n": n, "partition": partition, "cancelled": is_cancelled}));
+        let cause = job.cancel_cause().map(|cause| match cause {
+            CancelCause::Cancelled => "cancelled",
+            CancelCause::Stopped => "stopped",
+            CancelCause::TimeLimit => "timeLimit",
+            _ => "leaseLost",
+        });
+        let is_cancelled = cause.is_some();
+        let end =
+            json!({"n": n, "partition": partition, "cancelled": is_cancelled, "cause": cause});
+        emit("end", end);
         match is_cancelled {
             true if jobs.len() > 1 || orders.r#do == "return" => break,
             true => return Err("cancelled".into()),
             false => act(&driver.queue, job, &orders)?,
+        }
+    }
+    Ok(())
+}
+
+async fn take_steps(queue: &str, job: &Job, orders: &Orders) -> Result<(), Error> {
+    let Orders { n, steps: Some(steps), pause_at, .. } = *orders else { return Ok(()) };
+    let push = |step: Value| {
+        let message = Push::new(format!("{queue}-out"), &json!({"n": n, "step": step}));
+        job.push(message.partition(job.partition()));
+    };
+    let first: u64 = job.last_checkpoint().await?.unwrap_or(0);
+    for step in first..steps {
+        push(step.into());
+        job.checkpoint(&(step + 1)).await?;
+        emit("step", json!({"n": n, "step": step}));
+        if first == 0 && pause_at == Some(step + 1) {
+            push((-1).into());
+            emit("paused", json!({"n": n}));
+            job.cancelled().await;
+            break;
         }
     }
     Ok(())

@@ -16,7 +16,9 @@ use opentelemetry_sdk::trace::{SdkTracerProvider, SpanData, SpanExporter};
 use queen_client::rustls::RootCertStore;
 use queen_client::rustls::pki_types::CertificateDer;
 use queen_client::rustls::pki_types::pem::PemObject;
-use queen_client::{Client, ClientOptions, Error, ErrorKind, HttpTransport, Lock, Worker};
+use queen_client::{
+    Client, ClientOptions, Error, ErrorKind, HttpTransport, Job, JobKind, KindHandler, Lock, Worker,
+};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::sync::{RwLock, mpsc};
@@ -50,6 +52,8 @@ struct Settings {
     result_ttl_seconds: Option<u64>,
     r#where: Option<String>,
     names_start: Option<bool>,
+    kinds: Vec<String>,
+    skip_kinds: Vec<String>,
 }
 
 /// What the commands and the handlers share.
@@ -128,11 +132,27 @@ fn connect(settings: &Settings) -> Result<Client, Failure> {
     Ok(Client::with_transport(urls, options, HttpTransport::with_roots(roots)?)?)
 }
 
+fn kind_handler(driver: &Arc<Driver>, name: &str, settings: &Settings) -> KindHandler {
+    let mut kind = JobKind::<Value, Value>::new(name, &driver.queue);
+    if let Some(ttl) = settings.result_ttl_seconds {
+        kind = kind.result_ttl(Duration::from_secs(ttl));
+    }
+    let driver = Arc::clone(driver);
+    kind.handle(move |job: Job, data| {
+        let handled = handler::all(Arc::clone(&driver), vec![job]);
+        async move { handled.await.map(|()| data.get("n").cloned().unwrap_or_default()) }
+    })
+}
+
 fn worker(driver: &Arc<Driver>, settings: &Settings) -> Worker {
     let (Driver { client, queue, group, .. }, shared) = (&**driver, Arc::clone(driver));
     let mut worker = match &*settings.style {
         "batch" => {
             client.batch_worker(queue, group, move |jobs| handler::all(shared.clone(), jobs))
+        }
+        _ if !settings.kinds.is_empty() => {
+            let handlers = settings.kinds.iter().map(|name| kind_handler(driver, name, settings));
+            settings.skip_kinds.iter().fold(client.worker_for(group, handlers), Worker::skip)
         }
         _ => client.worker(queue, group, move |job| handler::all(shared.clone(), vec![job])),
     };
@@ -151,7 +171,7 @@ fn worker(driver: &Arc<Driver>, settings: &Settings) -> Worker {
     if let Some(timeout) = settings.stop_timeout_ms {
         worker = worker.stop_timeout(Duration::from_millis(timeout));
     }
-    if let Some(ttl) = settings.result_ttl_seconds {
+    if let Some(ttl) = settings.result_ttl_seconds.filter(|_| settings.kinds.is_empty()) {
         worker = worker.result_ttl(Duration::from_secs(ttl));
     }
     if settings.names_start == Some(true) {

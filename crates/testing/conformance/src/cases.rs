@@ -5,6 +5,7 @@ mod batch_retries;
 mod failover;
 mod jobs;
 mod keys;
+mod kinds;
 mod leases;
 mod lookups;
 mod lost_pops;
@@ -60,6 +61,7 @@ fn cases() -> impl Iterator<Item = (&'static str, Check)> {
         unordered::CASES,
         batch_retries::CASES,
         options::CASES,
+        kinds::CASES,
     ]
     .concat()
     .into_iter()
@@ -76,7 +78,7 @@ pub fn run(binary: &Path, libraries: &[Library], is_wanted: impl Fn(&str) -> boo
         let work = || {
             let next = || waiting.lock().ok()?.next();
             let failures = std::iter::from_fn(next).filter_map(|(at, ((name, check), library))| {
-                let case = Case::new(library, format!("q{at}"), base, &options);
+                let case = Case::new(library, libraries, format!("q{at}"), base, &options);
                 let error = case.and_then(|mut case| check(&mut case)).err()?;
                 Some(format!("{name}, {}, queue q{at}: {error:#}", library.name))
             });
@@ -96,6 +98,8 @@ pub fn run(binary: &Path, libraries: &[Library], is_wanted: impl Fn(&str) -> boo
 /// One case for one library, with a queue and a relay of its own.
 struct Case<'a> {
     library: &'a Library,
+    /// All that are tested in this run.
+    libraries: &'a [Library],
     queue: String,
     base: &'a Path,
     binary: &'a Path,
@@ -108,14 +112,24 @@ struct Case<'a> {
 impl<'a> Case<'a> {
     fn new(
         library: &'a Library,
+        libraries: &'a [Library],
         queue: String,
         base: &'a Path,
         node: &'a NodeOptions,
     ) -> Result<Self> {
         let address = node.address;
         let (broker, relay) = (Client::new(address, LIMIT), Relay::start(address)?);
-        let mut case =
-            Self { library, queue, base, binary: &node.binary, address, broker, relay, drivers: 0 };
+        let mut case = Self {
+            library,
+            libraries,
+            queue,
+            base,
+            binary: &node.binary,
+            address,
+            broker,
+            relay,
+            drivers: 0,
+        };
         case.configure(&json!({"retryLimit": 100, "retryDelay": 0}))?;
         Ok(case)
     }
@@ -130,10 +144,14 @@ impl<'a> Case<'a> {
 
     /// Starts a driver without a worker, which uses the relay. `options` replace the defaults.
     fn producer(&mut self, options: Value) -> Result<Driver> {
+        self.producer_of(self.library, options)
+    }
+
+    fn producer_of(&mut self, library: &Library, options: Value) -> Result<Driver> {
         let defaults = json!({"urls": [self.relay.url()], "queue": self.queue, "concurrency": 0});
         self.drivers += 1;
         let files = self.base.join(format!("{}-{}", self.queue, self.drivers));
-        Driver::start(self.library, &with(defaults, options), &files)
+        Driver::start(library, &with(defaults, options), &files)
     }
 
     /// As [`Case::producer`], with a worker whose leases do not expire during a case.

@@ -49,6 +49,8 @@ fn cancelled_job(case: &mut Case<'_>) -> Result<()> {
     let mut driver = case.worker(json!({"prefetch": 3, "leaseSeconds": SHORT_LEASE}))?;
     driver.event("start", 1)?;
     case.cancel("p", "m2")?;
+    // Only a renewal reports a message that has not started.
+    case.relay.wait_for("/extend", case.relay.seen("/extend").len() + 1)?;
     let cancelled = driver.call(json!({"op": "cancel", "partition": "p", "id": "m1"}))?;
     has(&cancelled, &json!({"heldBy": ["workers"]}))?;
     has(&driver.event("end", 1)?, &json!({"cancelled": true}))?;
@@ -99,7 +101,7 @@ fn time_limit(case: &mut Case<'_>) -> Result<()> {
     let mut driver = case.worker(json!({"timeLimitMs": 3000}))?;
     case.drained()?;
     case.create_file()?;
-    has(&driver.event("end", 1)?, &json!({"cancelled": true}))?;
+    has(&driver.event("end", 1)?, &json!({"cancelled": true, "cause": "timeLimit"}))?;
     same(statuses(case), json!([["m1", "failed"], ["m2", "failed"], ["m3", "completed"]]))?;
     for letter in case.letters()? {
         ensure!(letter["errorMessage"].to_string().contains("has run for more than"), "{letter}");

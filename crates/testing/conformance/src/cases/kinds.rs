@@ -1,0 +1,268 @@
+//! The rules for kinds of job, jobs by their IDs, progress, checkpoints and repairs.
+
+use anyhow::{Context, Result, ensure};
+use queen_testkit::wait::{retry, until};
+use serde_json::{Value, json};
+
+use super::jobs::acks;
+use super::leases::SHORT_LEASE;
+use super::lookups::mentions;
+use super::{Case, Check, has, same, starts, with};
+use crate::broker::{ok, steps};
+use crate::driver::{Driver, number};
+use crate::relay::{Action, EVERY};
+
+pub(super) const CASES: &[(&str, Check)] = &[
+    ("kind across languages", across_languages),
+    ("kind with a key", with_a_key),
+    ("unknown kind", unknown_kind),
+    ("job by its ID", by_id),
+    ("delayed job by its ID", delayed_by_id),
+    ("running job by its ID", running_by_id),
+    ("job progress", progress),
+    ("checkpoint in a crash", checkpoint_in_a_crash),
+    ("checkpoint of a cancelled job", checkpoint_of_a_cancelled_job),
+    ("repaired job", repair),
+    ("kinds in an old cluster", old_cluster),
+];
+
+const HOUR_MS: u64 = 3_600_000;
+
+/// Enqueues a job of the kind `mail.send` with the ID `mN`, unless `fields` say otherwise.
+fn enqueue(driver: &mut Driver, n: u64, data: Value, fields: Value) -> Result<Value> {
+    let command = json!({"op": "enqueue", "kind": "mail.send", "id": format!("m{n}"),
+        "data": with(json!({"n": n}), data)});
+    driver.call(with(command, fields))
+}
+
+/// As [`enqueue`], which must succeed.
+fn store(driver: &mut Driver, n: u64, data: Value, fields: Value) -> Result<()> {
+    has(&enqueue(driver, n, data, fields)?, &json!({"event": "done", "id": format!("m{n}")}))
+}
+
+fn by(op: &str, n: u64) -> Value {
+    json!({"op": op, "id": format!("m{n}")})
+}
+
+fn reaches(driver: &mut Driver, n: u64, state: &str) -> Result<()> {
+    retry(|| has(&driver.call(by("jobState", n))?, &json!({"state": state})))
+}
+
+fn mail_worker(case: &mut Case<'_>) -> Result<Driver> {
+    case.worker(json!({"kinds": ["mail.send"], "resultTtlSeconds": 600}))
+}
+
+/// Every library enqueues for this one's worker, and gives an ID the same partition.
+fn across_languages(case: &mut Case<'_>) -> Result<()> {
+    let queue = json!({"queue": case.key("new")});
+    let options = json!({"kinds": ["mail.send", "mail.digest"], "resultTtlSeconds": 600});
+    let mut worker = case.worker(with(options, queue.clone()))?;
+    let mut partitions = Vec::new();
+    for (n, library) in (1..).zip(case.libraries) {
+        let mut producer = case.producer_of(library, queue.clone())?;
+        store(&mut producer, n, json!({}), json!({"key": "acme", "partition": "ada"}))?;
+        has(&worker.event("start", n)?, &json!({"kind": "mail.send", "partition": "acme/ada"}))?;
+        let result = producer.call(with(by("jobResult", n), json!({"key": "acme"})))?;
+        has(&result, &json!({"value": n})).context(library.name)?;
+        for fields in [json!({}), json!({"key": "acme"})] {
+            let fields = with(fields, json!({"kind": "mail.digest"}));
+            partitions.push(enqueue(&mut producer, 0, json!({}), fields)?["partition"].clone());
+        }
+    }
+    has(&worker.event("start", 0)?, &json!({"kind": "mail.digest"}))?;
+    mentions(&partitions[0], "spread-")?;
+    mentions(&partitions[1], "acme/spread-")?;
+    same(&partitions, vec![&partitions[..2]; case.libraries.len()].concat())
+}
+
+fn with_a_key(case: &mut Case<'_>) -> Result<()> {
+    let mut driver = case.producer(json!({}))?;
+    (1..=2).try_for_each(|n| store(&mut driver, n, json!({}), json!({"partition": "p"})))?;
+    same(case.relay.seen("/jobs/prepare").len(), 1)?;
+    let keyed = |key: &str| json!({"key": key, "partition": "p"});
+    let refused = enqueue(&mut driver, 3, json!({}), keyed("acme"))?;
+    has(&refused, &json!({"type": "invalid"}))?;
+    mentions(&refused["message"], "separator")?;
+
+    driver.call(json!({"op": "configureKeys", "settings": {"separator": ":"}}))?;
+    has(&enqueue(&mut driver, 4, json!({}), keyed("acme"))?, &json!({"partition": "acme:p"}))?;
+    has(&enqueue(&mut driver, 5, json!({}), keyed("a:b"))?, &json!({"type": "invalid"}))?;
+    store(&mut driver, 6, json!({}), with(keyed("acme"), json!({"delayMs": 1})))?;
+    retry(|| same(case.stored("", "acme:p")?, [4, 6]))?;
+    same(case.stored("", "p")?, [1, 2])
+}
+
+fn unknown_kind(case: &mut Case<'_>) -> Result<()> {
+    case.configure(&json!({"retryLimit": 0, "maxDeliveries": 1}))?;
+    let mut old = case.worker(json!({"kinds": ["mail.send"], "skipKinds": ["fax.send"]}))?;
+    for (n, kind) in (1..).zip(["fax.send", "mail.digest", "mail.send"]) {
+        store(&mut old, n, json!({}), json!({"kind": kind, "partition": "p"}))?;
+    }
+    until("the second try", || Ok(acks(case).len() >= 3))?;
+    old.stop()?;
+    let acks = acks(case);
+    has(&acks[0], &json!({"transactionId": "m1", "status": "completed"}))?;
+    for ack in &acks[1..] {
+        let retry = json!({"status": "retry", "delayMs": 5000, "unknownKind": "mail.digest"});
+        has(ack, &with(retry, json!({"transactionId": "m2", "error": null})))?;
+    }
+    same(starts(&mut old)?, json!([]))?;
+
+    let mut new = case.worker(json!({"kinds": ["mail.send", "mail.digest"]}))?;
+    new.event("end", 3)?;
+    same(starts(&mut new)?, [[2, 1], [3, 1]])?;
+    same(case.letters()?.len(), 0)
+}
+
+fn by_id(case: &mut Case<'_>) -> Result<()> {
+    let (mut producer, mut other) = (case.producer(json!({}))?, case.producer(json!({}))?);
+    producer.call(json!({"op": "configureKeys", "settings": {"separator": "/"}}))?;
+    for (n, data) in (1..).zip([json!({}), json!({"do": "dead"}), json!({})]) {
+        store(&mut producer, n, data, json!({}))?;
+    }
+    reaches(&mut other, 1, "waiting")?;
+    reaches(&mut other, 9, "unknown")?;
+    has(&other.call(by("jobCancel", 3))?, &json!({"event": "done"}))?;
+    let mut worker = mail_worker(case)?;
+    has(&other.call(by("jobResult", 1))?, &json!({"value": 1}))?;
+    has(&other.call(by("jobResult", 2))?, &json!({"type": "jobFailed"}))?;
+    has(&other.call(by("jobResult", 3))?, &json!({"type": "jobFailed", "code": "cancelled"}))?;
+    for (n, state) in (1..).zip(["completed", "failed", "cancelled"]) {
+        reaches(&mut other, n, state)?;
+    }
+    same(starts(&mut worker)?.as_array().map(Vec::len), 2)?;
+
+    for key in ["acme", "globex"] {
+        store(&mut producer, 4, json!({}), json!({"key": key}))?;
+    }
+    for op in ["jobState", "jobResult", "jobCancel"] {
+        has(&other.call(by(op, 4))?, &json!({"type": "conflict", "code": "ambiguous_job"}))?;
+    }
+    has(&other.call(with(by("jobResult", 4), json!({"key": "acme"})))?, &json!({"value": 4}))
+}
+
+fn delayed_by_id(case: &mut Case<'_>) -> Result<()> {
+    let (mut worker, mut other) = (mail_worker(case)?, case.producer(json!({}))?);
+    let mut waits = Vec::new();
+    for n in 1..=2 {
+        store(&mut worker, n, json!({}), json!({"partition": "p", "delayMs": HOUR_MS}))?;
+        reaches(&mut other, n, "scheduled")?;
+        // The wait has found the timer once it asks again, with the partition.
+        waits.push(other.ask(by("jobResult", n))?);
+        let is_again =
+            |path: &str| path.contains("partition=p") && path.contains(&format!("=m{n}"));
+        until("a second look", || {
+            Ok(case.relay.seen("/jobs/resolve").iter().any(|it| is_again(&it.path)))
+        })?;
+    }
+    has(&worker.call(by("jobCancel", 1))?, &json!({"event": "done"}))?;
+    has(&other.answer(waits[0])?, &json!({"type": "jobFailed", "code": "cancelled"}))?;
+
+    let timers = ok(&mut case.broker, &format!("timers/{}", case.queue), None)?;
+    same(timers["rows"].as_array().map(Vec::len), 1)?;
+    let run = json!({"op": "run", "queue": case.queue, "timerKey": timers["rows"][0]["timerKey"]});
+    case.post("timers", json!([run]))?;
+    has(&other.answer(waits[1])?, &json!({"value": 2}))?;
+    same(starts(&mut worker)?, [[2, 1]])
+}
+
+/// The lease is so long that no renewal can report the cancel.
+fn running_by_id(case: &mut Case<'_>) -> Result<()> {
+    let options = json!({"kinds": ["mail.send"], "concurrency": 2});
+    let (mut worker, mut other) = (case.worker(options)?, case.producer(json!({}))?);
+    for n in 1..=2 {
+        let data = json!({"waitFor": case.file(), "writes": [case.increment("k")]});
+        store(&mut other, n, data, json!({"partition": format!("p{n}")}))?;
+        worker.event("start", n)?;
+    }
+    reaches(&mut other, 1, "running")?;
+    until("one read for both jobs", || {
+        Ok(case.relay.seen("/jobs/running").iter().any(|it| it.body["entries"][1].is_object()))
+    })?;
+    has(&other.call(by("jobCancel", 1))?, &json!({"event": "done"}))?;
+    has(&worker.event("end", 1)?, &json!({"cancelled": true, "cause": "cancelled"}))?;
+    case.create_file()?;
+    has(&worker.event("end", 2)?, &json!({"cancelled": false, "cause": null}))?;
+    case.drained()?;
+    reaches(&mut other, 1, "cancelled")?;
+    same(case.value("k")?, 1)?;
+    same(case.relay.seen("/extend").len(), 0)
+}
+
+fn progress(case: &mut Case<'_>) -> Result<()> {
+    let mut worker = mail_worker(case)?;
+    let value = json!({"rows": 40, "of": 100});
+    store(&mut worker, 1, json!({"progress": value, "waitFor": case.file()}), json!({}))?;
+    let path = format!("jobs?queue={}&transactionId=m1", case.queue);
+    let shown = |case: &mut Case<'_>| -> Result<Value> {
+        let job = &ok(&mut case.broker, &path, None)?["jobs"][0];
+        Ok(json!([job["kind"], job["groups"][0]["progress"]["value"]]))
+    };
+    retry(|| same(shown(case)?, json!(["mail.send", value])))?;
+    case.create_file()?;
+    reaches(&mut worker, 1, "completed")?;
+    same(shown(case)?, json!(["mail.send", null]))
+}
+
+/// The response to one checkpoint is lost, and the crash loses a push that has none yet.
+fn checkpoint_in_a_crash(case: &mut Case<'_>) -> Result<()> {
+    case.relay.on("/transaction", 2..=2, Action::Drop);
+    case.store("p", 1, json!({"steps": 5, "pauseAt": 3}))?;
+    let mut first = case.worker(json!({"leaseSeconds": SHORT_LEASE}))?;
+    first.event("paused", 1)?;
+    drop(first);
+    let mut second = case.worker(json!({}))?;
+    second.event("end", 1)?;
+    case.drained()?;
+    same(second.of("step").map(|it| number(it, "step")).collect::<Vec<_>>(), [3.0, 4.0])?;
+    same(steps(&mut case.broker, &case.queue, "p")?, [0, 1, 2, 3, 4])
+}
+
+fn checkpoint_of_a_cancelled_job(case: &mut Case<'_>) -> Result<()> {
+    let gate = case.relay.hold("/transaction");
+    case.store("p", 1, json!({"steps": 2}))?;
+    case.store("p", 2, json!({"steps": 1}))?;
+    let mut worker = case.worker(json!({}))?;
+    case.relay.wait_for("/transaction", 1)?;
+    case.cancel("p", "m1")?;
+    gate.open();
+    worker.event("end", 2)?;
+    case.drained()?;
+    same(case.stored("-out", "p")?, [2])?;
+    same(case.letters()?.len(), 0)
+}
+
+fn repair(case: &mut Case<'_>) -> Result<()> {
+    case.configure(&json!({"retryLimit": 0}))?;
+    let mut worker = mail_worker(case)?;
+    for (n, action) in (1..).zip(["dead", "fail", "dead"]) {
+        store(&mut worker, n, json!({"do": action}), json!({"partition": format!("p{n}")}))?;
+        reaches(&mut worker, n, "failed")?;
+    }
+    let repaired =
+        worker.call(json!({"op": "repair", "error": "dead letter", "data": {"n": 7}}))?;
+    has(&repaired, &json!({"count": 2}))?;
+    has(&worker.event("start", 7)?, &json!({"kind": "mail.send"}))?;
+    for n in [1, 3] {
+        reaches(&mut worker, n, "completed")?;
+        has(&worker.call(by("jobResult", n))?, &json!({"value": 7}))?;
+    }
+    same(case.letters()?.iter().map(|it| &it["transactionId"]).collect::<Vec<_>>(), ["m2"])
+}
+
+/// A node of 0.7.0 has no routes below `/jobs`, and would ignore a filter of dead letters.
+fn old_cluster(case: &mut Case<'_>) -> Result<()> {
+    let lower = |health: &mut Value| health["raft"]["clusterVersion"] = 13.into();
+    case.relay.on("/health", EVERY, Action::Reshape(lower));
+    case.relay.on("/jobs/", EVERY, Action::Respond(404, json!({"error": "Not found"})));
+    case.store("p", 1, json!({"sleepMs": 2500}))?;
+    let mut worker = case.worker(json!({}))?;
+    let refusal = json!({"type": "invalid", "code": "cluster_version"});
+    has(&enqueue(&mut worker, 2, json!({}), json!({}))?, &refusal)?;
+    has(&worker.call(by("jobCancel", 1))?, &refusal)?;
+    has(&worker.call(json!({"op": "repair", "error": "x"}))?, &refusal)?;
+    has(&worker.event("end", 1)?, &json!({"cancelled": false}))?;
+    case.drained()?;
+    ensure!(case.relay.seen("/jobs/running").len() <= 1, "it has asked an old node again");
+    same(case.relay.seen("/dlq").len(), 0)
+}
