@@ -67,7 +67,6 @@ fn command_settings(flags: &Flags) -> anyhow::Result<Environment> {
 }
 
 #[derive(Debug, Subcommand)]
-#[expect(clippy::large_enum_variant, reason = "there is one value of it")]
 enum Command {
     /// Run a node for trying and developing: for this machine only, with its data in ./queen-data.
     Dev,
