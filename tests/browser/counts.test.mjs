@@ -4,8 +4,8 @@
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 
-import { cell, open } from "./browser.mjs";
-import { ack, api, push, take } from "./data.mjs";
+import { cell, open, useToken } from "./browser.mjs";
+import { ack, api, push, signed, take } from "./data.mjs";
 import { Node, eventually, freePort, members } from "./nodes.mjs";
 
 /** @typedef {import("node:test").TestContext} Context */
@@ -157,6 +157,28 @@ describe("counts", { concurrency: true }, () => {
     assert.match(await cell(page, "Nodes", "node-3", "Node"), /^3/);
     await go("history");
     await page.getByRole("heading", { name: "node-2", exact: true }).waitFor();
+  });
+
+  test("a route that the token may not read does not make the data old", async (t) => {
+    const [{ at }] = await started(t, await members({ JWT_ENABLED: "true", JWT_SECRET: process.env.QUEEN_SECRET }));
+    const { page } = await dashboard(t, at);
+    const refusal = () => page.waitForResponse((it) => it.url().includes("raft/liveness") && it.status() === 403);
+    const first = refusal();
+    await useToken(page, signed({ queen_grants: ["read queue=mail"] }));
+    await first;
+    await refusal();
+    assert.equal(await page.locator("#age").isVisible(), false);
+  });
+
+  test("a queue's chart names the node whose deliveries it lacks", async (t) => {
+    const nodes = await started(t, await members({ METRICS_FLUSH_MS: "1000" }));
+    const roles = await Promise.all(nodes.map(async ({ at }) => (await api("GET", "health", undefined, { at })).raft.role));
+    const { at } = nodes[roles.indexOf("leader")];
+    await push([{ queue: "mail", payload: 1 }], { at });
+    await nodes[roles.indexOf("follower")].stop();
+    const { page, go } = await dashboard(t, at);
+    await go("queues", "mail");
+    await page.getByText(`no response from node ${roles.indexOf("follower") + 1}`).waitFor();
   });
 
   test("the top errors and the list have the class and message of each kind of error", async (t) => {

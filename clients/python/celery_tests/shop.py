@@ -153,6 +153,7 @@ def create(settings):
         app.task(function, name=function.__name__, **common)
     app.task(work, name="late_work", **common, **LATE)
     app.task(slow_failure, name="late_slow_failure", **common, **LATE)
+    app.task(slow_failure, name="rejected_failure", acks_on_failure_or_timeout=False, **common, **LATE)
     for function in (requeue, fail, block_first, nap, kill_worker):
         app.task(function, name=function.__name__, **common, **LATE)
     return app

@@ -58,14 +58,11 @@ export function start() {
       // While it loads it has no term, and does not say.
       if (node.isAlone !== undefined || !(isMember || raft?.term > 0)) return;
       node.isAlone = !isMember;
-      if (isMember) members();
+      if (isMember) ask("members", () => get("api/v1/raft/liveness?askLeader=true", { signal }));
     },
   );
   ask("overview", () => get("api/v1/resources/overview", { signal }), sampleBacklog);
   ask("series", async () => series(await get("metrics/prometheus", { signal })), sampleWork);
-  const members = ask("members", async () =>
-    node.isAlone === false ? get("api/v1/raft/liveness?askLeader=true", { signal }) : undefined,
-  );
 }
 
 /** The node's name, once its metrics have loaded. */

@@ -15,7 +15,7 @@ from billiard.einfo import ExceptionWithTraceback
 from celery import VERSION
 from celery.concurrency.prefork import TaskPool as PreforkPool
 from celery.concurrency.solo import TaskPool as SoloPool
-from celery.exceptions import Reject, Retry, TaskPredicate, TaskRevokedError, Terminated
+from celery.exceptions import Reject, Retry, TaskPredicate, TaskRevokedError, Terminated, TimeLimitExceeded
 from celery.worker import state
 
 from .._job import DeadLetter, WaitForRoom
@@ -26,6 +26,8 @@ from ._gate import Gate
 from ._placement import order_refusal
 from ._reports import Start
 
+# The errors after which Celery acks or requeues a task, whatever its `acks_on_failure_or_timeout`.
+_NOT_REJECTED = (TaskPredicate, Terminated, TimeLimitExceeded)
 # The fraction of a lease for which a kill waits for Celery's loop.
 _LOOP_WAIT = 0.05
 _gate_of = cache(Gate)
@@ -63,7 +65,9 @@ def _on_failure(reference: Any, run: Any, exc_info: Any, *arguments: object, **o
     delivery.has_raised_reject = isinstance(error, Reject)
     # A retry has the exception that caused it, if any.
     cause = getattr(error, "exc", None) if isinstance(error, TaskPredicate) else error
-    if isinstance(error, Reject):
+    # Celery rejects such a task itself.
+    is_rejected = not request.task.acks_on_failure_or_timeout and not isinstance(error, _NOT_REJECTED)
+    if isinstance(error, Reject) or is_rejected:
         # The broker counts the rejection of a message that still has its lease.
         _report_end(delivery, run(), has_failed=None if request.task.acks_late else True)
     elif isinstance(error, Retry) and cause is None:

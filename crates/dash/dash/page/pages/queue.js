@@ -11,6 +11,7 @@ import { bytes, count, of, short, span } from "../format.js";
 import { confirm, field, isTyped, text } from "../forms.js";
 import { groups } from "../groups.js";
 import { keyLink } from "../key.js";
+import { gaps } from "../history.js";
 import { lagging } from "../lag.js";
 import { editLimits, limits } from "../limits.js";
 import { edit, loadOptions, notable } from "../options.js";
@@ -75,8 +76,10 @@ export function open(root, [queue], life) {
   const links = h("span", null, link("Browse messages", "messages", queue), " · ", link("Browse dead letters", "dead-letters", queue));
   const lag = lagging(life, { queue });
   const limited = limits(life, queue, refresh);
+  const trafficGaps = h("div");
   const sections = [
     h("section", { class: "charts" }, h("h2", { class: "unseen" }, "Charts"), work.element, waits.element, waiting.element),
+    trafficGaps,
     section("Consumer groups", readers),
     lag.element,
     h("div", { class: "columns" }, section("Partitions", cells.element, places), section("Options", options)),
@@ -145,6 +148,7 @@ export function open(root, [queue], life) {
   );
   function drawTraffic() {
     if (!traffic) return;
+    show(trafficGaps, gaps(traffic));
     const steps = traffic.series.map((step) => worked(step.bucket, step, step.avgLagMs !== null));
     steps.sort((a, b) => a.at - b.at);
     const samples = withIdleMinutes(steps, Date.parse(traffic.timeRange.to), recorded);
@@ -206,7 +210,7 @@ function described({ options, retryPolicy, warnings = [] }) {
   const differ = notable(options).filter(([label]) => !isJobs || label !== "Preset");
   return [
     facts([
-      isJobs && ["Preset", "jobs (recommended, with unordered spread)"],
+      isJobs && ["Preset", "jobs"],
       ["Lease time", span(options.leaseTime)],
       ["Retry limit", count(options.retryLimit)],
       ["Retry delay", retryDelay(retryPolicy)],

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use queen_api::{GroupResults, GroupWork, PostponedJob, QueueWork, TroubledKey};
+use queen_api::{
+    GroupResults, GroupWork, PostponedJob, QueueWork, RunningJob, TroubledKey, Worker,
+};
 use queen_shell::command_line;
 use queen_time::span;
 
@@ -300,10 +302,18 @@ impl<'a> Judge<'a> {
         let GroupWork { workers, results, lag, .. } = self.group;
         let since = |at| seconds_between(at, self.evidence.now);
         let limit = QUIET_S.max(LONG_FACTOR * results.longest_lease.as_secs());
-        let known = || workers.jobs().filter(|(it, _)| it.is_reporting || self.name() != CELERY);
+        // The leases of a Celery worker that does not report count only if no other is known to run.
+        let is_certain = |worker: &Worker| worker.is_reporting || self.name() != CELERY;
+        let is_long = |job: &RunningJob| since(job.started) >= limit;
+        let has_certain = workers.jobs().any(|(worker, job)| is_certain(worker) && is_long(job));
+        let known = || workers.jobs().filter(|(it, _)| is_certain(it) || !has_certain);
         let (worker, job) = known().min_by_key(|(_, job)| job.started)?;
         let seconds = Some(since(job.started)).filter(|seconds| *seconds >= limit)?;
-        let long = known().filter(|(_, job)| since(job.started) >= limit).count();
+        let long = known().filter(|(_, job)| is_long(job)).count();
+        let takes_most = 2 * long >= workers.jobs().count();
+        if !has_certain {
+            return Some((self.long_celery_lease(worker, seconds), takes_most));
+        }
         let key = job.key.as_deref().unwrap_or(&job.partition);
         let (noun, subject) = (key_noun(self.queue), self.subject());
         let cause = format!(
@@ -334,7 +344,18 @@ impl<'a> Judge<'a> {
         };
         let finding = Finding::of_wait(Code::LongJob, seconds, [&cause, &effect, next]);
         let finding = finding.with_command(self.command("workers", None));
-        Some((at(self.queue, &job.partition, finding), 2 * long >= workers.jobs().count()))
+        Some((at(self.queue, &job.partition, finding), takes_most))
+    }
+
+    /// It names no key, because the lease may be that of a task which waits behind the running one.
+    fn long_celery_lease(self, worker: &Worker, seconds: u64) -> Finding {
+        let (name, subject) = (quoted(&worker.name), self.subject());
+        let cause =
+            format!("The worker {name} has held a task of {subject} for {}.", span(seconds));
+        let effect = "Its transport does not report which tasks run, so this one may wait behind another that hangs.";
+        let next = "Find the running task with celery inspect active, and end only that task: killing the worker loses those without acks_late. A newer transport names the task.";
+        let finding = Finding::of_wait(Code::LongJob, seconds, [&cause, effect, next]);
+        finding.with_command(self.command("workers", None))
     }
 
     fn too_few_workers(self) -> Option<Finding> {

@@ -99,10 +99,10 @@ fn a_wait_fires_only_after_15_minutes() {
 }
 
 #[test]
-fn a_lease_of_celery_is_no_long_job_unless_its_worker_reports_it() {
+fn a_lease_of_celery_is_a_long_job_also_if_its_worker_does_not_report() {
     let mut group = running(seen(backlog(0), 1), 60);
     group.workers.group = "celery".into();
-    assert_eq!(judged(&queue(group.clone()), &known()), "");
+    assert_eq!(judged(&queue(group.clone()), &known()), "long_job Info");
     group.workers.workers[0].is_reporting = true;
     assert_eq!(judged(&queue(group), &known()), "long_job Info");
 }
