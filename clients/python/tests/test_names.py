@@ -2,6 +2,9 @@
 
 import subprocess
 import sys
+from pathlib import Path
+
+import queen_client
 
 PROGRAM = """
 import os, socket, sys
@@ -12,7 +15,8 @@ print(consumer_name())
 
 
 def name(host, pid):
-    return subprocess.check_output([sys.executable, "-c", PROGRAM, host, str(pid)], text=True).strip()
+    source = Path(queen_client.__file__).parent.parent
+    return subprocess.check_output([sys.executable, "-c", PROGRAM, host, str(pid)], cwd=source, text=True).strip()
 
 
 def test_containers_with_one_host_name_and_pid_have_different_names():

@@ -34,7 +34,8 @@ async fn a_lag_report_that_cannot_be_made_is_replaced_by_the_last_with_its_age()
         rig.push("q", "p", &[&format!("{number:0>200}")]).await;
         number += 1;
     }
-    let popped = rig.pop("q", "g", 1).await;
+    // The first report would look up the time of any message behind the lease.
+    let popped = rig.pop("q", "g", 1000).await;
     rig.restart();
     let before = rig.api().lag_report().await.unwrap();
     // The time of the second message is only in an index.
