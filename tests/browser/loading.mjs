@@ -177,12 +177,17 @@ describe("loading", () => {
     await useToken(page, SECOND);
     await figure(page, "Pending").getByText("1", { exact: true }).waitFor();
     assert.match(await chart(/^Backlog\./).getAttribute("aria-label"), /1 now, 1 peak/);
-    const peak = async () => Number(/pushed: [^,]+, ([\d.]+)K? peak/.exec(await chart(/^Messages per second/).getAttribute("aria-label"))?.[1]);
+    const peak = async () => {
+      const rates = chart(/^Messages per second.*pushed: [^,]+, [\d.]+K? peak/);
+      const [, number, thousands] = /pushed: [^,]+, ([\d.]+)(K?) peak/.exec(await rates.getAttribute("aria-label"));
+      return Number(number) * (thousands ? 1000 : 1);
+    };
+    // The first tenant's pushes make at least 72 a second in their minute.
     for (const place of ["", "history"]) {
       await visit(FIRST, [place]);
-      assert.ok((await peak()) > 1, place);
+      assert.ok((await peak()) > 50, place);
       await visit(SECOND, [place]);
-      assert.ok((await peak()) <= 1, place);
+      assert.ok((await peak()) < 50, place);
     }
   });
 

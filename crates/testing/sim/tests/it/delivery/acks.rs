@@ -320,6 +320,7 @@ impl Model {
         if let Some(millis) = verdicts.values().filter_map(delays_key).max() {
             let until = self.key_delays.entry((key.0, self.key_name(key.1))).or_default();
             *until = (self.now + i64::from(millis) * 1000).max(*until);
+            self.released_at = self.released_at.max(*until);
         }
     }
 }

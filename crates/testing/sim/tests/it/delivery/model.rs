@@ -218,6 +218,8 @@ pub(super) struct Model {
     /// The `maxBacklog` of the queue and of each key.
     pub(super) caps: (Option<u64>, Option<u64>),
     pub(super) key_delays: BTreeMap<(usize, &'static str), i64>,
+    /// No pause or key delay ends after this time, and no operator has ended a wait after it.
+    pub(super) released_at: i64,
 }
 
 pub(super) fn keys() -> impl Iterator<Item = Key> {

@@ -40,12 +40,14 @@ impl World {
                 continue;
             }
             let own = || rows.iter().filter(|row| row.group == demand.group);
-            let oldest =
-                own().filter(|row| !self.is_excused(row)).map(|row| self.overdue_us(row)).max();
+            let waits = || own().filter(|row| !self.is_excused(row)).map(|row| self.wait_us(row));
+            let (least, oldest) = (waits().map(|it| it.0).max(), waits().map(|it| it.1).max());
             let is_limited = own().any(|row| matches!(row.reason, LagReason::Limited(_)));
             self.cases.note_if(is_limited && oldest.is_some(), Case::LimitBesideUnexcused);
             // The node's times are a few rounds after the step's.
-            let expected = [-500, 500].map(|it| (oldest.unwrap_or(0) + it).max(0) / SECOND);
+            let seconds =
+                |wait: Option<i64>, slack: i64| (wait.unwrap_or(0) + slack).max(0) / SECOND;
+            let expected = seconds(least, -500)..=seconds(oldest, 500);
             let found = demand.unexplained_seconds.unwrap_or(0).cast_signed();
             check!(expected.contains(&found), "{demand:?}, expected {expected:?} from {rows:?}");
         }
@@ -79,6 +81,20 @@ impl World {
         };
         check!(agrees, "{row:?} has an allowance of {certain} to {possible}");
         Ok(())
+    }
+
+    /// The least and the most that it has waited. A wait starts again when a pause, a key delay or
+    /// a requested retry ends.
+    fn wait_us(&self, row: &PartitionLag) -> (i64, i64) {
+        let (model, overdue) = (&self.model, self.overdue_us(row));
+        let progress = &model.reader(key_of(row)).progress;
+        let was_requested = progress.blocker.is_some() && progress.is_requested;
+        let freed = match progress.lease {
+            Some(_) if was_requested => model.now,
+            _ if was_requested => model.released_at.max(progress.not_before),
+            _ => model.released_at,
+        };
+        (overdue.min(model.now - freed), overdue)
     }
 
     /// For how long its next message has waited beyond the queue's delays.

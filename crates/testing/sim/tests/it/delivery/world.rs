@@ -149,6 +149,9 @@ impl World {
     }
 
     fn carry_out(&mut self, step: &Step) -> Result<(), String> {
+        if matches!(step, Step::Resume(_) | Step::Retry(..) | Step::Unblock { .. }) {
+            self.model.released_at = self.model.released_at.max(self.model.now);
+        }
         match *step {
             Step::Tenant(index) => {
                 self.select_tenant(index);
