@@ -84,6 +84,7 @@ func (f *frozen) calls(ctx context.Context) map[string]func() error {
 	key := queen.Key{Namespace: "n", Name: "k"}
 	scope := queen.KeyScope{Queue: "q", Key: "k"}
 	filter := queen.DeadLetterFilter{Queue: "q"}
+	kind := queen.Kind[int, any]{Name: "a", Queue: "q"}
 	return map[string]func() error{
 		"Push":          func() error { return second(f.Push(ctx, message)) },
 		"Result":        func() error { return second(queen.Result[any](ctx, f.Client, queen.Pushed{MessageID: "m"}, "g")) },
@@ -113,6 +114,13 @@ func (f *frozen) calls(ctx context.Context) map[string]func() error {
 		"ResumeKey":     func() error { return f.ResumeKey(ctx, scope) },
 		"PurgeKey":      func() error { return second(f.PurgeKey(ctx, scope)) },
 
+		"RunTimer":           func() error { return second(f.RunTimer(ctx, "q", "k")) },
+		"Repair":             func() error { return f.Repair(ctx, "id", 1) },
+		"Kind.Enqueue":       func() error { return second(kind.Enqueue(ctx, f.Client, 1, queen.EnqueueOptions{})) },
+		"JobHandle.State":    func() error { return second(kind.Job(f.Client, "id", "").State(ctx, "g")) },
+		"JobHandle.Result":   func() error { return second(kind.Job(f.Client, "id", "").Result(ctx, "g")) },
+		"JobHandle.Cancel":   func() error { return second(kind.Job(f.Client, "id", "").Cancel(ctx)) },
+		"DeleteDeadLetters":  func() error { return second(f.DeleteDeadLetters(ctx, filter)) },
 		"PurgeKeyWithTimers": func() error { return second(f.PurgeKeyWithTimers(ctx, scope)) },
 
 		"KeyBacklog": func() error { return second(f.KeyBacklog(ctx, scope)) },

@@ -16,7 +16,13 @@ import (
 	"testing"
 	"time"
 
+	"go.opentelemetry.io/otel"
+	"go.opentelemetry.io/otel/attribute"
+	sdk "go.opentelemetry.io/otel/sdk/trace"
+	"go.opentelemetry.io/otel/sdk/trace/tracetest"
+
 	queen "queen.invalid/queen.git/clients/go"
+	"queen.invalid/queen.git/clients/go/otelqueen"
 	"queen.invalid/queen.git/clients/go/queentest"
 )
 
@@ -396,6 +402,19 @@ func TestAHandlerLearnsOfACancelWithoutARenewal(t *testing.T) {
 	})
 	expect(t, requests.count("/extend"), 0)
 	expect(t, requests.count(`"forbidden","offset"`) <= 2, true)
+}
+
+func TestSpansHaveTheKind(t *testing.T) {
+	client, queue, ctx := connect(t, queen.Options{Middleware: []queen.Middleware{otelqueen.Middleware()}})
+	spans := tracetest.NewSpanRecorder()
+	otel.SetTracerProvider(sdk.NewTracerProvider(sdk.WithSpanProcessor(spans)))
+	kind := queen.Kind[string, string]{Name: queue, Queue: queue}
+	runKinds(ctx, t, client, queen.KindWorkerOptions{}, kind.Handle(echo))
+	awaitState(ctx, t, enqueue(ctx, t, client, kind, "x", atOnce), "completed")
+	lacksKind := func(span sdk.ReadOnlySpan) bool {
+		return !slices.Contains(span.Attributes(), attribute.String("queen.job.kind", queue))
+	}
+	expect(t, len(slices.DeleteFunc(spans.Ended(), lacksKind)), 2)
 }
 
 func TestARecordingClientListsJobsAsWritesOfDoes(t *testing.T) {
