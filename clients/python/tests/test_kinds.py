@@ -218,6 +218,32 @@ async def test_an_id_in_two_partitions_needs_its_key(connect, mail):
         await client.job(replace(mail, result_ttl=None), "same", key="acme").result("g")
 
 
+async def test_a_dead_letter_without_its_message_has_no_result(connect, proxy, mail):
+    proxy.once("jobs/resolve", answer(200, {"partition": "p", "messageId": None, "offset": 0, "scheduled": False}))
+    with pytest.raises(JobFailed):
+        await connect(proxy.url).job(mail, "id").result("g")
+
+
+async def test_spans_have_the_kind(programs):
+    program = programs.script("""
+        import os
+        from opentelemetry import trace
+        from opentelemetry.sdk.trace import SpanProcessor, TracerProvider
+        from queen_client import Client, JobKind
+
+        class Spans(SpanProcessor):
+            def on_end(self, span):
+                print(span.kind.name, span.attributes["queen.job.kind"])
+
+        trace.set_tracer_provider(provider := TracerProvider())
+        provider.add_span_processor(Spans())
+        client, kind = Client.from_env(), JobKind("count", int, queue=os.environ["QUEUE"])
+        client.enqueue(kind, 1)
+        (worker := client.worker_for("g", [kind.handle(lambda *_: worker.stop())])).run()
+    """)
+    assert (await exit_code(program), program.lines()) == (0, ["PRODUCER count", "CONSUMER count"])
+
+
 async def test_a_debounce_has_a_longest_wait(connect, admin, queue):
     client, edit = connect(), JobKind("edit", int, queue=queue, debounce=str, delay=3600, max_wait=0.5)
     async with asyncio.timeout(PATIENCE):

@@ -75,6 +75,8 @@ class AsyncJobHandle(Generic[R]):
         while found := self._stored if isinstance(self._stored, Pushed) else await self._resolve():
             left = round(max(end - monotonic(), 0), 3)
             if isinstance(found, Pushed):
+                if not (found.message_id or found is self._stored):
+                    raise JobFailed("only the job's dead letter is stored")
                 return await self._calls.result(found, group, timeout=left)
             self._stored = found
             try:

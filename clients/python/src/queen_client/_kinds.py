@@ -82,7 +82,7 @@ class Draft:
     """A valid job that is about to be enqueued. Only its partition still depends on the queue's separator."""
 
     def __init__(self, hooks: Hooks, kind: JobKind[Any, Any], data: object, options: EnqueueOptions) -> None:
-        if unknown := options.keys() - EnqueueOptions.__optional_keys__:
+        if options and (unknown := options.keys() - EnqueueOptions.__optional_keys__):
             raise Invalid(f"unknown option {unknown.pop()!r}: use delay, at, id or headers")
         payload, given = kind._read(json.loads(hooks.encode(data)) if kind.validator else data), options.get("id")
         self.queue = name("queue", kind.queue)
@@ -90,7 +90,7 @@ class Draft:
         self.key = name("the job's key", kind.key(payload)) if kind.key else None
         self.headers = {**(options.get("headers") or {}), "kind": kind.name}
         # The further arguments of `push_later`, if the job waits.
-        self.later = present(delay=options.get("delay"), at=options.get("at"))
+        self.later = present(delay=options.get("delay"), at=options.get("at")) if options else {}
         if kind.debounce:
             # Two kinds in one queue must not replace each other's jobs.
             spread_by = self.later["debounce"] = f"{kind.name}:{name('the debounce name', kind.debounce(payload))}"

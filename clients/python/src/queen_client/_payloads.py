@@ -13,11 +13,13 @@ from uuid import UUID
 
 from ._encoding import encode
 
+_PLAIN = (str, int, float, bool, NoneType)
+
 
 def read(hint: Any, value: Any, path: str) -> Any:
     """`value` is JSON or already has the type. A mismatch is a ValueError that names its `path`, but not the value."""
     origin, arguments, fields = _parts(hint)
-    if origin in (str, int, float, bool, NoneType):
+    if origin in _PLAIN:
         if isinstance(value, (int, float) if origin is float else origin) and (type(value) is bool) == (origin is bool):
             return value
     elif fields is not None:
@@ -46,11 +48,13 @@ def read(hint: Any, value: Any, path: str) -> Any:
 
 def _record(cls: Any, fields: dict[str, tuple[Any, bool]], value: Any, path: str) -> Any:
     """Unknown fields are allowed, because a newer producer may have added them."""
-    given = value if isinstance(value, dict) else {name: getattr(value, name) for name in fields}
-    if missing := [name for name, (_, is_required) in fields.items() if is_required and name not in given]:
-        raise ValueError(f"{path}.{missing[0]} is missing")
-    found = {name: read(hint, given[name], f"{path}.{name}") for name, (hint, _) in fields.items() if name in given}
-    return given | found if issubclass(cls, dict) else cls(**found) if given is value else value
+    is_json, found = isinstance(value, dict), {}
+    for name, (hint, is_required) in fields.items():
+        if (item := value.get(name, ...) if is_json else getattr(value, name)) is not ...:
+            found[name] = item if type(item) is hint and hint in _PLAIN else read(hint, item, f"{path}.{name}")
+        elif is_required:
+            raise ValueError(f"{path}.{name} is missing")
+    return (value | found if issubclass(cls, dict) else cls(**found)) if is_json else value
 
 
 @functools.cache
