@@ -105,6 +105,12 @@ fn result_path(job: &Value) -> String {
 }
 
 #[test]
+fn a_single_node_shows_its_version_before_its_first_write() {
+    let raft = &Rig::new().node.get("/health")["raft"];
+    assert_eq!(raft["clusterVersion"], raft["kinds"]);
+}
+
+#[test]
 fn only_a_new_or_unused_queue_gets_the_preset() {
     let mut rig = Rig::new();
     rig.pop("awaited", "consumerGroup=g");
@@ -297,8 +303,8 @@ fn dead_letters_are_selected_by_error_and_content() {
         let bytes = json.to_string().into_bytes().into_iter();
         bytes.fold("where=".to_owned(), |text, byte| format!("{text}%{byte:02X}"))
     };
-    let low = filter(json!([{"field": "data.n", "op": "lt", "value": 3}]));
-    let of_kind = filter(json!([{"field": "headers.kind", "op": "eq", "value": "other"}]));
+    let low = filter(json!([{"field": "data.n", "op": "<", "value": 3}]));
+    let of_kind = filter(json!([{"field": "headers.kind", "op": "=", "value": "other"}]));
     assert_eq!(ids(&rig, "error=address&limit=2"), ("42".to_owned(), 3));
     assert_eq!(ids(&rig, &format!("error=address&{low}")), ("20".to_owned(), 2));
     assert_eq!(ids(&rig, &of_kind).1, 0);
@@ -332,7 +338,11 @@ fn a_repair_reaches_only_its_group_also_beside_a_shared_copy() {
     let payloads =
         |popped: &[Value]| json!(popped.iter().map(|it| &it["data"]).collect::<Vec<_>>());
     assert_eq!(payloads(&rig.pop("q", other)), json!(["wrong"]));
-    let own = rig.pop("q", "consumerGroup=g&batch=9");
+    let own = [(); 2].map(|()| {
+        let job = rig.take();
+        rig.ack(Some("g"), std::slice::from_ref(&job), "completed");
+        job
+    });
     assert_eq!(payloads(&own), json!(["wrong", "repaired-secret"]));
     assert_eq!([&own[1]["transactionId"], &own[1]["headers"]["kind"]], ["mail", "mail.send"]);
     rig.node.wait_for_line("because it has a payload");

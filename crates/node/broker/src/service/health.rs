@@ -16,17 +16,25 @@ impl Broker {
         let unknown = unknown.map(|damage| damage.text.clone());
         let applied = self.shared.progress.applied.load(Ordering::Relaxed);
         let standing = cluster::standing(&self.shared, applied);
+        let lifecycle = &self.shared.node.lifecycle;
+        let is_clustered = lifecycle.cluster.get().is_some();
+        // A single node stores its rise with its next entry, and uses the new version for that.
+        let rises = !(is_clustered || lifecycle.is_standby() || lifecycle.awaits_floor());
+        let catalogue = {
+            let state = self.shared.data.state.read();
+            if rises { state.reads() } else { state.catalogue() }
+        };
         Health {
             role: if failed.is_some() { "stopped" } else { standing.role },
             term: standing.term,
             serving: failed.is_none() && unknown.is_none() && standing.reason.is_none(),
             applied,
             committed: standing.committed,
-            is_clustered: self.shared.node.lifecycle.cluster.get().is_some(),
+            is_clustered,
             has_leader: standing.has_leader,
             lag: standing.lag,
             quorum_ack: standing.quorum_ack,
-            catalogue: self.shared.data.state.read().catalogue(),
+            catalogue,
             storage_ready: failed.is_none(),
             reason: failed.or(unknown).or(standing.reason),
             damage: damage.filter(|damage| damage.is_lost).map(|damage| damage.text),

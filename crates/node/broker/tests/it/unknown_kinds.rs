@@ -42,7 +42,9 @@ async fn the_job_is_named_and_then_becomes_a_dead_letter_after_15_minutes() {
         let group = &report.queues[0].groups[0];
         assert_eq!(group.unhandled.as_ref().unwrap().1, "no handler");
         assert!(group.troubled.is_empty() && group.results.total.failed == 0, "{group:?}");
-        assert_eq!(dead_at(&rig, 200, 5).await, Some(161), "{partition}");
+        // Try 181 is 15 minutes after the first, or a moment less.
+        let tries = 20 + dead_at(&rig, 200, 5).await.unwrap();
+        assert!((181..=182).contains(&tries), "{partition}: {tries}");
     }
 }
 
