@@ -3,29 +3,33 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use queen_client::{Client, Event, Job, Push};
+use queen_client::{Client, ClientOptions, Event, Job, Push};
 use serde_json::json;
 
-use super::{payloads, soon};
+use super::{lossy, payloads, soon};
 use crate::program::Program;
 
 #[tokio::test]
 async fn a_cancel_stops_a_running_handler_and_skips_a_prefetched_message() {
     let node = Program::fresh(&[]);
-    let client = Client::new([node.url()]).unwrap();
+    let (client, routes) = lossy(&node, ClientOptions::default(), 0);
     for id in ["running", "next", "prefetched", "last"] {
         client.push(Push::new("q", id).transaction_id(id)).await.unwrap();
     }
     assert_eq!(client.cancel("q", "Default", "absent").await.unwrap(), None);
     let canceller = client.clone();
     let handler = move |job: Job| {
-        let client = canceller.clone();
+        let (client, routes) = (canceller.clone(), Arc::clone(&routes));
         async move {
             job.push(Push::new("out", &job.data::<String>()?));
             if job.message().offset == 0 {
-                for id in ["prefetched", "running"] {
-                    assert_eq!(client.cancel("q", "Default", id).await?.unwrap().held_by, ["g"]);
+                client.cancel("q", "Default", "prefetched").await?.unwrap();
+                // Only a renewal reports a message that has not started.
+                routes.lock().unwrap().clear();
+                while !routes.lock().unwrap().iter().any(|route| route.ends_with("/extend")) {
+                    tokio::time::sleep(Duration::from_millis(10)).await;
                 }
+                assert_eq!(client.cancel("q", "Default", "running").await?.unwrap().held_by, ["g"]);
                 job.cancelled().await;
             }
             Ok(())
