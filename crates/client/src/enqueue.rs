@@ -112,19 +112,23 @@ impl Client {
         Ok(handle)
     }
 
-    /// Sets the timer `name`, usually with [`When::Cron`]. It replaces the queue's timer with that
-    /// key. Its kind's debounce and the job's own delay do not apply.
+    /// Sets or replaces a timer, usually with [`When::Cron`], and returns its key. That is `name`,
+    /// or `PARTITION/NAME` for a job with a customer key or a partition, so each customer has its
+    /// own. Its kind's debounce and the job's own delay do not apply.
     pub async fn schedule_job<R>(
         &self,
         name: &str,
         when: &When,
         job: NewJob<R>,
-    ) -> Result<(), Error> {
+    ) -> Result<String, Error> {
         // With a fixed ID, scheduling the job again changes nothing.
         let job = if matches!(when, When::Cron { .. }) { job.id(name) } else { job };
-        let mut message = NewJob { debounce: None, ..job }.placed()?.message;
+        let is_scoped = job.partition.is_some() || job.message.job_key.is_some();
+        // The name chooses the partition of a spread job, as that of a debounce does.
+        let mut message = NewJob { debounce: Some(name.to_owned()), ..job }.placed()?.message;
         self.connection.prepare(&mut message).await?;
-        self.timers().schedule(name, when, message).await
+        let key = if is_scoped { format!("{}/{name}", message.partition) } else { name.to_owned() };
+        self.timers().schedule(&key, when, message).await.map(|()| key)
     }
 }
 

@@ -105,10 +105,11 @@ impl<R> JobHandle<R> {
 
     /// The job's state in a group. After a replay, it is that of the copy.
     pub async fn state(&self, group: &str) -> Result<JobState, Error> {
-        if self.partition().is_none() && self.resolve().await?.is_none() {
+        if self.partition().is_none() && self.resolve(group).await?.is_none() {
             return Ok(JobState::Unknown);
         }
-        let mut jobs = self.client.find_job(&self.queue, self.partition(), &self.id).await?;
+        let mut jobs =
+            self.client.find_job_for(Some(group), &self.queue, self.partition(), &self.id).await?;
         jobs.sort_by_key(|job| (job.source == "timer", job.offset));
         Ok(jobs.iter().rev().find_map(|job| state_of(job, group)).unwrap_or(JobState::Unknown))
     }
@@ -122,7 +123,7 @@ impl<R> JobHandle<R> {
         if let Some(pushed) = self.pushed.as_ref().filter(|it| !it.message_id.is_empty()) {
             return client.result_of(pushed, group, limit).await;
         }
-        while let Some(Resolved { partition, message_id, offset }) = self.resolve().await? {
+        while let Some(Resolved { partition, message_id, offset }) = self.resolve(group).await? {
             let message_id = message_id.unwrap_or_default();
             if let Some(offset) = offset {
                 let place = Arc::new((self.queue.clone(), partition));
@@ -158,8 +159,8 @@ impl<R> JobHandle<R> {
         }
     }
 
-    async fn resolve(&self) -> Result<Option<Resolved>, Error> {
-        let request = Request::get(&["jobs", "resolve"]);
+    async fn resolve(&self, group: &str) -> Result<Option<Resolved>, Error> {
+        let request = Request::get(&["jobs", "resolve"]).with("consumerGroup", group);
         let request = self.fields().fold(request, |it, (name, value)| it.with(name, value));
         let job: Resolved = match self.call(&request).await {
             Err(error) if error.kind == ErrorKind::NotFound => return Ok(None),
@@ -180,14 +181,13 @@ impl<R> JobHandle<R> {
     }
 }
 
-/// `None` if the match says nothing about this group, as the copy of another group's replay does.
+/// `None` if the match says nothing about this group.
 fn state_of(job: &JobReport, group: &str) -> Option<JobState> {
     let row = job.groups.iter().find(|row| row.name == group);
     let state = match (&*job.source, row) {
         ("timer", _) => "scheduled",
         ("message", None) if job.status == "cancelled" => "cancelled",
         ("message", None) => "waiting",
-        (_, Some(row)) if row.skip_reason.as_deref() == Some("other_group") => return None,
         (_, Some(row)) if row.state == "ended" => &row.status,
         (_, row) => &row?.state,
     };

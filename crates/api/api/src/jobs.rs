@@ -47,6 +47,8 @@ pub struct JobName {
     pub key: Option<String>,
     /// Only this partition.
     pub partition: Option<String>,
+    /// Leaves out the replays and the dead letters of other groups.
+    pub group: Option<String>,
 }
 
 /// The result of a search by [`JobName`].

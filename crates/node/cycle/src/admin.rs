@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::job_notes;
+use crate::{job_notes, job_queues};
 use queen_api::{Configured, Extended, GroupDeleted, LeaseExtension, QueueChange, Renewed};
 use queen_model::{Feature, Features, PassReason, Refusal};
 use queen_planner::consume::Place;
@@ -199,7 +199,9 @@ fn plan_configure(
         let mut catalog = Catalog { state, overlay: &mut cx.overlay, plan: cx.plans.current() };
         // Created as by a push, so that it still inherits the encryption of a job that writes to it.
         let queue_id = catalog.queue_or_new(draft, name).id;
-        if !(catalog.is_unused(tenant, &queue) && throttle::lacks_limits(cx, state, draft, name)?) {
+        let is_unused =
+            catalog.has_first_options(tenant, &queue) && job_queues::is_new(state, name);
+        if !(is_unused && throttle::lacks_limits(cx, state, draft, name)?) {
             let options = cx.overlay.options(state, tenant, &queue).cloned().unwrap_or_default();
             return Ok(Configured { queue_id, options });
         }
@@ -239,6 +241,7 @@ pub(super) fn delete_queue(
     throttle::delete_limits(cx, state, draft, (*tenant, queue));
     if let Some(stored) = state.queue(*tenant, queue) {
         super::consumption::forget(cx, state, draft, stored);
+        job_queues::remember_deleted(cx, state, draft, stored);
     }
     let mut catalog = Catalog { state, overlay: &mut cx.overlay, plan };
     let existed = catalog.delete_queue(draft, *tenant, queue);

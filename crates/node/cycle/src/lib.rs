@@ -31,6 +31,7 @@ mod hashes;
 mod idempotency;
 mod import;
 mod job_notes;
+mod job_queues;
 mod key_conflict;
 mod kv;
 mod last;

@@ -153,14 +153,14 @@ impl Catalog<'_> {
         Ok((id, options))
     }
 
-    /// Whether a queue is as a pop has created it: without a partition or an option of its own.
-    pub fn is_unused(&self, tenant: Tenant, name: &str) -> bool {
+    /// Whether a queue has the options with which its first use has created it, under any default
+    /// preset.
+    pub fn has_first_options(&self, tenant: Tenant, name: &str) -> bool {
         let Some(options) = self.overlay.options(self.state, tenant, name) else { return false };
-        let mut first = QueueOptions::implicit(name).with_preset(self.overlay.default_preset());
+        let mut first = QueueOptions::implicit(name).with_preset(options.preset);
         first.cleanup.consumed_retention_seconds = options.cleanup.consumed_retention_seconds;
         (first.encryption_enabled, first.timeline) = (options.encryption_enabled, options.timeline);
-        let queue = self.state.queue(tenant, name);
-        *options == first && queue.is_none_or(|queue| queue.partitions().next().is_none())
+        *options == first
     }
 
     /// Removes a queue; whether it existed.

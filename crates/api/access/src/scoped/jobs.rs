@@ -177,6 +177,7 @@ impl Scoped<'_> {
             transaction_id: name.id.clone(),
             queue: Some(name.queue.clone()),
             scope,
+            group: name.group.clone(),
             filter: self.grants.map(|it| Arc::new(Reachable(it.clone())) as Arc<dyn ReadFilter>),
             ..JobQuery::default()
         };

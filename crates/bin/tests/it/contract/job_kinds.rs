@@ -124,6 +124,16 @@ fn only_a_new_or_unused_queue_gets_the_preset() {
 }
 
 #[test]
+fn a_queue_gets_the_preset_after_its_deletion_and_after_a_change_of_the_default() {
+    let mut rig = with_jobs(&[("QUEEN_DEFAULT_PRESET", "none")]);
+    rig.pop("awaited", "consumerGroup=g");
+    rig.client.send("DELETE", "/api/v1/resources/queues/q", "");
+    rig.enqueue("acme/spread-0", "early", &json!(1));
+    let mut rig = rig.restarted(&[("QUEEN_DEFAULT_PRESET", "recommended")]);
+    assert_eq!([rig.prepare("q"), rig.prepare("awaited")], ["/", "/"]);
+}
+
+#[test]
 fn a_job_is_resolved_and_cancelled_by_its_id() {
     let mut rig = with_jobs(&[]);
     let timer = rig.timer(json!({}));
@@ -345,6 +355,10 @@ fn a_repair_reaches_only_its_group_also_beside_a_shared_copy() {
     });
     assert_eq!(payloads(&own), json!(["wrong", "repaired-secret"]));
     assert_eq!([&own[1]["transactionId"], &own[1]["headers"]["kind"]], ["mail", "mail.send"]);
+    let offsets = ["g", "h"].map(|group| {
+        rig.resolve(&format!("transactionId=mail&consumerGroup={group}")).1["offset"].clone()
+    });
+    assert_eq!(offsets, [2, 1]);
     rig.node.wait_for_line("because it has a payload");
     assert!(!rig.node.logged().contains("repaired-secret"));
 }

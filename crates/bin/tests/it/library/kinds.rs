@@ -204,13 +204,14 @@ async fn a_debounced_job_runs_while_its_edits_continue() -> Result<(), Error> {
 async fn a_recurring_job_runs_early_and_keeps_its_schedule() -> Result<(), Error> {
     let (node, client) = start();
     let nightly = When::Cron { cron: "0 3 1 1 *".into(), timezone: "UTC".into() };
-    client.schedule_job("digest", &nightly, send_mail().job(&mail("ada"))).await?;
-    let id = client.timers().run("mail", "digest").await?;
+    let key = client.schedule_job("digest", &nightly, send_mail().job(&mail("ada"))).await?;
+    assert!(key.starts_with("acme/spread-") && key.ends_with("/digest"), "{key}");
+    let id = client.timers().run("mail", &key).await?;
 
     let send = send_mail().handle(async |_, mail: Mail| Ok(mail.to.len()));
     tokio::spawn(client.worker_for("senders", [send]).run());
     assert_eq!(client.job(&send_mail(), &id.unwrap()).result("senders", PATIENCE).await?, 3);
-    assert_eq!(node.get("/api/v1/timers/mail/digest")["cron"], "0 3 1 1 *");
+    assert_eq!(node.get(&format!("/api/v1/timers/mail/{key}"))["cron"], "0 3 1 1 *");
     assert_eq!(client.timers().run("mail", "absent").await?, None);
     Ok(())
 }

@@ -40,7 +40,8 @@ routes! {
 /// Prepare a queue for jobs.
 ///
 /// Creates the queue with the [preset `jobs`](presets.md#jobs), and returns the separator of its keys. A queue that only a waiting
-/// worker has created gets the preset too. Any other queue stays as it is.
+/// worker has created gets the preset too, and so does one that a push has created again after such a queue was deleted. Any other queue
+/// stays as it is.
 ///
 /// It needs `produce` on `partition`, which is one that the caller is about to push to.
 #[utoipa::path(
@@ -82,6 +83,7 @@ pub(crate) struct PrepareJobsResponse {
         ("transactionId" = String, Query, description = "The job's ID"),
         ("key" = Option<String>, Query, description = "Only the partitions of this [key](keys.md#scopes)"),
         ("partition" = Option<String>, Query, description = "Only the partition with this name"),
+        ("consumerGroup" = Option<String>, Query, description = "Leave out the replays that only other groups receive"),
     ),
     responses(
         (status = 200, body = ResolvedJobResponse<'static>, description = "The job"),
@@ -97,7 +99,8 @@ async fn resolve(call: &Call<'_>) -> Handled {
         key: owned("key")?,
         partition: owned("partition")?,
     };
-    let name = name.checked(call)?;
+    let group = call.query.filled("consumerGroup")?.map(Cow::into_owned);
+    let name = JobName { group, ..name.checked(call)? };
     let job = one(call.api()?.resolve_job(&name, caller(call)).await?)?;
     wire::ok(&ResolvedJobResponse {
         queue: &name.queue,
@@ -172,6 +175,7 @@ impl JobNameRequest {
         }
         Ok(JobName {
             tenant: call.tenant,
+            group: None,
             queue: filled("queue", self.queue)?,
             id: filled("transactionId", self.transaction_id)?,
             key: self.key.map(|key| filled("key", key)).transpose()?,

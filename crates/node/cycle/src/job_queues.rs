@@ -1,0 +1,43 @@
+//! Decides whether a queue is new enough to get the preset `jobs` from a producer.
+//!
+//! A library prepares a queue once a minute. If the queue is deleted in between, its next push
+//! creates it without the preset. So a deleted queue with that preset leaves a KV row for a while.
+
+use queen_model::{Feature, Features, INTERNAL_TENANT};
+use queen_ops::kv::{Expiry, KvAction};
+use queen_planner_ingest::draft::Draft;
+use queen_record::hash::tx_hash;
+use queen_record::ids::{Tenant, Uuid};
+use queen_state::{Queue, State};
+
+use crate::{Context, kv};
+
+/// Clients cannot name it, because it contains a space.
+const NAMESPACE: &str = "deleted job queues";
+const KEPT_S: i64 = 86_400;
+
+fn key(tenant: Tenant, queue: &str) -> String {
+    format!("{tenant}/{}", Uuid(tx_hash(queue).0))
+}
+
+pub(super) fn remember_deleted(
+    cx: &mut Context,
+    state: &State,
+    draft: &mut Draft<'_>,
+    queue: &Queue,
+) {
+    if queue.options.unordered_spread
+        && state.key_rule(queue).separator.as_deref() == Some("/")
+        && Features::of(cx.plans.cluster_version(state)).has(Feature::Jobs)
+    {
+        let (key, expires) = (key(queue.tenant, &queue.name), Expiry::After(KEPT_S));
+        let put = KvAction::Put { key, value: "true".into(), expires, expect: None };
+        kv::change_internal_rows(cx, state, draft, NAMESPACE, vec![put]);
+    }
+}
+
+/// Whether a queue has no partition yet, or has replaced a deleted one with the preset.
+pub(super) fn is_new(state: &State, (tenant, name): (Tenant, &str)) -> bool {
+    state.queue(tenant, name).is_none_or(|queue| queue.partitions().next().is_none())
+        || state.kv(INTERNAL_TENANT, NAMESPACE, &key(tenant, name)).is_some()
+}
