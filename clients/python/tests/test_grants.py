@@ -6,7 +6,7 @@ import subprocess
 import pytest
 from conftest import consume, dead_letters, run, stored, working
 
-from queen_client import Forbidden
+from queen_client import Forbidden, JobKind
 from queen_client.testing import running_broker
 
 pytestmark = pytest.mark.anyio
@@ -76,3 +76,11 @@ async def test_a_missing_grant_for_results_stops_the_worker_in_one_partition(adm
     with pytest.raises(Forbidden, match="queen-results"):
         await run(limited.worker(queue, "g", lambda job: "done", result_ttl=600, lease=600))
     assert [job.attempt for job in await consume(admin, queue, 1)] == [1]
+
+
+async def test_a_token_for_one_customer_schedules_only_its_jobs(connect, queue):
+    client = connect(token=token("--grant", f"produce queue={queue} partition=acme/*"))
+    report = JobKind("report", str, queue=queue, key=str)
+    assert (await client.schedule(report, "acme", name="yearly", cron="0 0 1 1 *")).startswith("acme/")
+    with pytest.raises(Forbidden):
+        await client.schedule(report, "globex", name="yearly", cron="0 0 1 1 *")

@@ -254,12 +254,56 @@ async def test_a_debounce_has_a_longest_wait(connect, admin, queue):
 
 async def test_a_recurring_job_is_run_now(connect, admin, queue, mail):
     client = connect()
-    due = await client.schedule(mail, Mail("acme", 1), name="yearly", cron="0 0 1 1 *")
-    job = client.job(mail, await client.timers.run(queue, "yearly"))
+    timer = await client.schedule(mail, Mail("acme", 1), name="yearly", cron="0 0 1 1 *")
+    [due] = [it.scheduled_for for it in await admin.find_job(queue, timer)]
+    job = client.job(mail, await client.timers.run(queue, timer))
     async with working(client.worker_for("g", [mail.handle(lambda it, _: it.n)])):
         await reaches(job, "completed")
-    assert [it.scheduled_for for it in await admin.find_job(queue, "yearly")] == [due]
+    assert [it.scheduled_for for it in await admin.find_job(queue, timer)] == [due]
     assert await client.timers.run(queue, "absent") is None
+
+
+async def test_each_customer_has_its_own_schedule_of_a_name(connect, admin, queue, mail):
+    def schedule(kind, tenant, n):
+        return client.schedule(kind, Mail(tenant, n), name="yearly", cron="0 0 1 1 *")
+
+    client, debounced = connect(), replace(mail, debounce=lambda it: str(it.n), delay=1)
+    acme, globex = [await schedule(mail, it, 1) for it in ("acme", "globex")]
+    assert acme == f"{(await client.enqueue(mail, Mail('acme', 1), id='yearly')).partition}/yearly"
+    assert await schedule(mail, "acme", 2) == await schedule(debounced, "acme", 3) == acme
+    assert await schedule(replace(mail, key=None, partition=lambda _: "p"), "acme", 1) == "p/yearly"
+    assert await schedule(replace(mail, key=None), "acme", 1) == "yearly"
+    rows = (await admin.request("GET", f"/api/v1/timers/{queue}"))["rows"]
+    assert sorted(it["timerKey"] for it in rows) == [acme, globex, "p/yearly", "yearly"]
+
+
+async def test_a_replay_changes_nothing_for_other_groups(connect, admin, queue, mail):
+    def handle(payload, job):
+        if payload.n < 0:
+            raise DeadLetter("negative")
+        return payload.n
+
+    client = connect()
+    own = await client.enqueue(mail, Mail("acme", -1))
+    job = client.job(mail, own.id, key="acme")
+    async with working(client.worker_for("audit", [mail.handle(lambda *_: 1)])):
+        assert await job.result("audit") == 1
+    assert await job.state("g") == "unknown"
+    async with working(client.worker_for("g", [mail.handle(handle)])):
+        [letter] = await dead_letters(admin, queue, 1)
+        await client.dead_letters.replay(letter.id, payload=Mail("acme", 7))
+        assert await job.result("g") == 7
+    for it in job, own:
+        assert [await it.state(group) for group in ("g", "audit", "misspelt")] == ["completed", "completed", "unknown"]
+        assert await it.result("audit", timeout=5) == 1
+    assert await job.result("g") == 7
+
+
+async def test_a_payloads_type_is_inspected_once(admin, mail, monkeypatch):
+    await admin.enqueue(mail, Mail("acme", 1))
+    with monkeypatch.context() as patch:
+        patch.delattr("dataclasses.fields")
+        await admin.enqueue(mail, Mail("acme", 2))
 
 
 async def test_dead_letters_are_filtered_repaired_and_deleted(connect, admin, queue, mail):

@@ -45,7 +45,7 @@ async def test_every_kind_runs(service, programs, admin):
         client.enqueue(send_digest, Digest("acme", ["bob@example.com"]))
         for revision in range(5):
             edit_page(client, "acme", "home", revision)
-        client.timers.run("reports", "nightly")
+        assert client.timers.run("reports", set_up(client))
         short, long = start_export(client, "acme", 3), start_export(client, "acme", 100_000)
         assert download(client, "acme", short) == f"exports/{short}.csv"
         while not any(group.progress for group in client.find_job("reports", long)[0].groups):

@@ -5,11 +5,13 @@ from jobs import Edit, Event, Export, Mail, Report, export, index, report, send_
 from queen_client import Client, JobState
 
 
-def set_up(client: Client) -> None:
+def set_up(client: Client) -> str:
+    """Returns the key of the report's timer, with which the staff can run it now."""
     # Both kinds of mail share their queue, and so each customer's limit.
     client.configure("mail", {"preset": "jobs"})
     client.configure_keys("mail", rate_per_second=500)
-    client.schedule(report, Report(to="staff@example.com"), name="nightly", cron="0 3 * * *", timezone="Europe/Rome")
+    request = Report(to="staff@example.com")
+    return client.schedule(report, request, name="nightly", cron="0 3 * * *", timezone="Europe/Rome")
 
 
 def sign_up(client: Client, tenant: str, address: str) -> None:
@@ -49,4 +51,4 @@ def repair_mail(client: Client) -> None:
 
 if __name__ == "__main__":
     with Client.from_env() as connected:
-        set_up(connected)
+        print(set_up(connected))

@@ -2,7 +2,7 @@
 
 import math
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime
 from typing import Any
 from urllib.parse import parse_qsl
@@ -77,13 +77,20 @@ class Calls(KeyCalls):
 
     async def schedule(
         self, kind: JobKind[P, Any], payload: P, *, name: str, cron: str, timezone: str | None = None
-    ) -> datetime:
-        """Sets or replaces the recurring job whose timer has the key `name`. Returns when it is due."""
+    ) -> str:
+        """Sets or replaces a recurring job. Returns its timer's key.
+
+        That is `PARTITION/NAME` if the kind gives a key or a partition, and otherwise `name`.
+        """
+        # A debounce would spread it by its payload, and not by its name.
+        kind = replace(kind, debounce=None, delay=None, max_wait=None)
         draft = Draft(self._cores().settings.hooks, kind, payload, {"id": name})
         partition = await self._cores().separators.partition(draft)
-        return await _state.AsyncTimers(self._cores).schedule(
-            kind.queue, name, payload, cron=cron, timezone=timezone, partition=partition, headers=draft.headers
+        timer = f"{partition}/{name}" if kind.key or kind.partition else name
+        await _state.AsyncTimers(self._cores).schedule(
+            kind.queue, timer, payload, cron=cron, timezone=timezone, partition=partition, headers=draft.headers
         )
+        return timer
 
     async def flush(self) -> None:
         """Waits until no push is buffered. Raises the first failure of a `submit` since the previous `flush`."""
@@ -111,7 +118,17 @@ class Calls(KeyCalls):
         It also takes the key that `push_later` has returned. An empty list means that the job was never pushed, or is
         no longer stored.
         """
+        jobs = await self._find_job(queue, transaction_id, partition)
+        # The broker knows a timer's key only until the timer fires.
+        if not jobs and isinstance(transaction_id, TimerKey):
+            return await self._find_job(queue, transaction_id.transaction_id, partition)
+        return jobs
+
+    async def _find_job(
+        self, queue: str, transaction_id: str, partition: str | None, group: str | None = None
+    ) -> list[JobReport]:
         query = {
+            "consumerGroup": group,
             "queue": name("queue", queue),
             "transactionId": name("transaction_id", transaction_id),
             "partition": None if partition is None else name("partition", partition),
@@ -122,11 +139,7 @@ class Calls(KeyCalls):
             found, query["cursor"] = await self._transport.call(request)
             jobs += found
             if query["cursor"] is None:
-                break
-        # The broker knows a timer's key only until the timer fires.
-        if not jobs and isinstance(transaction_id, TimerKey):
-            return await self.find_job(queue, transaction_id.transaction_id, partition=partition)
-        return jobs
+                return jobs
 
     async def trace(self, job: Job, event_type: str, data: object = None, *, names: Sequence[str] = ()) -> bool:
         """Adds an entry to the job's timeline now. `names` are further terms to find it by.

@@ -1,6 +1,7 @@
 """Validates arguments, and encodes bodies, paths and messages."""
 
 import dataclasses
+import functools
 import json
 import math
 from collections.abc import Callable, Mapping
@@ -19,17 +20,23 @@ Encoder = Callable[[Any], object]
 DEFAULT_PARTITION = "Default"
 
 
-def _convert(value: object) -> object:
+@functools.lru_cache(1024)
+def _field_names(cls: type) -> list[str] | None:
+    is_record = dataclasses.is_dataclass(cls) and not issubclass(cls, UUID | Decimal | date | time | Enum)
+    return [field.name for field in dataclasses.fields(cls)] if is_record else None
+
+
+def _convert(value: Any) -> object:
+    if (fields := _field_names(value.__class__)) is not None:
+        return {field: getattr(value, field) for field in fields}
     if isinstance(value, UUID | Decimal):
         return str(value)
     if isinstance(value, date | time):
         return value.isoformat()
     if isinstance(value, Enum):
         return value.value
-    if dataclasses.is_dataclass(value) and not isinstance(value, type):
-        return {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
     if hasattr(type(value), "model_dump"):
-        return value.model_dump(mode="json", by_alias=True, round_trip=True)  # type: ignore[attr-defined]
+        return value.model_dump(mode="json", by_alias=True, round_trip=True)
     raise TypeError(f"the type {type(value).__name__} needs the client's `encoder` option")
 
 

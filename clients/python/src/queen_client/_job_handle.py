@@ -36,16 +36,22 @@ class AsyncJobHandle(Generic[R]):
         return self._kind if isinstance(self._kind, str) else self._kind.queue
 
     async def state(self, group: str) -> JobState:
-        """The job's state in a group. It is "unknown" if nothing is stored, as after the cancel of a delayed job."""
+        """The job's state in a group. It is "unknown" if nothing is stored, or only other groups read its partition."""
+        name("group", group)
         is_found = self.partition or await self._resolve()
-        matches = await self._calls.find_job(self.queue, self.id, partition=self.partition) if is_found else []
+        matches = await self._calls._find_job(self.queue, self.id, self.partition, group) if is_found else []
         if any(job.source == "timer" for job in matches):
             return "scheduled"
-        # The newest comes first. A replay for another group says nothing about this one.
+        # The newest comes first. The broker leaves out the replays for other groups.
         for job in matches:
             row = next((it for it in job.groups if it.name == group), None)
             if row is None and job.source == "message":
-                return "cancelled" if job.status == "cancelled" else "waiting"
+                if job.status == "cancelled":
+                    return "cancelled"
+                # A job that no group reads yet waits for the first one, which may have come since the lookup.
+                for_all = await self._calls._find_job(self.queue, self.id, self.partition)
+                readers = {it.name for each in for_all for it in each.groups}
+                return "unknown" if readers and group not in readers else "waiting"
             if row and row.skip_reason != "other_group":
                 state = _FAILED.get(row.status, row.status) if row.state == "ended" else row.state
                 return cast(JobState, state if state in get_args(JobState) else "unknown")
@@ -56,7 +62,7 @@ class AsyncJobHandle(Generic[R]):
         kind = None if isinstance(self._kind, str) else self._kind
         if kind and kind.result_ttl is None:
             raise Invalid(f"the kind {kind.name} stores no results: give it a result_ttl")
-        value = await self._wait(group, monotonic() + seconds("timeout", timeout, allow_zero=True))
+        value = await self._wait(name("group", group), monotonic() + seconds("timeout", timeout, allow_zero=True))
         try:
             return cast(R, _payloads.read((kind and kind.result) or Any, value, "result"))
         except (ValueError, TypeError) as error:
@@ -72,7 +78,7 @@ class AsyncJobHandle(Generic[R]):
             return Cancellation([], []) if error.may_have_taken_effect else None
 
     async def _wait(self, group: str, end: float) -> Any:
-        while found := self._stored if isinstance(self._stored, Pushed) else await self._resolve():
+        while found := self._stored if isinstance(self._stored, Pushed) else await self._resolve(group):
             left = round(max(end - monotonic(), 0), 3)
             if isinstance(found, Pushed):
                 if not (found.message_id or found is self._stored):
@@ -88,15 +94,15 @@ class AsyncJobHandle(Generic[R]):
             raise JobFailed("the job was cancelled, or a debounce has replaced it", code="cancelled")
         raise NotFound(f"the queue {self.queue!r} has no job {self.id!r}", status=404, code="job_not_found")
 
-    async def _resolve(self) -> Pushed | str | None:
-        """The job's message, or the ID that its message will have."""
+    async def _resolve(self, group: str | None = None) -> Pushed | str | None:
+        """The job's newest message that is not a replay for another group, or the ID that its message will have."""
 
         def parse(body: Any) -> Pushed | str:
             self.partition, message = body["partition"], str(body["messageId"] or "")
             pushed = Pushed(self.id, body["offset"], False, message, body["partition"], self.queue)
             return message if body["scheduled"] else pushed
 
-        path = with_query(route("jobs", "resolve"), self._address())
+        path = with_query(route("jobs", "resolve"), self._address() | present(consumerGroup=group))
         try:
             return await self._calls._transport.call(Request("GET", path, None, parse))
         except NotFound:
