@@ -38,16 +38,22 @@ func (h *JobHandle[R]) partition() string {
 }
 
 // State is "scheduled", "waiting", "running", "retrying", "held", "completed", "cancelled", or "failed" for a dead letter or a dropped
-// job. It is "unknown" if nothing is stored, as after the cancellation of a delayed job. After a replay, it is that of the copy.
+// job. It is "unknown" if nothing is stored, as after the cancellation of a delayed job, or if only other groups read the partition.
+// After a replay for this group, it is that of the copy.
 func (h *JobHandle[R]) State(ctx context.Context, group string) (string, error) {
 	if h.partition() == "" {
-		if _, err := h.send(ctx, http.MethodGet); errors.Is(err, ErrNotFound) {
+		if _, err := h.send(ctx, http.MethodGet, url.Values{}); errors.Is(err, ErrNotFound) {
 			return "unknown", nil
 		} else if err != nil {
 			return "unknown", err
 		}
 	}
-	jobs, err := h.client.FindJob(ctx, JobQuery{h.Queue, h.ID, h.partition()})
+	wanted := JobQuery{h.Queue, h.ID, h.partition()}
+	jobs, err := h.client.findJob(ctx, wanted, url.Values{"consumerGroup": {group}})
+	if len(jobs) > 0 && len(jobs[0].Groups) == 0 && jobs[0].Source == "message" {
+		// The group does not read the partition. Only a lookup for all groups tells whether another one does.
+		jobs, err = h.client.FindJob(ctx, wanted)
+	}
 	if slices.ContainsFunc(jobs, func(it JobReport) bool { return it.Source == "timer" }) {
 		return "scheduled", nil
 	}
@@ -56,7 +62,7 @@ func (h *JobHandle[R]) State(ctx context.Context, group string) (string, error) 
 		switch at := slices.IndexFunc(job.Groups, func(it GroupReport) bool { return it.Name == group }); {
 		case at < 0 && job.Status == "cancelled":
 			return "cancelled", nil
-		case at < 0 && job.Source == "message":
+		case len(job.Groups) == 0 && job.Source == "message":
 			return "waiting", nil
 		case at >= 0 && job.Groups[at].State != "ended":
 			return job.Groups[at].State, nil
@@ -73,7 +79,7 @@ func (h *JobHandle[R]) Result(ctx context.Context, group string) (value R, err e
 		return Result[R](ctx, h.client, h.Pushed, group)
 	}
 	for hasExisted := h.Partition != ""; ; hasExisted = true {
-		found, err := h.send(ctx, http.MethodGet)
+		found, err := h.send(ctx, http.MethodGet, url.Values{"consumerGroup": {group}})
 		switch {
 		case hasExisted && errors.Is(err, ErrNotFound):
 			return value, newError(ErrJobFailed, "the delayed job was cancelled, or replaced by a debounce").withCode("cancelled")
@@ -92,7 +98,7 @@ func (h *JobHandle[R]) Result(ctx context.Context, group string) (value R, err e
 
 // Cancel withdraws the job for all groups, also while it is delayed. The error is [ErrNotFound] if there is no such job.
 func (h *JobHandle[R]) Cancel(ctx context.Context) (Cancellation, error) {
-	found, err := h.send(ctx, http.MethodPost)
+	found, err := h.send(ctx, http.MethodPost, url.Values{})
 	if errors.Is(err, ErrNotFound) && mayHaveTakenEffect(err) {
 		// The attempt whose response was lost has removed the timer.
 		err = nil
@@ -107,8 +113,8 @@ type foundJob struct {
 }
 
 // send resolves the ID with a GET, and cancels the job with a POST. It keeps the job's partition.
-func (h *JobHandle[R]) send(ctx context.Context, method string) (found foundJob, err error) {
-	fields, query := map[string]string{"queue": h.Queue, "transactionId": h.ID}, url.Values{}
+func (h *JobHandle[R]) send(ctx context.Context, method string, query url.Values) (found foundJob, err error) {
+	fields := map[string]string{"queue": h.Queue, "transactionId": h.ID}
 	if partition := h.partition(); partition != "" {
 		fields["partition"] = partition
 	} else if h.key != "" {

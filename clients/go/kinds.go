@@ -81,14 +81,19 @@ func (d draft) addTo(ctx context.Context, tx *Tx) error {
 	return err
 }
 
-// Schedule enqueues a job at each occurrence of a [Cron] schedule. It replaces the queue's timer whose key is name.
-func (k Kind[P, R]) Schedule(ctx context.Context, client *Client, name, cron, timezone string, payload P) error {
+// Schedule enqueues a job at each occurrence of a [Cron] schedule. It returns the key of the timer that it sets or replaces:
+// PARTITION/NAME if the kind has Key or Partition, and otherwise name.
+func (k Kind[P, R]) Schedule(ctx context.Context, client *Client, name, cron, timezone string, payload P) (string, error) {
 	k.Debounce, k.Delay, k.MaxWait = nil, 0, 0
 	job, err := k.draft(ctx, client, payload, EnqueueOptions{ID: name})
-	if err != nil {
-		return err
+	if err = cmp.Or(checkNames(name), err); err != nil {
+		return "", err
 	}
-	return client.Schedule(ctx, name, Cron(cron, timezone), job.Message)
+	// The IDs of the occurrences derive from the timer's key.
+	if job.ID = ""; k.Key != nil || k.Partition != nil {
+		name = job.Partition + "/" + name
+	}
+	return name, client.Schedule(ctx, name, Cron(cron, timezone), job.Message)
 }
 
 func (k Kind[P, R]) check() error {

@@ -252,10 +252,55 @@ func TestADebounceHasALongestWaitAndAScheduleRunsNow(t *testing.T) {
 		enqueue(ctx, t, client, kind, "edit", atOnce)
 		return len(storedIn(ctx, t, client, queue)) > 0
 	})
-	ok(t, kind.Schedule(ctx, client, "yearly", "0 0 1 7 *", "UTC", "report"))
+	// A job is waiting for "g" only while no other group reads its partition.
+	queue += "-unread"
+	kind.Queue = queue
+	expect(t, first(kind.Schedule(ctx, client, "yearly", "0 0 1 7 *", "UTC", "report")), "yearly")
 	awaitState(ctx, t, kind.Job(client, first(client.RunTimer(ctx, queue, "yearly")), ""), "waiting")
 	expect(t, first(client.CancelTimer(ctx, queue, "yearly")), true)
 	expectError(t, second(client.RunTimer(ctx, queue, "yearly")), queen.ErrNotFound)
+}
+
+func TestEachCustomerAndPartitionHasItsOwnSchedule(t *testing.T) {
+	client, queue, ctx := connect(t, queen.Options{})
+	keyed := queen.Kind[string, any]{Name: "a", Queue: queue + "-new", Key: itself}
+	ordered := queen.Kind[string, any]{Name: "a", Queue: keyed.Queue, Partition: itself}
+	schedule := func(kind queen.Kind[string, any], payload string) string {
+		return first(kind.Schedule(ctx, client, "yearly", "0 0 1 7 *", "UTC", payload))
+	}
+	keys := []string{schedule(keyed, "x"), schedule(keyed, "y"), schedule(ordered, "p")}
+	partition := enqueue(ctx, t, client, keyed, "x", queen.EnqueueOptions{ID: "yearly"}).Partition
+	expect(t, []string{keys[0], schedule(keyed, "x"), keys[2]}, []string{partition + "/yearly", keys[0], "p/yearly"})
+	for _, key := range keys {
+		expect(t, first(client.CancelTimer(ctx, keyed.Queue, key)), true)
+	}
+	expectError(t, second(keyed.Schedule(ctx, client, "", "0 0 1 7 *", "UTC", "x")), queen.ErrInvalid)
+}
+
+func TestARepairForOneGroupLeavesTheStateAndResultOfAnother(t *testing.T) {
+	client, queue, ctx := connect(t, queen.Options{})
+	lax := queen.Kind[string, string]{Name: "a", Queue: queue, ResultTTL: time.Minute}
+	strict := lax
+	strict.Validate = func(text string) error { return map[string]error{"bad": errors.New("no good")}[text] }
+	own := enqueue(ctx, t, client, lax, "bad", atOnce)
+	expect(t, first(own.State(ctx, "g")), "waiting")
+	options := queen.KindWorkerOptions{WorkerOptions: queen.WorkerOptions{StartAtOldest: true}}
+	audit := queen.NewKindWorker(client, "audit", []queen.KindHandler{lax.Handle(echo)}, options)
+	go audit.Run(ctx)
+	runKinds(ctx, t, client, options, strict.Handle(echo))
+	awaitState(ctx, t, own, "failed")
+	eventually(ctx, t, func() bool { return first(own.State(ctx, "audit")) == "completed" })
+	ok(t, client.Repair(ctx, first(client.DeadLetters(ctx, queue, 0))[0].LetterID, "good"))
+	other := lax.Job(client, own.ID, "")
+	expect(t, first(other.Result(ctx, "g")), "good")
+	short, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	for _, job := range []*queen.JobHandle[string]{own, other} {
+		expect(t, []string{first(job.State(ctx, "audit")), first(job.State(ctx, "misspelt"))}, []string{"completed", "unknown"})
+		result, err := job.Result(short, "audit")
+		ok(t, err)
+		expect(t, result, "bad")
+	}
 }
 
 func TestAClusterBeforeVersion14IsRefused(t *testing.T) {

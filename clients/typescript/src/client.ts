@@ -107,16 +107,16 @@ export class Client {
     return new JobHandle(this.#transport, this.#results, await this.#store(draftOf("enqueue", definition, payload, options)));
   }
 
-  /** Enqueues a job at each occurrence of a cron schedule. `timers.run` and `timers.cancel` take its name. */
-  async schedule<Payload, Result, Data>(definition: JobDefinition<Payload, Result, Data>, payload: NoInfer<Payload>, options: RecurringOptions): Promise<void> {
-    await this.#store(draftOf("schedule", definition, payload, options));
+  /** Enqueues a job at each occurrence of a cron schedule. Resolves to the key of its timer, for `timers.run` and `timers.cancel`. */
+  async schedule<Payload, Result, Data>(definition: JobDefinition<Payload, Result, Data>, payload: NoInfer<Payload>, options: RecurringOptions): Promise<string> {
+    return (await this.#store(draftOf("schedule", definition, payload, options))).timerKey!;
   }
 
   #store(draft: Draft): Promise<Origin> {
     if (this.#isClosed) throw new InvalidError("the client is closed");
     const { id } = draft;
     let stored: Promise<Origin> | undefined;
-    const push = (item: Item): Promise<Origin> => (stored = this.#producer.push(item, undefined).then((pushed) => ({ ...pushed, queue: item.queue, id })));
+    const push = (item: Item): Promise<Origin> => (stored = this.#producer.push(item, undefined).then(({ partition, messageId, offset, duplicate }) => ({ queue: item.queue, partition, id, messageId, offset, duplicate })));
     const timer = (text: string): Promise<Origin> => commit(this.#transport, "timers", [text]).then(() => ({ ...(JSON.parse(text) as Origin), id }));
     const outcome = enqueuing(this.#transport.settings, this.#shared.preflight, draft, { isSent: true, push, timer });
     // `close` waits for the push buffer anyway.

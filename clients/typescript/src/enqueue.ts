@@ -17,11 +17,11 @@ const DEBOUNCE_DELAYS_MAX = 10;
 
 /** `id` replaces the definition's ID, and `delayMs` the delay of its debounce. */
 export type EnqueueOptions = { delayMs?: number; at?: Date; id?: string };
-/** `name` is the key of the timer, which replaces the queue's timer with that key. */
+/** The timer's key is `PARTITION/NAME` if the kind gives a key or a partition, and otherwise `name`. It replaces the queue's timer with that key. */
 export type RecurringOptions = { name: string; cron: string; timezone?: string };
 
-/** A job that lacks only its queue's separator. Without `timing`, it is pushed at once. @internal */
-export type Draft = Destination & { kind: string; id: string; hasGeneratedId: boolean; payload: unknown; timing?: LaterOptions | RecurringOptions };
+/** A job that lacks only its queue's separator. Without `timing`, it is pushed at once. `isPlaced` if its kind gives a key or a partition. @internal */
+export type Draft = Destination & { kind: string; id: string; hasGeneratedId: boolean; isPlaced: boolean; payload: unknown; timing?: LaterOptions | RecurringOptions };
 /** Receives the encoded job. With `isSent`, `push` resolves when it is durable. @internal */
 export type Outlet<T> = { isSent: boolean; push: (item: Item, fieldsWithoutId: string) => T; timer: (timer: string, key: string, queue: string) => T };
 
@@ -51,17 +51,19 @@ export function draftOf<Payload, Data>(call: keyof typeof OPTIONS, definition: J
   if (call === "schedule") timing = { name: id, cron: text("cron", cron), timezone };
   const key = read("key", definition.key);
   const partition = read("partition", definition.partition) ?? spreadPartition(debounced ?? id, key);
-  return { queue, key, partition, validation, kind, id, hasGeneratedId: givenId === undefined, payload, timing };
+  return { queue, key, partition, validation, kind, id, hasGeneratedId: givenId === undefined, isPlaced: Boolean(definition.key ?? definition.partition), payload, timing };
 }
 
 /** Passes the job to the outlet: at once, if the queue's separator is known and nothing else has to be awaited. @internal */
 export function enqueuing<T>(settings: Settings, preflight: Preflight, draft: Draft, outlet: Outlet<T>): T | Promise<Awaited<T>> {
   const { queue, id, payload, timing } = draft;
   const pass = (using: Settings, partition: string): T | Promise<Awaited<T>> => {
-    const options = { partition, headers: { kind: draft.kind }, ...timing };
+    const options = { partition, headers: { kind: draft.kind } };
     if (!timing) return pushing(using, queue, payload, draft.hasGeneratedId ? options : { ...options, transactionId: id }, outlet.push, outlet.isSent, id);
-    if ("cron" in timing) return scheduling(using, queue, id, payload, options, (timer, target) => outlet.timer(timer, id, target));
-    return pushingLater(using, queue, payload, { ...options, ...timing, transactionId: id }, outlet.timer);
+    if (!("cron" in timing)) return pushingLater(using, queue, payload, { ...options, ...timing, transactionId: id }, outlet.timer);
+    // Customers must not replace each other's timers, and a token for some partitions needs a key of this form.
+    const key = draft.isPlaced ? `${partition}/${id}` : id;
+    return scheduling(using, queue, key, payload, { ...options, ...timing }, (timer, target) => outlet.timer(timer, key, target));
   };
   const known = preflight.partitionNow(draft);
   if (known !== undefined) return pass(settings, known);

@@ -19,7 +19,7 @@ export type JobState = "scheduled" | "waiting" | "running" | "retrying" | "held"
 /** A job's message. It has no offset while it is delayed. */
 type Resolved = { partition: string; messageId: string | null; offset: number | null };
 /** What the creator of a handle knows. Only an enqueue knows the partition. @internal */
-export type Origin = Partial<Resolved> & { queue: string; id: string; key?: string; duplicate?: boolean };
+export type Origin = Partial<Resolved> & { queue: string; id: string; key?: string; duplicate?: boolean; timerKey?: string };
 
 /** Its calls reject with a `ConflictError` if several partitions have the ID. */
 export class JobHandle<Result = unknown> {
@@ -40,15 +40,21 @@ export class JobHandle<Result = unknown> {
     ({ id: this.id, partition: this.partition, duplicate: this.duplicate = false } = origin);
   }
 
-  /** After a replay, this is the state of the copy. */
+  /** After a replay for this group, this is the state of the copy. It is `unknown` if only other groups read the partition. */
   async state(group: string): Promise<JobState> {
     text("group", group);
     if (this.partition === undefined && !(await this.#resolve())) return "unknown";
-    const jobs = await findJob(this.#transport, this.#origin.queue, this.id, { partition: this.partition });
+    const find = (only?: string) => findJob(this.#transport, this.#origin.queue, this.id, { partition: this.partition }, only);
+    const jobs = await find(group);
     if (jobs.some(({ source }) => source === "timer")) return "scheduled";
     for (const job of jobs.sort((a, b) => (b.offset ?? -1) - (a.offset ?? -1))) {
       const row = job.groups.find(({ name }) => name === group);
-      if (!row && job.source === "message") return job.status === "cancelled" ? "cancelled" : "waiting";
+      if (!row && job.source === "message") {
+        // The group does not read the partition. Only a lookup for all groups tells whether another one does.
+        const { status, groups } = (await find()).find(({ offset }) => offset === job.offset) ?? job;
+        if (status === "cancelled") return "cancelled";
+        return groups.length === 0 || groups.some(({ name }) => name === group) ? "waiting" : "unknown";
+      }
       // A replay for another group says nothing about this one.
       if (row && row.skipReason !== "other_group") return row.state === "ended" ? (ENDINGS[row.status] ?? "unknown") : row.state;
     }
@@ -58,16 +64,17 @@ export class JobHandle<Result = unknown> {
   /** Like `client.result`. The definition needs `resultTtlSeconds`. It rejects with a `NotFoundError` if there is no such job. */
   async result(group: string, options: { timeoutMs?: number } = {}): Promise<Result> {
     checkOptions("result", options, new Set(["timeoutMs"]));
+    text("group", group);
     const end = now() + integer("timeoutMs", options.timeoutMs ?? 60_000, 1, TIMER_MAX_MS);
     const { queue, partition: enqueuedTo } = this.#origin;
-    let job = this.#origin.messageId ? (this.#origin as Resolved) : await this.#resolve();
+    let job = this.#origin.messageId ? (this.#origin as Resolved) : await this.#resolve(group);
     if (!job && !enqueuedTo) throw new NotFoundError(`the queue ${JSON.stringify(queue)} has no job ${JSON.stringify(this.id)}`, { code: "job_not_found" });
-    for (; job; job = await this.#resolve()) {
+    for (; job; job = await this.#resolve(group)) {
       const { partition, messageId, offset } = job;
       const place = offset === null ? undefined : { queue, partition, offset, messageId: messageId ?? undefined, consumerGroup: group };
       const waitMs = Math.min(Math.max(Math.ceil(end - now()), 1), place ? Infinity : RESOLVE_INTERVAL_MS);
       try {
-        return (await this.#results.wait(resultKey(text("group", group), messageId ?? ""), place, waitMs)) as Result;
+        return (await this.#results.wait(resultKey(group, messageId ?? ""), place, waitMs)) as Result;
       } catch (error) {
         if (!(error instanceof NoResultError) || place) throw error;
         if (now() >= end) throw new NoResultError("no result in time: the job is delayed");
@@ -84,8 +91,9 @@ export class JobHandle<Result = unknown> {
     return { completedBy: found.completedBy, heldBy: found.heldBy };
   }
 
-  async #resolve(): Promise<Resolved | undefined> {
-    const found = await this.#send<Resolved>({ method: "GET", path: withQuery("/api/v1/jobs/resolve", this.#query()) });
+  /** With a group, it ignores the copies that were replayed for other groups. */
+  async #resolve(consumerGroup?: string): Promise<Resolved | undefined> {
+    const found = await this.#send<Resolved>({ method: "GET", path: withQuery("/api/v1/jobs/resolve", { ...this.#query(), consumerGroup }) });
     return found instanceof NotFoundError ? undefined : found;
   }
 

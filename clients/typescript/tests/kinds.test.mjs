@@ -99,6 +99,15 @@ describe("enqueue", limits, () => {
     await until(async () => (await client.enqueue(debounced, 1)) && (await payloads(queue)).length > 0);
   });
 
+  it("keeps a schedule of one name for each customer and each partition", async (t) => {
+    const { client, queue } = setup(t);
+    const schedule = (settings, tenant) => client.schedule(kind(queue, settings), { tenant }, { name: "yearly", cron: "0 0 1 7 *" });
+    const keys = [await schedule(byTenant, "x"), await schedule(byTenant, "y"), await schedule({ partition: () => "p" })];
+    const { partition } = await client.enqueue(kind(queue, byTenant), { tenant: "x" }, { id: "yearly" });
+    assert.deepEqual([keys[0], await schedule(byTenant, "x"), keys[2]], [`${partition}/yearly`, keys[0], "p/yearly"]);
+    for (const key of keys) assert.equal(await client.timers.cancel(queue, key), true);
+  });
+
   it("refuses what a cluster before version 14 lacks or would ignore", async (t) => {
     const old = ({ path }) => (path === "/health" ? Response.json({ raft: { kinds: 13, clusterVersion: 13 } }) : refuse(404, { error: "no such route" }));
     const { client, queue, requests } = setup(t, { intercept: old });
@@ -210,10 +219,28 @@ describe("a job by its ID", limits, () => {
     assert.deepEqual([await client.deadLetters.replayAll(queue, { error: "none" }), await client.deadLetters.deleteAll(queue, { error: "other" })], [0, 1]);
   });
 
+  it("keeps one group's state and result after a repair for another", async (t) => {
+    const { client, queue } = setup(t);
+    const picky = kind(queue, { resultTtlSeconds: 60 });
+    const own = await client.enqueue(picky, "bad");
+    assert.equal(await own.state("g"), "waiting");
+    void client.workerFor("audit", [picky.handle(() => "seen")], { from: "earliest" }).run();
+    void client.workerFor("g", [picky.handle(({ data }) => (data === "bad" ? new DeadLetter(data) : data))], { from: "earliest" }).run();
+    await stateIs(own, "failed");
+    await until(async () => (await own.state("audit")) === "completed");
+    await client.deadLetters.replay((await client.deadLetters.list(queue))[0].id, { payload: "good" });
+    const other = client.job(picky, own.id);
+    assert.equal(await other.result("g"), "good");
+    for (const handle of [own, other]) {
+      assert.deepEqual([await handle.state("audit"), await handle.state("misspelt")], ["completed", "unknown"]);
+      assert.equal(await handle.result("audit", { timeoutMs: 5000 }), "seen");
+    }
+  });
+
   it("is the extra run of a recurring job", async (t) => {
     const test = setup(t);
     const { client, queue } = test;
-    await client.schedule(kind(queue), 1, { name: "yearly", cron: "0 0 1 7 *" });
+    assert.equal(await client.schedule(kind(queue), 1, { name: "yearly", cron: "0 0 1 7 *" }), "yearly");
     const id = await client.timers.run(queue, "yearly");
     const [job] = await work(test, 1);
     assert.deepEqual([job.transactionId, job.headers.kind, await client.timers.cancel(queue, "yearly")], [id, "a", true]);

@@ -28,9 +28,9 @@ const client = Client.fromEnv();
 await limitMail(client);
 const running = createWorker(client, backend).serve();
 
-await signUp(client, "acme", "ada@acme.test");
+const nightly = await signUp(client, "acme", "ada@acme.test");
 await until(() => subjects.length === 1);
-await client.timers.run("reports", "nightly-acme");
+await client.timers.run("reports", nightly);
 await until(() => subjects.length === 2);
 console.log(`mail: ${subjects.join(", ")}`);
 

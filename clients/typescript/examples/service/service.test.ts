@@ -16,7 +16,7 @@ const backend: Backend = {
 
 await test("a new tenant gets a mail and a nightly report", async () => {
   const client = new RecordingClient();
-  await signUp(client, "acme", "ada@acme.test");
+  assert.match(await signUp(client, "acme", "ada@acme.test"), /^acme\/spread-\d+\/nightly$/);
   assert.deepEqual(client.enqueued.map(({ kind, key, cron }) => [kind, key, cron]), [
     ["mail.send", "acme", undefined],
     ["report.build", "acme", "0 3 * * *"],

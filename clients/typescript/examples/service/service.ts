@@ -9,9 +9,10 @@ export async function limitMail(client: Client): Promise<void> {
   await client.configureKeys("mail", { maxInFlight: 8 });
 }
 
-export async function signUp(client: Client, tenant: string, to: string): Promise<void> {
+/** Resolves to the key of the report's timer. */
+export async function signUp(client: Client, tenant: string, to: string): Promise<string> {
   await client.enqueue(sendMail, { tenant, to });
-  await client.schedule(buildReport, { tenant, to }, { name: `nightly-${tenant}`, cron: "0 3 * * *", timezone: "Europe/Rome" });
+  return client.schedule(buildReport, { tenant, to }, { name: "nightly", cron: "0 3 * * *", timezone: "Europe/Rome" });
 }
 
 export async function saveDocument(client: Client, edit: Edit, event: number): Promise<void> {
