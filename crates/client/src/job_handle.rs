@@ -110,6 +110,13 @@ impl<R> JobHandle<R> {
         }
         let mut jobs =
             self.client.find_job_for(Some(group), &self.queue, self.partition(), &self.id).await?;
+        if jobs.iter().any(|job| job.source == "message" && job.groups.is_empty()) {
+            // The group does not read the partition. If others do, its name is probably misspelt.
+            let all = self.client.find_job(&self.queue, self.partition(), &self.id).await?;
+            if all.iter().flat_map(|job| &job.groups).any(|row| row.name != group) {
+                jobs.retain(|job| job.source == "timer" || !job.groups.is_empty());
+            }
+        }
         jobs.sort_by_key(|job| (job.source == "timer", job.offset));
         Ok(jobs.iter().rev().find_map(|job| state_of(job, group)).unwrap_or(JobState::Unknown))
     }

@@ -210,7 +210,9 @@ async fn a_recurring_job_runs_early_and_keeps_its_schedule() -> Result<(), Error
 
     let send = send_mail().handle(async |_, mail: Mail| Ok(mail.to.len()));
     tokio::spawn(client.worker_for("senders", [send]).run());
-    assert_eq!(client.job(&send_mail(), &id.unwrap()).result("senders", PATIENCE).await?, 3);
+    let job = client.job(&send_mail(), &id.unwrap());
+    assert_eq!(job.result("senders", PATIENCE).await?, 3);
+    assert_eq!(job.state("sendres").await?, JobState::Unknown);
     assert_eq!(node.get(&format!("/api/v1/timers/mail/{key}"))["cron"], "0 3 1 1 *");
     assert_eq!(client.timers().run("mail", "absent").await?, None);
     Ok(())

@@ -33,7 +33,7 @@ routes! {
         access: WriteOnly, scope: Granted, effect: Destroys, retry: Never, locality: Leader, load: HeavyRead,
     }
     running(body).await {
-        access: ReadWrite, scope: Granted, effect: Reads, retry: Safe, locality: Leader, load: Light,
+        access: ReadOnly, scope: Granted, effect: Reads, retry: Safe, locality: Leader, load: Light,
     }
 }
 

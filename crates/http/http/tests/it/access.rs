@@ -92,7 +92,8 @@ fn documented(method: &str, path: &str) -> Level {
             Level::ReadOnly
         }
         "GET" if is_read => Level::ReadOnly,
-        "POST" if is_read_by_post => Level::ReadOnly,
+        "POST" if is_read_by_post || is(&["/api/v1/jobs/running"]) => Level::ReadOnly,
+        "POST" if is(&["/api/v1/jobs/prepare", "/api/v1/jobs/cancel"]) => Level::WriteOnly,
         "POST" if is(&["/api/v1/push", "/api/v1/timers", "/api/v1/ephemeral/push"]) => {
             Level::WriteOnly
         }
