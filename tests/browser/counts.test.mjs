@@ -49,12 +49,14 @@ async function pushedPoints(page) {
 }
 
 /**
- * Pushes 5 messages a second until `isDone`.
+ * Pushes 5 messages for each second that the node has run, until `isDone`. On a busy host, the
+ * node has run for seconds when this begins.
  * @param {Node} node
  * @param {() => boolean} isDone
  */
 async function pushSteadily({ at }, isDone) {
-  const began = Date.now();
+  const { uptime } = await api("GET", "metrics", undefined, { at });
+  const began = Date.now() - 1000 * uptime;
   let pushed = 0;
   await eventually(async () => {
     const due = Math.round((Date.now() - began) / 200) - pushed;
