@@ -19,7 +19,7 @@ use crate::Views;
 type GroupName = (Tenant, Arc<str>, Arc<str>);
 
 /// The limits that one group has reached.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Reached {
     pub(crate) total: Option<Throttle>,
     pub(crate) keys: HashMap<TxHash, Throttle>,
@@ -68,6 +68,46 @@ impl Views {
             tenant.is_some_and(|it| it != *of) || queue.is_some_and(|it| *it != **name)
         });
         known.extend(groups.into_iter().map(|(name, reached)| (name, Arc::new(reached))));
+    }
+
+    /// Stores the results of a scan of some partitions of a queue. Returns whether they differ from
+    /// the copy.
+    pub fn update_reached_limits(
+        &self,
+        tenant: Tenant,
+        queue: &str,
+        found: Vec<ReachedLimits>,
+    ) -> bool {
+        let (mut known, mut has_changed) = (self.reached.0.lock(), false);
+        if found.is_empty() {
+            // The queue has no limits, or no longer has any.
+            let before = known.len();
+            known.retain(|(of, name, _), _| *of != tenant || **name != *queue);
+            return known.len() < before;
+        }
+        for ReachedLimits { group, total, keys, free_keys } in found {
+            let reached = known.entry(group).or_default();
+            // A group without a scheduler reports no key.
+            let is_unlimited = keys.is_empty() && free_keys.is_empty();
+            if reached.total == total
+                && keys.iter().all(|(key, limit)| reached.keys.get(key) == Some(limit))
+                && !free_keys.iter().any(|key| reached.keys.contains_key(key))
+                && (!is_unlimited || reached.keys.is_empty())
+            {
+                continue;
+            }
+            has_changed = true;
+            let reached = Arc::make_mut(reached);
+            reached.total = total;
+            reached.keys.extend(keys);
+            for key in &free_keys {
+                reached.keys.remove(key);
+            }
+            if is_unlimited {
+                reached.keys = HashMap::new();
+            }
+        }
+        has_changed
     }
 }
 

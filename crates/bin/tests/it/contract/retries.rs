@@ -65,3 +65,37 @@ fn a_stuck_partition_is_named() {
     );
     assert!(rig.node.stop().contains("partition is stuck"));
 }
+
+#[test]
+fn the_retries_of_different_partitions_share_pops() {
+    for preset in ["recommended", "jobs"] {
+        let mut rig = Rig::with_queue("q", &json!({"preset": preset, "retryDelay": 0}));
+        for partition in 0..64 {
+            rig.push("q", &format!("customer-{partition}/spread-0"), 0..1);
+        }
+        for attempt in 1..=3 {
+            let messages = rig.pop("q", "consumerGroup=g&partitions=64&perPartition=1");
+            assert_eq!(messages.len(), 64, "{preset}, attempt {attempt}");
+            rig.ack(Some("g"), &messages, "failed");
+        }
+    }
+}
+
+#[test]
+fn a_partition_that_is_released_alone_keeps_its_place_and_a_whole_lease_does_not() {
+    for limits in [json!({}), json!({"perKey": {"separator": "/"}})] {
+        let mut rig = Rig::new();
+        for n in 0..6 {
+            rig.push("q", &format!("customer/{n}"), n..n + 1);
+        }
+        if limits != json!({}) {
+            assert_eq!(rig.client.send("PUT", "/api/v1/limits/q", &limits.to_string()).0, 200);
+        }
+        let first = rig.pop("q", "partitions=2");
+        let lease = format!("/api/v1/lease/{}", first[0]["leaseId"].as_str().unwrap());
+        let spare = json!({"partitionIds": [first[1]["partitionId"]]});
+        rig.client.post(&format!("{lease}/release-partitions"), &spare);
+        rig.client.post(&format!("{lease}/release"), &json!({}));
+        assert_eq!(numbers(&rig.pop("q", "partitions=6")), [1, 2, 3, 4, 5, 0], "{limits}");
+    }
+}

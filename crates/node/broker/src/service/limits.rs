@@ -1,10 +1,11 @@
 //! Tells the views what only the core thread knows about a wait: which limits are reached.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use queen_api::{CallError, GroupDemand};
+use queen_api::{CallError, GroupDemand, JobMatch};
 use queen_cycle::Command;
-use queen_planner::consume::WorkerUsage;
+use queen_planner::consume::{LimitScan, WorkerUsage};
 use queen_record::ids::Tenant;
 
 use super::Broker;
@@ -59,21 +60,52 @@ impl Shared {
             .read(move |data| Ok(data.views.limit_scan(tenant, selected.as_deref())))
             .await?;
         scan.usage = wants_usage.then(Vec::new);
-        let mut result = Ok(());
-        // A standby grants no leases, so no limit applies there.
-        while !scan.groups.is_empty() && !self.node.lifecycle.is_standby() {
-            let step = std::mem::take(&mut scan);
-            match service.call(DEADLINE, |reply| Command::ScanLimits(step, reply)).await {
-                Ok(next) => scan = next,
-                Err(error) if error.is_standby() => {}
-                Err(error) => result = Err(error),
-            }
-        }
+        let result = self.finish_scan(&mut scan).await;
         service
             .read(move |data| {
                 data.views.set_reached_limits(tenant, queue.as_deref(), scan.found);
                 result.map(|()| scan.usage.unwrap_or_default())
             })
             .await
+    }
+
+    /// Renews the limits of the keys that these jobs wait in, at a cost that does not grow with the
+    /// other keys. Returns whether anything has changed.
+    pub(super) async fn renew_limits_of(
+        &self,
+        tenant: Tenant,
+        jobs: &[JobMatch],
+    ) -> Result<bool, CallError> {
+        let mut by_queue = BTreeMap::<String, Vec<String>>::new();
+        for job in jobs.iter().filter(|job| !job.groups.is_empty()) {
+            by_queue.entry(job.queue.clone()).or_default().push(job.partition.clone());
+        }
+        let (service, mut has_changed) = (&self.service, false);
+        for (queue, partitions) in by_queue {
+            let name = queue.clone();
+            let scan =
+                service.read(move |data| Ok(data.views.limit_scan(Some(tenant), Some(&queue))));
+            let mut scan = scan.await?;
+            scan.partitions = Some(partitions);
+            self.finish_scan(&mut scan).await?;
+            let update = service
+                .read(move |data| Ok(data.views.update_reached_limits(tenant, &name, scan.found)));
+            has_changed |= update.await?;
+        }
+        Ok(has_changed)
+    }
+
+    /// After a failure, the scan has no results.
+    async fn finish_scan(&self, scan: &mut LimitScan) -> Result<(), CallError> {
+        // A standby grants no leases, so no limit applies there.
+        while !scan.groups.is_empty() && !self.node.lifecycle.is_standby() {
+            let step = std::mem::take(scan);
+            match self.service.call(DEADLINE, |reply| Command::ScanLimits(step, reply)).await {
+                Ok(next) => *scan = next,
+                Err(error) if error.is_standby() => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
     }
 }

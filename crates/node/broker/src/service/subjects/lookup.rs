@@ -25,8 +25,13 @@ impl Lookup for Broker {
     }
 
     async fn find_job(&self, query: JobQuery) -> Result<JobPage, CallError> {
-        self.shared.renew_reached_limits(Some(query.tenant), query.queue.clone()).await?;
-        self.shared.service.read(move |data| views::find_job(&data.views, &query)).await
+        let step = |query: JobQuery| {
+            self.shared.service.read(move |data| views::find_job(&data.views, &query))
+        };
+        let page = step(query.clone()).await?;
+        // The step has explained the waits with the last copy of the limits.
+        let is_outdated = self.shared.renew_limits_of(query.tenant, &page.jobs).await?;
+        if is_outdated { step(query).await } else { Ok(page) }
     }
 
     async fn outcomes(

@@ -8,7 +8,7 @@ use queen_state::State;
 
 use super::Engine;
 use crate::consume::throttle::Ended;
-use crate::consume::{CursorParts, EngineGroup, PartKey, holds};
+use crate::consume::{CursorParts, EngineGroup, PartKey, cursor_key, holds};
 
 /// Whether a lease holds a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,6 +44,10 @@ impl Engine {
 
     /// Releases the parts of a lease that are in `partitions`, if that is given, and whose queue, partition and group names
     /// `is_allowed` accepts. Their delivery is not counted. Returns how many there were.
+    ///
+    /// Partitions that are released by name keep their place before the others, because a worker
+    /// returns its spare jobs in that way. A whole lease goes to the end, so that a consumer which
+    /// releases what it cannot process does not get the same again.
     pub fn release_partitions(
         &mut self,
         state: &State,
@@ -53,6 +57,11 @@ impl Engine {
     ) -> u32 {
         let mut keys = self.holders(state).leased_where(tenant, lease, is_allowed);
         keys.retain(|key| partitions.is_none_or(|partitions| partitions.contains(&key.0)));
+        if partitions.is_some() {
+            for key in keys.iter().rev() {
+                self.limiter(state).keep_place(cursor_key(*key));
+            }
+        }
         self.revoke_parts(state, keys.iter().copied(), lease);
         u32::try_from(keys.len()).unwrap_or(u32::MAX)
     }

@@ -179,6 +179,15 @@ impl Limiter<'_> {
         }
     }
 
+    /// Puts a partition that is about to be offered again before the others: those of its key if the
+    /// group has limits. The key has had its turn, and does not get it back.
+    pub(crate) fn keep_place(&mut self, key: CursorKey) {
+        match self.throttles.keyed(self.state, head(key)) {
+            Some((scheduler, keyed, now)) => scheduler.offer_first(keyed, now),
+            None => self.readiness.put_back(key),
+        }
+    }
+
     /// How many of `messages` a part that is about to be reserved or leased may deliver. `None` if
     /// a limit refuses it.
     pub(crate) fn admit(&mut self, key: PartKey, messages: u32) -> Option<u32> {

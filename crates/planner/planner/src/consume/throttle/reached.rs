@@ -19,6 +19,8 @@ pub struct ReachedLimits {
     pub total: Option<Throttle>,
     /// The keys that wait for another limit, by the hash of their name.
     pub keys: Vec<(TxHash, Throttle)>,
+    /// The keys of [`LimitScan::partitions`] that do not.
+    pub free_keys: Vec<TxHash>,
 }
 
 /// How much one key has recently used the workers of a group.
@@ -52,6 +54,8 @@ pub struct LimitScan {
     pub found: Vec<ReachedLimits>,
     /// If it is set at the start, the scan also collects the usage of keys.
     pub usage: Option<Vec<WorkerUsage>>,
+    /// If it is set, the scan covers only the keys of the partitions with these names.
+    pub partitions: Option<Vec<String>>,
     /// The next shard of the last group's keys.
     shard: usize,
 }
@@ -70,7 +74,15 @@ impl Limiter<'_> {
                 self.load(group);
             }
             let scheduler = group.and_then(|group| self.throttles.scheduler(group));
-            if let Some(keys) = scheduler.and_then(|it| scan.copy_shard(it, self.throttles.now)) {
+            if let Some(partitions) = &scan.partitions {
+                visited += partitions.len();
+                let found =
+                    ReachedLimits::of(names.clone(), scheduler, partitions, self.throttles.now);
+                scan.found.push(found);
+                scan.groups.pop();
+            } else if let Some(keys) =
+                scheduler.and_then(|it| scan.copy_shard(it, self.throttles.now))
+            {
                 visited += keys;
                 scan.shard += 1;
             } else {
@@ -78,6 +90,27 @@ impl Limiter<'_> {
                 scan.shard = 0;
             }
         }
+    }
+}
+
+impl ReachedLimits {
+    /// For the keys of some partitions.
+    fn of(
+        group: (Tenant, Arc<str>, Arc<str>),
+        scheduler: Option<&Scheduler>,
+        partitions: &[String],
+        now: Micros,
+    ) -> Self {
+        let total = scheduler.and_then(|it| it.reached(None, now));
+        let mut found = Self { group, total, keys: Vec::new(), free_keys: Vec::new() };
+        let Some(scheduler) = scheduler else { return found };
+        for key in partitions.iter().map(|name| scheduler.key_of(name)) {
+            match scheduler.reached_by(key, now).filter(|limit| Some(*limit) != total) {
+                Some(limit) => found.keys.push((key, limit)),
+                None => found.free_keys.push(key),
+            }
+        }
+        found
     }
 }
 
@@ -89,7 +122,12 @@ impl LimitScan {
             let (total, visited) = (scheduler.reached(None, now), visited.insert(0));
             let own = shard.inspect(|_| *visited += 1).filter(|(_, limit)| *limit != total);
             let keys = own.filter_map(|(key, limit)| Some((key, limit?))).collect();
-            self.found.push(ReachedLimits { group: group.clone(), total, keys });
+            self.found.push(ReachedLimits {
+                group: group.clone(),
+                total,
+                keys,
+                free_keys: Vec::new(),
+            });
         }
         if let Some((found, separator)) = self.usage.as_mut().zip(scheduler.separator())
             && let Some(shard) = scheduler.usage_in(self.shard)

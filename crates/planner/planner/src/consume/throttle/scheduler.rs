@@ -184,6 +184,11 @@ impl Scheduler {
         self.change(id, now, |key, lines| lines[lane].push_back(key.line_mut(lane), partition));
     }
 
+    /// Queues a partition before the others of its key.
+    pub(super) fn offer_first(&mut self, (id, partition): (KeyId, PartitionId), now: Micros) {
+        self.change(id, now, |key, lines| lines.any.push_front(key.line_mut(Lane::Any), partition));
+    }
+
     /// Returns the partition that was taken last, so that it is also taken next.
     pub(super) fn put_back(&mut self, (id, partition): (KeyId, PartitionId), now: Micros) {
         // With shared time, the refund of its reservation restores the tag.
@@ -322,8 +327,12 @@ impl Scheduler {
 
     /// The limit that keeps a key waiting.
     pub(super) fn throttle_of(&self, id: KeyId, now: Micros) -> Option<Throttle> {
-        let key = self.keys.by_id(id).map(|key| (key.gate, self.terms(id).limit));
-        (self.delay_of(id, now).map(Throttle::KeyDelay)).or_else(|| self.reached(key, now))
+        (self.delay_of(id, now).map(Throttle::KeyDelay)).or_else(|| self.reached_by(id, now))
+    }
+
+    /// The same without its delay.
+    pub(super) fn reached_by(&self, id: KeyId, now: Micros) -> Option<Throttle> {
+        self.reached(self.keys.by_id(id).map(|key| (key.gate, self.terms(id).limit)), now)
     }
 
     /// The limit that the whole group has reached, or a key with this gate.
