@@ -10,12 +10,15 @@ use crate::{Group, Progress, Queue};
 /// The spans of one cursor, and of all cursors of a group. A cursor may always have one.
 const SPANS_MAX: usize = 256;
 const GROUP_SPANS_MAX: usize = 100_000;
+/// Spans that a success has overtaken do not count for the first bound, up to this many in all. Each
+/// pop visits all spans of its partition, so this is a bound on time too.
+const SPANS_WITH_OVERTAKEN_MAX: usize = 1024;
 /// One ack may exceed those bounds up to these, to keep the jobs that it completes apart from those
 /// that it rejects.
 const SPANS_HARD_MAX: usize = 4096;
 const GROUP_SPANS_HARD_MAX: usize = 2 * GROUP_SPANS_MAX;
-/// Trials leave the other half to the partitions whose jobs succeed.
-const TRIAL_GROUP_SPANS_MAX: usize = GROUP_SPANS_MAX / 2;
+/// Trials and overtaken spans leave the other half to the partitions whose jobs succeed.
+const SHARED_GROUP_SPANS_MAX: usize = GROUP_SPANS_MAX / 2;
 /// The jobs that a partition risks while none succeeds.
 const FAILING_MAX: usize = 8;
 /// Failures are often faster than successes. They are no sign of an outage while more than so many
@@ -43,6 +46,8 @@ pub struct Intake {
     breaker: Breaker,
     spans: usize,
     group_spans: usize,
+    /// The spans from before the last success.
+    overtaken: usize,
     /// Since the last success: the spans that have failed, and the others that are leased.
     failing: usize,
     running: usize,
@@ -102,7 +107,15 @@ impl Intake {
     /// For a cursor with so many spans. Each that [`Intake::counts`] must then be added.
     pub fn new(breaker: Breaker, spans: usize, group: Option<&Group>) -> Self {
         let group_spans = group.map_or(0, Group::span_count);
-        Self { breaker, spans, group_spans, failing: 0, running: 0, has_running_trial: false }
+        Self {
+            breaker,
+            spans,
+            group_spans,
+            overtaken: spans,
+            failing: 0,
+            running: 0,
+            has_running_trial: false,
+        }
     }
 
     /// Whether the span with this end matters for the breaker. If so, all later ones do.
@@ -112,8 +125,16 @@ impl Intake {
 
     /// Adds a span.
     pub fn add(&mut self, is_failing: bool, is_leased: bool) {
+        self.overtaken = self.overtaken.saturating_sub(1);
         self.failing += usize::from(is_failing);
         self.running += usize::from(is_leased && !is_failing);
+    }
+
+    /// The spans that the cursor may have. Jobs that wait for their retries would otherwise fill a
+    /// partition whose other jobs succeed.
+    fn spans_max(&self) -> usize {
+        let excused = if self.group_spans < SHARED_GROUP_SPANS_MAX { self.overtaken } else { 0 };
+        (SPANS_MAX + excused).min(SPANS_WITH_OVERTAKEN_MAX)
     }
 
     /// One of the running spans is a trial.
@@ -126,18 +147,18 @@ impl Intake {
         // A failed trial must not be given up. It may have been delivered once in a batch.
         let survives =
             queue.options.retry_limit > 0 && !matches!(queue.options.max_deliveries, 1 | 2);
-        survives && self.spans < SPANS_MAX && self.group_spans < TRIAL_GROUP_SPANS_MAX
+        survives && self.spans < self.spans_max() && self.group_spans < SHARED_GROUP_SPANS_MAX
     }
 
     /// Whether none of its own spans has to end before the next trial.
     pub fn has_room_for_trial(&self) -> bool {
-        !self.has_running_trial && self.spans < SPANS_MAX
+        !self.has_running_trial && self.spans < self.spans_max()
     }
 
     /// How many spans the cursor may add.
     pub fn room(&self) -> usize {
         let in_group = GROUP_SPANS_MAX.saturating_sub(self.group_spans);
-        SPANS_MAX.saturating_sub(self.spans).min(in_group).max(usize::from(self.spans == 0))
+        self.spans_max().saturating_sub(self.spans).min(in_group).max(usize::from(self.spans == 0))
     }
 
     /// How many spans an ack may add so that no job that it completes runs again.
@@ -177,7 +198,7 @@ impl Intake {
             0 => None,
             _ if self.starts_left() == 0 => Some(Stop::Failing),
             _ if !is_unordered => Some(Stop::Draining),
-            SPANS_MAX.. => Some(Stop::PartitionFull),
+            spans if spans >= self.spans_max() => Some(Stop::PartitionFull),
             _ => (self.room() == 0).then_some(Stop::GroupFull),
         }
     }
@@ -188,7 +209,7 @@ mod tests {
     use super::*;
 
     fn intake(spans: usize, failing: usize, running: usize) -> Intake {
-        Intake { failing, running, ..Intake::new(Breaker::default(), spans, None) }
+        Intake { failing, running, overtaken: 0, ..Intake::new(Breaker::default(), spans, None) }
     }
 
     #[test]
@@ -199,6 +220,15 @@ mod tests {
             let stop = intake(failing + running, failing, running).stop(true);
             assert_eq!(stop, stops.then_some(Stop::Failing), "{failing} beside {running}");
         }
+    }
+
+    #[test]
+    fn overtaken_spans_count_only_beyond_1024_or_in_a_half_full_group() {
+        let room = |spans, overtaken, group_spans| {
+            Intake { group_spans, overtaken, ..intake(spans, 0, 0) }.room()
+        };
+        assert_eq!([room(300, 300, 0), room(300, 50, 0), room(1000, 1000, 0)], [256, 6, 24]);
+        assert_eq!(room(300, 300, 50_000), 0);
     }
 
     #[test]

@@ -86,12 +86,23 @@ fn random_failures_leave_no_slot_idle() {
 fn a_partition_runs_256_jobs_at_once() {
     let mut workers = Workers::new(300, 1, 400);
     assert_eq!(workers.running.len(), 256);
-    let acks = workers.running.drain(100..103).flat_map(|(_, acks)| acks).collect();
+    let acks = workers.running.drain(..3).flat_map(|(_, acks)| acks).collect();
     workers.acknowledge(acks);
     // The pops that already wait must get the room.
     workers.slots = 0;
     workers.take_jobs();
     assert_eq!((workers.running.len(), workers.started.len()), (256, 259));
+}
+
+/// One of the 64 partitions of a key with 100,000 jobs, and its share of 1,024 slots.
+#[test]
+fn healthy_jobs_do_not_wait_for_the_retries_of_a_fifth_that_always_fail() {
+    let mut workers = Workers::new(16, 1, 1560);
+    workers.node.checks_engine = false;
+    for _ in 0..90 * SECOND / TICK {
+        workers.tick_failing_at_once(|ack| ack.transaction_id.ends_with(['0', '5']));
+    }
+    assert_eq!((workers.completed.len(), workers.dead.len()), (1248, 0));
 }
 
 #[test]
