@@ -158,7 +158,9 @@ impl Context {
                     ExtensionEffect::ClockDoubt { step_us: 1.., .. } => {
                         self.engine.reload_waits(state);
                     }
-                    ExtensionEffect::Evaluated(result) => self.engine.appended(state, result.id),
+                    ExtensionEffect::Evaluated(result) => {
+                        self.engine.evaluated(state, result.id, result.group);
+                    }
                     ExtensionEffect::Transaction(_, TransactionEffect::End { partitions, .. }) => {
                         for id in partitions {
                             self.engine.appended(state, *id);

@@ -183,8 +183,9 @@ impl Scans {
             };
             let Some(row) = state.partition(id) else { continue };
             let Some(queue) = state.queue_by_number(row.queue) else { continue };
-            let groups = state.catalog().filtered_groups(queue);
-            for group in groups.filter(|it| group.is_none_or(|name| *it.name == **name)) {
+            let named = group.and_then(|name| queue.group(name)).filter(|it| it.filter().is_some());
+            let all = group.is_none().then(|| state.catalog().filtered_groups(queue));
+            for group in all.into_iter().flatten().chain(named) {
                 let first = from.or_else(|| state.cursor(id, group.number).map(Cursor::wanted));
                 let rest = first.unwrap_or(Offset(0)).max(row.log_start())..row.next_offset();
                 if state

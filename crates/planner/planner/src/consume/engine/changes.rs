@@ -1,8 +1,10 @@
 //! Tells the components about changes of messages, options and groups that others have planned.
 
+use std::num::NonZeroU32;
+
 use queen_model::PauseScope;
 use queen_record::ids::{Offset, PartitionId, Tenant};
-use queen_state::{Partition, State};
+use queen_state::{GroupNumber, Partition, State};
 
 use super::Engine;
 use crate::consume::{GroupSet, cursor_key, head, queue_of};
@@ -54,7 +56,18 @@ impl Engine {
     /// Messages were appended to a partition and are applied.
     pub fn appended(&mut self, state: &State, partition: PartitionId) {
         if let Some(queue) = queue_of(state, partition) {
-            self.readiness.appended(state, &self.groups, &self.cursors, queue, partition);
+            self.readiness.appended(state, &self.groups, &self.cursors, queue, partition, None);
+        }
+    }
+
+    /// The filter of one group, which has this number in its queue, has evaluated messages.
+    pub fn evaluated(&mut self, state: &State, partition: PartitionId, number: u32) {
+        if let Some(queue) = queue_of(state, partition)
+            && let Some(group) =
+                NonZeroU32::new(number).and_then(|it| queue.group_by_number(GroupNumber(it)))
+            && let only @ Some(_) = self.groups.find(queue.tenant, &queue.name, &group.name)
+        {
+            self.readiness.appended(state, &self.groups, &self.cursors, queue, partition, only);
         }
     }
 

@@ -24,6 +24,7 @@ pub(crate) struct Walk<'a> {
 
 impl Readiness {
     /// Notes that a partition has got messages, and wakes the waiting groups that may take them.
+    /// `only` is the one group that they are new to.
     pub(crate) fn appended(
         &mut self,
         state: &State,
@@ -31,6 +32,7 @@ impl Readiness {
         cursors: &Cursors,
         queue: &Queue,
         id: PartitionId,
+        only: Option<EngineGroup>,
     ) {
         let known = || groups.of_queue(queue.tenant, &queue.name);
         let entry = match self.queues.get_mut(&Name(queue.tenant, &queue.name)) {
@@ -46,7 +48,11 @@ impl Readiness {
             self.waits.is_free(cursors, head((id, **group)))
                 && may_have_matches(state, queue, id, &groups.get(**group).name)
         };
-        self.woken.extend(entry.waiting.iter().filter(may_take).map(|group| (*group, id)));
+        let waits =
+            |group: &EngineGroup| self.lists.get(*group).is_some_and(|it| it.has_waiting_pops);
+        let waiting = only.as_ref().map_or(&entry.waiting[..], std::slice::from_ref).iter();
+        self.woken
+            .extend(waiting.filter(|it| waits(it)).filter(may_take).map(|group| (*group, id)));
     }
 
     /// Lists the free partitions that have got messages since a group's last claim. On the first
