@@ -15,6 +15,8 @@ use crate::{Context, Table};
 
 /// The due timers that one plan looks at, and the partitions with waiting timers.
 const LOOKED_AT_MAX: usize = FIRED_MAX + HELD_MAX;
+/// About 50 times the cost of a turn.
+const PAUSE_PER_LINE_US: i64 = 50;
 /// What a frame has beside its payload, its headers and its texts, at most.
 const FRAME_BYTES: usize = 64;
 
@@ -35,17 +37,45 @@ pub(super) struct Waiting {
     lines: BTreeMap<Name, Line>,
     /// Every timer up to here is in a line.
     scanned: Option<TimerPlace>,
-    /// The last partition that had its turn, and the time of the next turns.
+    /// The last partition that had its turn.
     last: Option<Name>,
+    pace: Pace,
+}
+
+/// Decides when the lines have their turns. Room appears with an entry, so an idle node checks each
+/// line once, and then only a step of them in a second, for the findings and for a new key.
+#[derive(Default)]
+struct Pace {
+    /// The lines that have had no turn since the last entry.
+    unchecked: usize,
     next_turns: Micros,
     /// When the findings are next told which partitions wait.
     next_report: Micros,
+}
+
+impl Pace {
+    /// Whether this plan reports, and whether the lines have turns in it.
+    fn begin(&mut self, now: Micros) -> (bool, bool) {
+        let reports = now >= self.next_report.max(self.next_turns);
+        if reports {
+            self.next_report = now.plus_seconds(1);
+        }
+        (reports, reports || self.unchecked > 0 && now >= self.next_turns)
+    }
+
+    /// So many lines have had a turn in vain. The pause follows their number.
+    fn found_no_room(&mut self, lines: usize, now: Micros) {
+        self.unchecked = self.unchecked.saturating_sub(lines);
+        let pause_us = i64::try_from(lines).map_or(i64::MAX, |lines| lines * PAUSE_PER_LINE_US);
+        self.next_turns = Micros(now.0.saturating_add(pause_us.max(PAUSE_US)));
+    }
 }
 
 impl Waiting {
     /// No scan finds a timer that an entry puts at or before the scanned place. A recurring timer
     /// gets there when the entry that advances it is slow to commit.
     pub(super) fn applied(&mut self, state: &State, entry: &Entry) {
+        self.pace.unchecked = self.lines.len() + entry.effects.len();
         let Some(end) = self.scanned.as_ref().map(TimerPlace::due) else { return };
         for effect in &entry.effects {
             let (tenant, queue, key) = match effect {
@@ -128,12 +158,16 @@ pub(super) fn admit<'s>(
         return (None, false);
     }
     let mut waiting = std::mem::take(&mut cx.timers.waiting);
-    let reports_at = (now >= waiting.next_report.max(waiting.next_turns)).then_some(now);
-    waiting.next_report = reports_at.map_or(waiting.next_report, |now| now.plus_seconds(1));
+    let (reports, has_turns) = waiting.pace.begin(now);
+    let reports_at = reports.then_some(now);
     let mut admitted = Admitted { vault, reports_at, timers: Vec::new(), sizes: Table::default() };
-    if now >= waiting.next_turns {
-        take_turns(cx, state, &mut waiting, &mut admitted);
-        waiting.next_turns = Micros(now.0 + if admitted.timers.is_empty() { PAUSE_US } else { 0 });
+    if has_turns {
+        let lines = take_turns(cx, state, &mut waiting, &mut admitted);
+        if admitted.timers.is_empty() {
+            waiting.pace.found_no_room(lines, now);
+        } else {
+            waiting.pace.unchecked = waiting.lines.len();
+        }
     }
     if waiting.lines.is_empty() {
         waiting.scanned = None;
@@ -163,16 +197,17 @@ pub(super) fn admit<'s>(
     (Some(admitted.timers), looked_at == LOOKED_AT_MAX)
 }
 
-/// Admits the first timers of the next lines.
+/// Admits the first timers of the next lines. Returns how many lines had a turn.
 fn take_turns<'s>(
     cx: &mut Context,
     state: &'s State,
     waiting: &mut Waiting,
     admitted: &mut Admitted<'s, '_>,
-) {
+) -> usize {
     let from = waiting.last.take().map_or(Bound::Unbounded, Bound::Excluded);
-    let mut emptied = Vec::new();
-    for (at, (name, line)) in waiting.lines.range_mut((from, Bound::Unbounded)).enumerate() {
+    let (mut emptied, mut turns) = (Vec::new(), 0);
+    for (name, line) in waiting.lines.range_mut((from, Bound::Unbounded)) {
+        turns += 1;
         let stored = |(due, key): &(Micros, String)| {
             let found = state.stored_timer(name.0, &name.1, key);
             found.filter(|it| it.view.due == *due && it.view.partition == name.2)
@@ -191,12 +226,42 @@ fn take_turns<'s>(
                 break;
             }
         }
-        if at + 1 == LOOKED_AT_MAX || admitted.timers.len() >= FIRED_MAX {
+        if turns == LOOKED_AT_MAX || admitted.timers.len() >= FIRED_MAX {
             waiting.last = Some(name.clone());
             break;
         }
     }
     for name in emptied {
         waiting.lines.remove(&name);
+    }
+    if waiting.lines.is_empty() {
+        waiting.pace.unchecked = 0;
+    }
+    turns
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The turns of 10,000 lines in ten seconds.
+    fn turns(has_entries: bool) -> usize {
+        let (mut pace, mut turns) = (Pace { unchecked: 10_000, ..Pace::default() }, 0);
+        for now in (0..1000).map(|tick| Micros(tick * PAUSE_US)) {
+            if has_entries {
+                pace.unchecked = 10_000;
+            }
+            if pace.begin(now).1 {
+                pace.found_no_room(LOOKED_AT_MAX, now);
+                turns += LOOKED_AT_MAX;
+            }
+        }
+        turns
+    }
+
+    #[test]
+    fn lines_without_room_are_checked_once_and_then_rarely() {
+        assert!((10_000..25_000).contains(&turns(false)), "{}", turns(false));
+        assert!((100_000..=200_000).contains(&turns(true)), "{}", turns(true));
     }
 }
