@@ -110,9 +110,12 @@ fn newest(views: &Views, selection: &Selection<'_>, queues: &[Target]) -> (Vec<P
             let Some(queue) = target.queue(&state) else { break };
             let is_recent =
                 |row: &&LetterEntry| query.from.is_none_or(|from| row.header().failed >= from);
-            let rows = queue.letters().entries_before(before).take(LETTERS_PER_HOLD);
+            let (letters, group) = (queue.letters(), query.group.as_deref());
+            let of_group = group.map(|name| letters.of_group_before(name, before));
+            let of_all = group.is_none().then(|| letters.entries_before(before));
+            let rows = of_group.into_iter().flatten().chain(of_all.into_iter().flatten());
             let mut seen = 0;
-            for row in rows.take_while(is_recent) {
+            for row in rows.take(LETTERS_PER_HOLD).take_while(is_recent) {
                 seen += 1;
                 let (failed, id) = (row.header().failed, row.header().id);
                 before = Some((failed, id));
@@ -126,7 +129,8 @@ fn newest(views: &Views, selection: &Selection<'_>, queues: &[Target]) -> (Vec<P
             }
             if is_every && (matching >= most || seen < LETTERS_PER_HOLD) {
                 // The others are older, and are counted already.
-                matching = usize::try_from(queue.letters().count()).unwrap_or(usize::MAX);
+                let count = group.map_or(letters.count(), |name| letters.count_of_group(name));
+                matching = usize::try_from(count).unwrap_or(usize::MAX);
                 break;
             }
             if seen < LETTERS_PER_HOLD {

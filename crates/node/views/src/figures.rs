@@ -158,11 +158,7 @@ impl Gathering {
         self.counts.total += counts.total;
         self.counts.pending += counts.pending;
         self.counts.processing += counts.processing;
-        let letters = if queue.letters().count() > 0 {
-            queue.letters().at(id, i64::MIN..=i64::MAX).count() as u64
-        } else {
-            0
-        };
+        let letters = queue.letters().count_in(id);
         self.counts.completed += counts.total.saturating_sub(counts.pending + letters);
         if counts.pending > 0 {
             self.oldest.add(id, first, row);

@@ -115,7 +115,7 @@ pub fn queue(
 fn partition_summary(backlogs: Backlogs<'_>, now: Micros) -> PartitionSummary {
     let at @ At { queue, id, row, .. } = backlogs.at;
     let (counted, _) = backlogs.counts(now);
-    let dead_letter = queue.letters().at(id, i64::MIN..=i64::MAX).count() as u64;
+    let dead_letter = queue.letters().count_in(id);
     let counts = Counts {
         total: counted.total,
         pending: counted.pending,

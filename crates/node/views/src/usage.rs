@@ -27,7 +27,7 @@ const PAUSES_MAX: usize = 20;
 /// Typical memory, in bytes. The first cursor of a partition is a part of its row.
 const PARTITION_BYTES: u64 = 200;
 const CURSOR_BYTES: u64 = 72;
-const LETTER_BYTES: u64 = 450;
+const LETTER_BYTES: u64 = 500;
 
 /// What the report needs from other parts of the node.
 #[derive(Debug, Default)]

@@ -2,6 +2,7 @@
 
 mod entry;
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, RangeInclusive};
 use std::sync::Arc;
@@ -42,6 +43,10 @@ pub struct Letters {
     has_untimed: bool,
     /// The keys of `entries`, by partition and offset.
     by_offset: BTreeSet<(PartitionId, i64, Micros, Uuid)>,
+    /// The keys of `entries`, by the name of the group. No set is empty.
+    by_group: BTreeMap<Arc<str>, BTreeSet<(Micros, Uuid)>>,
+    /// The number in each partition that has any.
+    counts: BTreeMap<PartitionId, u64>,
 }
 
 /// The time that a version 7 UUID begins with.
@@ -75,6 +80,17 @@ impl Letters {
     ) -> impl DoubleEndedIterator<Item = &LetterEntry> + '_ {
         let end = key.map_or(Bound::Unbounded, Bound::Excluded);
         self.entries.range((Bound::Unbounded, end)).rev().map(|(_, entry)| &**entry)
+    }
+
+    /// The same for one group.
+    pub fn of_group_before(
+        &self,
+        group: &str,
+        key: Option<(Micros, Uuid)>,
+    ) -> impl Iterator<Item = &LetterEntry> + '_ {
+        let end = key.map_or(Bound::Unbounded, Bound::Excluded);
+        let keys = self.by_group.get(group).map(|keys| keys.range((Bound::Unbounded, end)).rev());
+        keys.into_iter().flatten().filter_map(|key| self.entries.get(key).map(|entry| &**entry))
     }
 
     /// The dead letter that was filed then under this id.
@@ -132,6 +148,16 @@ impl Letters {
         self.entries.len() as u64
     }
 
+    /// The number of one group.
+    pub fn count_of_group(&self, group: &str) -> u64 {
+        self.by_group.get(group).map_or(0, |keys| keys.len() as u64)
+    }
+
+    /// The number in one partition.
+    pub fn count_in(&self, partition: PartitionId) -> u64 {
+        self.counts.get(&partition).copied().unwrap_or(0)
+    }
+
     /// The dead letters of one partition's messages in a range of offsets, by offset; a timer's is negative.
     pub fn at(
         &self,
@@ -159,10 +185,13 @@ impl Letters {
         self.has_untimed |= is_untimed(letter);
         self.bytes += letter.payload.len() as u64;
         // The letters of a group share its name, also after the group is deleted.
-        let newest = self.entries.values().next_back().map(|entry| &entry.group);
-        let known = group.into_iter().chain(newest).find(|name| ***name == *letter.group);
+        let earlier = self.by_group.get_key_value(&*letter.group).map(|(name, _)| name);
+        let known = earlier.or(group.filter(|name| ***name == *letter.group));
         let group = known.map_or_else(|| Arc::from(&*letter.group), Arc::clone);
         let key = (letter.failed, letter.id);
+        if self.by_group.entry(group.clone()).or_default().insert(key) {
+            *self.counts.entry(letter.partition).or_default() += 1;
+        }
         self.entries.insert(key, Box::new(LetterEntry::new(row, metadata, group)));
     }
 
@@ -173,6 +202,18 @@ impl Letters {
         let entry = self.entries.remove(&(failed, id))?;
         self.bytes -= entry.payload_bytes() as u64;
         self.by_offset.remove(&offset_key(entry.header()));
+        if let Entry::Occupied(mut keys) = self.by_group.entry(entry.group.clone())
+            && keys.get_mut().remove(&(failed, id))
+            && keys.get().is_empty()
+        {
+            keys.remove();
+        }
+        if let Entry::Occupied(mut count) = self.counts.entry(partition) {
+            *count.get_mut() -= 1;
+            if *count.get() == 0 {
+                count.remove();
+            }
+        }
         Some(entry)
     }
 
@@ -205,6 +246,13 @@ impl Letters {
         use crate::check::{require, same};
         let headers = || self.entries.values().map(|entry| entry.header());
         same("dead letters by offset", &self.by_offset, &headers().map(offset_key).collect())?;
+        let (mut by_group, mut counts) = (BTreeMap::<_, BTreeSet<_>>::new(), BTreeMap::new());
+        for (key, entry) in &self.entries {
+            by_group.entry(entry.group.clone()).or_default().insert(*key);
+            *counts.entry(entry.header().partition).or_default() += 1;
+        }
+        same("dead letters by group", &self.by_group, &by_group)?;
+        same("the dead letters of each partition", &self.counts, &counts)?;
         let bytes = self.entries.values().map(|entry| entry.payload_bytes() as u64).sum();
         same("the bytes of dead letters", &self.bytes, &bytes)?;
         require(self.has_untimed || !headers().any(is_untimed), "a dead letter cannot be found")

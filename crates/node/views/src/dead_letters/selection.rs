@@ -44,10 +44,10 @@ impl<'a> Selection<'a> {
         Ok(selection)
     }
 
-    /// Whether it has all dead letters of its queues.
+    /// Whether it has all dead letters of its queues, or all of its group.
     pub(super) fn is_every(&self) -> bool {
-        let DeadLetterQuery { group, partition, from, to, .. } = self.query;
-        matches!((group, partition, from, to, &self.ids), (None, None, None, None, None))
+        let DeadLetterQuery { partition, from, to, .. } = self.query;
+        matches!((partition, from, to, &self.ids), (None, None, None, None))
             && *self.scope == Partitions::All
     }
 

@@ -151,6 +151,8 @@ pub(super) fn count(
         })?;
     }
     let mut count = walk.count;
+    // A page keeps the counts of all its queues.
+    count.keys.shrink_to_fit();
     let mut unknown: Vec<_> = count.keys.values_mut().filter(|it| it.unknown.is_some()).collect();
     unknown.sort_unstable_by_key(|sum| Reverse(sum.unknown));
     for sum in unknown.into_iter().take(LOOKUPS_MAX) {
