@@ -50,6 +50,15 @@ pub struct LimitsChanged {
     pub is_group_unknown: bool,
 }
 
+/// The named keys that the result of a patch has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReturnedKeys {
+    /// All, which takes milliseconds if there are thousands.
+    All,
+    /// At least those that the patch names.
+    Changed,
+}
+
 /// The result of a patch.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct LimitsPatched {

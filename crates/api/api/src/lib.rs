@@ -71,7 +71,7 @@ pub use control::{
 };
 pub use dead_letters::{BulkReplay, BulkReplayed, DeadLetterQuery, ListedLetter, ListedLetters};
 pub use delivery_limits::{
-    Demand, GroupDemand, LimitScope, LimitsChanged, LimitsPatched, StoredLimits,
+    Demand, GroupDemand, LimitScope, LimitsChanged, LimitsPatched, ReturnedKeys, StoredLimits,
 };
 pub use depth::{Backlog, BusyPartition, BusyPartitions, QueueDepth};
 pub use error::{CallError, Unserved};

@@ -4,7 +4,7 @@ mod document;
 
 use std::borrow::Cow;
 
-use queen_api::{LimitScope, LimitsChanged, LimitsPatched};
+use queen_api::{LimitScope, LimitsChanged, LimitsPatched, ReturnedKeys};
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::options::SubscribeDefault;
@@ -73,6 +73,9 @@ async fn put(call: &Call<'_>, queue: String, body: &[u8]) -> Handled {
 /// Sets the fields that the body names, removes those that are `null`, and keeps all others, in one
 /// atomic step. `"keys": {"acme": null}` removes a key, and so does the removal of its last field.
 /// A queue that does not exist is created, unless the body only removes.
+///
+/// With the header `Prefer: return=minimal`, the response is `{"success": true}`. The time for a
+/// change of one key then does not grow with the number of named keys.
 #[utoipa::path(
     patch, path = "/api/v1/limits/{queue}", tag = "consumer groups", operation_id = "PatchLimits",
     params(
@@ -94,13 +97,20 @@ async fn patch(call: &Call<'_>, queue: String, body: &[u8]) -> Handled {
         Some(_) => return Err(ApiError::bad_request("inherit must be true or false")),
     };
     warn_of_own_limits(call, &scope, |own| Some(patch.apply(own.cloned().unwrap_or_default())))?;
+    let is_minimal = call.headers.get("prefer").is_some_and(|it| it == "return=minimal");
+    // The warning after a change of the separator concerns any key.
+    let needs_all = !is_minimal || patch.separator.is_some();
+    let returned = if needs_all { ReturnedKeys::All } else { ReturnedKeys::Changed };
     let LimitsPatched { found, limits, .. } =
-        call.api()?.patch_limits(scope.clone(), patch.clone(), call.deadline()).await?;
+        call.api()?.patch_limits(scope.clone(), patch.clone(), returned, call.deadline()).await?;
     if found.is_queue_unknown && patch.only_removes() {
         return Err(no_queue());
     }
     let is_changed = |key: &&String| patch.separator.is_some() || patch.keys.contains_key(*key);
     warn_of_missing_effect(call, &scope, found, &limits, limits.keys.keys().find(is_changed))?;
+    if is_minimal {
+        return wire::ok(&serde_json::json!({"success": true}));
+    }
     wire::ok(&LimitsDocument::of(&limits))
 }
 
@@ -148,13 +158,13 @@ fn warn_of_own_limits(
     if scope.group.is_some() {
         return Ok(());
     }
-    let stored = call.api()?.stored_limits(call.tenant, Some(&scope.queue)).value;
-    let (groups, own): (Vec<_>, Vec<_>) = stored.iter().partition(|it| it.scope.group.is_some());
-    let own = own.first().map(|it| &it.limits);
+    let groups = call.api()?.limited_groups(call.tenant, &scope.queue);
+    let Some(first) = groups.iter().min() else { return Ok(()) };
+    // A token that may change the queue's limits may lack the grant to read them.
+    let own =
+        call.api()?.limits(scope).ok().flatten().filter(|it| *it != DeliveryLimits::default());
     let paced = |limits: Option<&DeliveryLimits>| limits?.clone().without_caps();
-    if let Some(first) = groups.iter().filter_map(|it| it.scope.group.as_deref()).min()
-        && paced(own) != paced(change(own).as_ref())
-    {
+    if paced(own.as_ref()) != paced(change(own.as_ref()).as_ref()) {
         let others = if groups.len() > 1 { " and other groups" } else { "" };
         warn(format!(
             "this does not change the limits of the group {}{others}, which are set separately: use consumerGroup (--group)",

@@ -31,9 +31,10 @@ pub struct EncodedPatched {
 }
 
 impl EncodedPatched {
-    /// Decodes the limits.
-    pub fn decode(self) -> LimitsPatched {
-        LimitsPatched { found: self.found, limits: self.rows.decode().unwrap_or_default() }
+    /// Decodes the limits. With `only`, named keys other than those may be missing.
+    pub fn decode(self, only: Option<&[String]>) -> LimitsPatched {
+        let limits = only.map_or_else(|| self.rows.decode(), |keys| self.rows.decode_keys(keys));
+        LimitsPatched { found: self.found, limits: limits.unwrap_or_default() }
     }
 }
 

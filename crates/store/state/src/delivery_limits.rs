@@ -121,6 +121,12 @@ impl State {
         self.internal_rows(LIMITS_NAMESPACE, queue.id.to_string()).map(|row| self.limits_in(row))
     }
 
+    /// The groups that have limits of their own, at a cost that does not grow with their keys.
+    pub fn limited_groups(&self, queue: &Queue) -> impl Iterator<Item = &str> {
+        let rows = self.internal_rows(LIMITS_NAMESPACE, queue.id.to_string());
+        rows.map(|row| decode_limits(row.value(), [].into_iter()).0).filter(|it| !it.is_empty())
+    }
+
     /// The delayed keys of a group, each with the end of its delay, which may have passed.
     pub fn key_delays(&self, queue: &Queue, group: &str) -> impl Iterator<Item = (TxHash, Micros)> {
         let prefix = limits_row(queue.id, group);

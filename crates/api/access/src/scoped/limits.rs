@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use queen_api::{Demand, LimitScope, Limited, LimitsChanged, LimitsPatched, StoredLimits};
+use queen_api::{
+    Demand, LimitScope, Limited, LimitsChanged, LimitsPatched, ReturnedKeys, StoredLimits,
+};
 use queen_model::{DeliveryLimits, LimitsPatch};
 use queen_record::ids::Tenant;
 
@@ -34,16 +36,27 @@ impl Scoped<'_> {
         self,
         scope: LimitScope,
         patch: LimitsPatch,
+        returned: ReturnedKeys,
         deadline: Duration,
     ) -> Result<LimitsPatched, Error> {
         self.require(Manage, Resource::queue(&scope.queue).groups(scope.group.as_deref()))?;
-        Ok(self.api.delivery.patch_limits(scope, patch, deadline).await?)
+        Ok(self.api.delivery.patch_limits(scope, patch, returned, deadline).await?)
     }
 
     /// Needs `read` on the whole queue. For one group, `consume` is enough.
     pub fn limits(self, scope: &LimitScope) -> Result<Option<DeliveryLimits>, Error> {
         self.require_sight(scope)?;
         Ok(self.api.delivery.limits(scope))
+    }
+
+    /// The groups with limits of their own that [`Scoped::limits`] would show to the caller.
+    pub fn limited_groups(self, tenant: Tenant, queue: &str) -> Vec<String> {
+        let mut groups = self.api.delivery.limited_groups(tenant, queue);
+        groups.retain(|group| {
+            let scope = LimitScope::new(tenant, queue.to_owned(), Some(group.clone()));
+            self.require_sight(&scope).is_ok()
+        });
+        groups
     }
 
     /// Lists what [`Scoped::limits`] would return to the caller.

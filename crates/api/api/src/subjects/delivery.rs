@@ -60,11 +60,15 @@ pub trait Delivery: Send + Sync {
         &self,
         scope: LimitScope,
         patch: queen_model::LimitsPatch,
+        returned: crate::ReturnedKeys,
         deadline: Duration,
     ) -> Result<LimitsPatched, CallError>;
 
     /// The limits that apply to a scope, from memory only; `None` if the queue does not exist.
     fn limits(&self, scope: &LimitScope) -> Option<queen_model::DeliveryLimits>;
+
+    /// The groups of a queue that have limits of their own, from memory only.
+    fn limited_groups(&self, tenant: Tenant, queue: &str) -> Vec<String>;
 
     /// The limits that have been set for a tenant or for one queue, from memory only.
     fn stored_limits(&self, tenant: Tenant, queue: Option<&str>) -> Limited<Vec<StoredLimits>>;

@@ -349,3 +349,19 @@ fn with_a_share_of_time_a_key_with_long_leases_yields_to_a_fast_one() {
     assert!(keys[0]["workerShare"].as_f64() > Some(0.5), "{keys}");
     assert!(keys[0]["jobSeconds"].as_f64() > Some(1.9), "{keys}");
 }
+
+#[test]
+fn a_patch_can_ask_for_no_document_and_keeps_its_warnings() {
+    let keys: serde_json::Map<_, _> =
+        (0..900).map(|n| (format!("k{n}"), json!({"weight": 2}))).collect();
+    let mut rig = Rig::limited(&json!({"keys": keys}), &[]);
+    let mut brief = rig.another().with_headers("Prefer: return=minimal\r\n");
+    let patch = json!({"keys": {"new": {"weight": 3}}}).to_string();
+    assert_eq!(brief.send("PATCH", "/api/v1/limits/q", &patch), (200, json!({"success": true})));
+    assert!(brief.warnings.iter().any(|it| it.contains("no separator")), "{:?}", brief.warnings);
+    let stored = rig.client.get("/api/v1/limits/q");
+    assert_eq!(
+        (&stored["keys"]["new"], &stored["keys"]["k7"]["weight"]),
+        (&json!({"weight": 3}), &json!(2))
+    );
+}

@@ -72,7 +72,7 @@ impl Member {
         let (reply, mut response) = channel();
         let bytes = self.run(Command::PatchLimits(scope(None), patch.into(), reply));
         let results =
-            [response.try_recv().unwrap()?.decode().limits, self.limits().unwrap_or_default()];
+            [response.try_recv().unwrap()?.decode(None).limits, self.limits().unwrap_or_default()];
         assert!(results.iter().all(|limits| *limits == expected));
         Ok(bytes)
     }
@@ -168,7 +168,10 @@ impl Rig {
     }
 
     async fn patch_limits(&self, group: Option<&str>, patch: LimitsPatch) {
-        self.api().patch_limits(scope(group), patch, DEADLINE).await.unwrap();
+        self.api()
+            .patch_limits(scope(group), patch, queen_api::ReturnedKeys::All, DEADLINE)
+            .await
+            .unwrap();
     }
 
     async fn scheduler_bytes(&self, group: &str) -> u64 {

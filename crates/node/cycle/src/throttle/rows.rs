@@ -38,6 +38,12 @@ impl Rows {
         self.decode_part(self.chunks.keys())
     }
 
+    /// The limits with at least these named keys.
+    pub(super) fn decode_keys(&self, names: &[String]) -> Option<DeliveryLimits> {
+        let chunks: BTreeSet<u8> = names.iter().map(|name| chunk_of(name)).collect();
+        self.decode_part(chunks.iter())
+    }
+
     /// The limits with only the keys of these chunks.
     pub(super) fn decode_part<'a>(
         &self,

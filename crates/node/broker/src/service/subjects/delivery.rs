@@ -8,7 +8,8 @@ use queen_api::subjects::Delivery;
 use queen_api::{
     CallError, CursorName, CursorStatus, Filter, FilterChange, GroupDeclaration, HeldGroup,
     LimitScope, Limited, LimitsChanged, LimitsPatched, Pause, PauseChange, PauseChanged, Retried,
-    Selection, StopQuery, StoredLimits, StuckPartitions, Unblock, Unblocked, async_trait,
+    ReturnedKeys, Selection, StopQuery, StoredLimits, StuckPartitions, Unblock, Unblocked,
+    async_trait,
 };
 use queen_cycle::Command;
 use queen_record::ids::{Micros, Tenant};
@@ -71,14 +72,23 @@ impl Delivery for Broker {
         &self,
         scope: LimitScope,
         patch: queen_model::LimitsPatch,
+        returned: ReturnedKeys,
         deadline: Duration,
     ) -> Result<LimitsPatched, CallError> {
+        let only: Option<Vec<String>> =
+            (returned == ReturnedKeys::Changed).then(|| patch.keys.keys().cloned().collect());
         let command = |reply| Command::PatchLimits(scope, patch.into(), reply);
-        Ok(self.shared.service.call(deadline, command).await?.decode())
+        Ok(self.shared.service.call(deadline, command).await?.decode(only.as_deref()))
     }
 
     fn limits(&self, scope: &LimitScope) -> Option<queen_model::DeliveryLimits> {
         views::limits(&self.shared.data.state.read(), scope)
+    }
+
+    fn limited_groups(&self, tenant: Tenant, queue: &str) -> Vec<String> {
+        let state = self.shared.data.state.read();
+        let groups = state.queue(tenant, queue).into_iter().flat_map(|it| state.limited_groups(it));
+        groups.map(str::to_owned).collect()
     }
 
     fn stored_limits(&self, tenant: Tenant, queue: Option<&str>) -> Limited<Vec<StoredLimits>> {

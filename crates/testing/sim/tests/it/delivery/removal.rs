@@ -120,7 +120,7 @@ impl World {
             patch.total.push(queen_model::LimitField::MaxBacklog(caps.0));
             patch.per_key.push(queen_model::LimitField::MaxBacklog(caps.1));
             let result = self.node.try_ask(|reply| Command::PatchLimits(scope, patch, reply))?;
-            let result = result.map(queen_broker::cycle::EncodedPatched::decode);
+            let result = result.map(|patched| patched.decode(None));
             check!(result.iter().all(|it| it.limits == limits), "the patch gave {result:?}");
             result.map(drop)
         };
