@@ -70,8 +70,10 @@ pub struct Header {
     all: Option<bool>,
     exported_at: String,
     /// The preset, and the options that differ from its defaults.
+    #[serde(deserialize_with = "crate::bounds::map")]
     pub options: Map<String, Value>,
     /// The groups.
+    #[serde(deserialize_with = "crate::bounds::groups")]
     pub groups: Vec<Group>,
 }
 

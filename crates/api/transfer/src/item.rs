@@ -5,11 +5,10 @@ use std::collections::BTreeMap;
 use queen_model::MessageMetadata;
 use queen_record::headers::{HeaderLimits, HeadersBuilder};
 use queen_record::ids::{Micros, Uuid};
-use serde::de::{Error, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 
-use crate::{GROUPS_MAX, Kind};
+use crate::{Kind, bounds};
 
 /// A message, a dead letter or a timer.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -38,20 +37,20 @@ pub struct Item {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub producer_sub: Option<String>,
     /// The headers.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(default, deserialize_with = "bounds::map", skip_serializing_if = "BTreeMap::is_empty")]
     pub headers: BTreeMap<String, String>,
     /// The groups whose position is behind this message.
-    #[serde(default, deserialize_with = "group_names", skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, deserialize_with = "bounds::groups", skip_serializing_if = "Vec::is_empty")]
     pub consumed_by: Vec<String>,
     /// The groups that have settled this unordered job, although an earlier one is open.
-    #[serde(default, deserialize_with = "group_names", skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, deserialize_with = "bounds::groups", skip_serializing_if = "Vec::is_empty")]
     pub settled_by: Vec<String>,
     /// The groups without a subscription that have still to receive this message, unless an
     /// earlier line shows their position.
-    #[serde(default, deserialize_with = "group_names", skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, deserialize_with = "bounds::groups", skip_serializing_if = "Vec::is_empty")]
     pub pending_for: Vec<String>,
     /// The filtered groups that receive this message although their current filter would skip it.
-    #[serde(default, deserialize_with = "group_names", skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, deserialize_with = "bounds::groups", skip_serializing_if = "Vec::is_empty")]
     pub matched_by: Vec<String>,
     /// The only group that receives this replay.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -86,34 +85,6 @@ pub struct Item {
     /// The payload's JSON as a string, if it has line breaks.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub payload_text: Option<String>,
-}
-
-/// Stops at the first name that is too many, so that a long list takes no memory.
-fn group_names<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
-    struct Names;
-
-    impl<'de> Visitor<'de> for Names {
-        type Value = Vec<String>;
-
-        fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-            f.write_str("an array of group names")
-        }
-
-        fn visit_seq<A: SeqAccess<'de>>(self, mut array: A) -> Result<Self::Value, A::Error> {
-            let mut names = Vec::new();
-            while let Some(name) = array.next_element()? {
-                if names.len() == GROUPS_MAX {
-                    return Err(A::Error::custom(format_args!(
-                        "a list has more than {GROUPS_MAX} groups"
-                    )));
-                }
-                names.push(name);
-            }
-            Ok(names)
-        }
-    }
-
-    from.deserialize_seq(Names)
 }
 
 fn even_null<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Box<RawValue>>, D::Error> {

@@ -4,6 +4,7 @@
 //! or change some. An unknown field is an error, because ignoring one of a later release could lose data.
 #![forbid(unsafe_code)]
 
+mod bounds;
 mod consumed;
 mod header;
 mod item;

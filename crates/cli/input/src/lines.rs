@@ -49,6 +49,11 @@ impl<R: Read> LineReader<R> {
         Ok(Self { bytes_max, ..Self::new(input).ending_at_cr() })
     }
 
+    /// Changes the limit for the next lines.
+    pub fn set_bytes_max(&mut self, bytes_max: usize) {
+        self.bytes_max = bytes_max;
+    }
+
     /// Also accepts the line endings of "CSV (Macintosh)".
     pub(super) fn ending_at_cr(self) -> Self {
         Self { ends_at_cr: true, ..self }

@@ -107,9 +107,6 @@ pub(crate) struct ExportBody<'a> {
 async fn begin(call: &Call<'_>, body: &[u8]) -> Handled {
     let header: Header = object(body)?;
     let (export, partitions) = header.scope().map_err(ApiError::bad_request)?;
-    if header.groups.len() > GROUPS_MAX {
-        return Err(ApiError::too_many("groups", GROUPS_MAX));
-    }
     if header.groups.iter().map(|group| &group.name).chain([&header.queue]).any(String::is_empty) {
         return Err(ApiError::bad_request("the name of the queue or of a group is empty"));
     }

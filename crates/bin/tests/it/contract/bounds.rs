@@ -343,3 +343,25 @@ fn damage_that_nobody_reads_is_found_and_said() {
     assert_eq!(push_until(&mut client, 201)[0]["status"], "queued");
     node.stop();
 }
+
+#[test]
+fn a_list_beyond_its_bound_is_refused() {
+    let mut rig = Rig::new();
+    let release = "/api/v1/lease/01a2ae70-7a51-7003-9c14-5be0a1f37d42/release-partitions";
+    for (count, status) in [(10_000, 200), (10_001, 413)] {
+        let body = json!({"partitionIds": vec!["1"; count]}).to_string();
+        assert_eq!(rig.client.send("POST", release, &body).0, status);
+    }
+    let header = |options: Value, groups: usize| {
+        json!({"type": "export", "version": 1, "id": "01a2ae70-7a51-7003-9c14-5be0a1f37d42",
+            "queue": "q", "all": true, "exportedAt": "2027-01-01T00:00:00Z", "options": options,
+            "groups": vec![json!({"name": "g"}); groups]})
+    };
+    for (body, problem) in [
+        (header(json!({"retryLimit": vec![0; MIB]}), 0), "options have more than"),
+        (header(json!({}), 10_001), "more than 10000 groups"),
+    ] {
+        let (status, error) = rig.client.send("POST", "/api/v1/imports", &body.to_string());
+        assert!(status == 400 && error.to_string().contains(problem), "{status} {error}");
+    }
+}

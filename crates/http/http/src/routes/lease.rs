@@ -6,7 +6,7 @@ use std::sync::Arc;
 use queen_api::{LeaseExtension, LeaseRelease, Renewed};
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
-use queen_http_core::read::{self, Lenient};
+use queen_http_core::read::{self, Lenient, List};
 use queen_http_core::routes;
 use queen_http_core::wire::{self, Digits, ErrorResponse, TimeMillis};
 use queen_record::ids::{Offset, PartitionId, Uuid};
@@ -14,6 +14,8 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 const SECONDS_DEFAULT: i64 = 60;
+/// No lease has more partitions than a pop has messages.
+const PARTITIONS_MAX: usize = queen_api::BATCH_MAX as usize;
 
 routes! {
     extend(lease, body).await, release(lease).await, release_partitions(lease, body).await {
@@ -122,7 +124,8 @@ async fn release(call: &Call<'_>, lease: String) -> Handled {
 /// Release some partitions of a lease.
 ///
 /// Releases only the listed partitions, and counts neither a failure nor an attempt for them. The lease keeps its other partitions.
-/// Use it when the consumer stops while it cannot end a job in one of those.
+/// Use it to return a job that has not started, or when the consumer stops while it cannot end a job in one of those.
+/// The released partitions are delivered before the others that wait.
 ///
 /// Partitions that the token may not consume are not released.
 #[utoipa::path(
@@ -135,10 +138,16 @@ async fn release(call: &Call<'_>, lease: String) -> Handled {
 )]
 async fn release_partitions(call: &Call<'_>, lease: String, body: &[u8]) -> Handled {
     let ReleasePartitionsRequest { partition_ids } = read::body(body)?;
+    if partition_ids.is_too_long {
+        return Err(ApiError::too_many("partitionIds", PARTITIONS_MAX));
+    }
     let parse = |id: &String| id.parse().map(PartitionId).ok();
-    let partitions = partition_ids.iter().map(parse).collect::<Option<_>>().ok_or_else(|| {
-        ApiError::bad_request("partitionIds must be strings of digits, as in the pop's response")
-    })?;
+    let partitions =
+        partition_ids.items.iter().map(parse).collect::<Option<_>>().ok_or_else(|| {
+            ApiError::bad_request(
+                "partitionIds must be strings of digits, as in the pop's response",
+            )
+        })?;
     release_selected(call, &lease, Some(partitions)).await
 }
 
@@ -146,8 +155,8 @@ async fn release_partitions(call: &Call<'_>, lease: String, body: &[u8]) -> Hand
 #[serde(rename_all = "camelCase", expecting = "an object with \"partitionIds\"")]
 pub(crate) struct ReleasePartitionsRequest {
     /// The `partitionId` of each, as the pop returned it.
-    #[schema(value_type = Vec<Digits>)]
-    partition_ids: Vec<String>,
+    #[schema(value_type = Vec<Digits>, max_items = 10000)]
+    partition_ids: List<String, PARTITIONS_MAX>,
 }
 
 async fn release_selected(

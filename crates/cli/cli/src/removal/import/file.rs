@@ -14,6 +14,8 @@ use crate::{backup, payload};
 
 /// Four times what a node accepts by default. A line is held in memory several times.
 const LINE_BYTES_MAX: usize = 256 << 20;
+/// The first line is sent as one request, of which a node accepts so much by default.
+const HEADER_BYTES_MAX: usize = 64 << 20;
 const TAIL_BYTES: u16 = 4096;
 const CUT_OFF: &str = "the export has no last line, so it is incomplete";
 
@@ -37,9 +39,14 @@ impl ExportFile {
     }
 
     fn new(input: Box<dyn Read + Send>) -> Result<(Self, Header), Failure> {
-        let mut lines = LineReader::open(input, LINE_BYTES_MAX)?;
+        let mut lines = LineReader::open(input, HEADER_BYTES_MAX)?;
         let line = next(&mut lines)?.ok_or_else(|| Failure::said("the input is empty"))?;
+        lines.set_bytes_max(LINE_BYTES_MAX);
         let file = Self { lines, line };
+        // The parser would copy a string into its error.
+        if file.text().starts_with('"') {
+            return Err(file.invalid(&"this is not an export: it starts with a string"));
+        }
         let header = serde_json::from_str(file.text())
             .map_err(|error| file.malformed("this is not an export: ", &error))?;
         Ok((file, header))
