@@ -94,6 +94,8 @@ impl Entry {
     /// Appends the payload-free bytes to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         let start = out.len();
+        // A guess, so that a usual entry is not copied while its buffer grows.
+        out.reserve((128 + 96 * self.effects.len()).min(256 << 10));
         out.put_u32(0);
         out.put_u64(0);
         out.put_u16(FORMAT);

@@ -54,8 +54,8 @@ pub struct Committed {
     pub index: EntryIndex,
     /// The term it was proposed in.
     pub term: u64,
-    /// The entry.
-    pub entry: Entry,
+    /// The entry. Its appends may or may not have their payloads.
+    pub entry: std::sync::Arc<Entry>,
 }
 
 /// What happened, in order.

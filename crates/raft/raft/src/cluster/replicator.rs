@@ -30,7 +30,6 @@ use super::machine::{Core, Event};
 use super::runtime::spawn;
 use super::store::Shared;
 use super::types::Raft;
-use crate::payloads::without_payloads;
 use crate::{Committed, Proposal, Replicator, Step, basis};
 use proposer::{Proposer, Submission};
 pub(crate) use window::PIPELINE_ROUND_TRIP_MIN;
@@ -249,7 +248,7 @@ impl ClusterReplicator {
             );
             self.abandoned.retain(|proposed| proposed.id > id);
         }
-        let entry = without_payloads((**entry).clone());
+        let entry = entry.clone();
         steps.push(Step::Committed { committed: Committed { index, term, entry }, is_own });
     }
 

@@ -60,7 +60,7 @@ impl Writer {
             messages: &messages,
         };
         self.touched.extend(self.qlog.append(&[write])?);
-        self.written.push(Committed { index, term: TERM, entry: without_payloads(entry) });
+        self.written.push(Committed { index, term: TERM, entry: without_payloads(entry).into() });
         Ok(())
     }
 
