@@ -101,6 +101,8 @@ pub struct PopRequest {
     pub may_wait: bool,
     /// Whether its worker can lease jobs before it has slots for them.
     pub takes_spares: bool,
+    /// The number of pops that share the bytes of one response, at least 1.
+    pub response_shares: u64,
 }
 
 impl PopRequest {
@@ -133,6 +135,7 @@ impl PopRequest {
             lease: None,
             may_wait: false,
             takes_spares: false,
+            response_shares: 1,
         }
     }
 }

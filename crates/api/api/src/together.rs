@@ -5,6 +5,7 @@ use std::cell::Cell;
 thread_local! {
     static IS_OPEN: Cell<bool> = const { Cell::new(false) };
     static FLUSH: Cell<Option<fn()>> = const { Cell::new(None) };
+    static DEFERRED: Cell<u64> = const { Cell::new(0) };
 }
 
 /// Also hands in what was deferred if the work panics.
@@ -23,13 +24,15 @@ pub fn submit<T>(work: impl FnOnce() -> T) -> T {
     work()
 }
 
-/// Whether a call has been deferred in the running [`submit`].
-pub fn has_deferred() -> bool {
-    FLUSH.get().is_some()
+/// Within [`submit`]: runs `poll`, and also returns whether that has submitted a call.
+pub fn watch<T>(poll: impl FnOnce() -> T) -> (T, bool) {
+    let before = DEFERRED.get();
+    (poll(), DEFERRED.get() != before)
 }
 
 /// For the broker: whether this thread is in [`submit`]. If so, it keeps the call until `flush` is run.
 pub fn defer(flush: fn()) -> bool {
     FLUSH.set(IS_OPEN.get().then_some(flush));
+    DEFERRED.set(DEFERRED.get().wrapping_add(1));
     IS_OPEN.get()
 }

@@ -1,5 +1,6 @@
 //! The behaviour that clients rely on, over plain HTTP. Some of these tests mirror those of the published client.
 
+mod ack_parts;
 mod ack_status;
 mod activity;
 mod backlog;

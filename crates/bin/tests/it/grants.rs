@@ -114,6 +114,21 @@ fn each_transaction_of_a_batch_needs_its_own_grants() {
 }
 
 #[test]
+fn each_part_of_an_ack_needs_its_own_grants() {
+    let node = start(&[]);
+    let (admin, device) = (Caller::admin(node.address()), Caller::granted(node.address(), DEVICE));
+    admin.ok(&push(&[("secret", "d1"), ("secret", "d1"), ("q", "d1"), ("q", "d1")]));
+    let part = |queue: &str| {
+        let query = "consumerGroup=g&batch=1&partition=d1";
+        json!({"queue": queue, "query": query, "body": ack_of(&admin.pop(queue, "d1"))})
+    };
+    let body = json!({"parts": [part("secret"), part("q")]});
+    let outcomes = device.ok(&format!("POST /api/v1/ack/parts {body}"));
+    assert_eq!(outcomes[0]["status"], 403, "{outcomes}");
+    assert_eq!(outcomes[1]["body"]["next"]["messages"][0]["offset"], 1, "{outcomes}");
+}
+
+#[test]
 fn a_forbidden_pop_does_not_undo_the_write_before_it() {
     let node = start(&[]);
     let (admin, device) = (Caller::admin(node.address()), Caller::granted(node.address(), DEVICE));

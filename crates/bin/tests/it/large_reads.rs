@@ -1,5 +1,8 @@
-//! Reads of a few messages out of large records.
+//! The memory of reads: of a few messages out of large records, and of large messages.
 #![cfg(target_os = "linux")]
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
 
 use serde_json::json;
 
@@ -43,4 +46,29 @@ fn reads_keep_only_what_they_deliver_and_share_a_budget() {
         }
     });
     assert!(grown_mib() < 64, "fetches took {} MiB", grown_mib());
+}
+
+#[test]
+fn responses_with_single_messages_obey_the_budget() {
+    let node = Program::fresh(&[]);
+    let item = json!({"queue": "q", "transactionId": "m", "payload": "x".repeat(6 << 20)});
+    node.post("/api/v1/push", &json!({"items": [item]}));
+    let node =
+        node.restarted(&[("QUEEN_MEMORY_LIMIT_BYTES", "256MiB"), ("MIMALLOC_PURGE_DELAY", "0")]);
+    let before = node.peak_resident_bytes();
+    // They read only the status, so each response stays in the node.
+    let ask = || {
+        let mut socket = TcpStream::connect(node.address()).unwrap();
+        socket.write_all(b"GET /api/v1/messages/1/m HTTP/1.1\r\nHost: localhost\r\n\r\n").unwrap();
+        socket
+    };
+    let sockets: Vec<_> = (0..48).map(|_| ask()).collect();
+    let status = |mut socket: &TcpStream| {
+        let mut line = [0; 12];
+        socket.read_exact(&mut line).map(|()| line[9..].to_vec()).unwrap_or_default()
+    };
+    let statuses: Vec<_> = sockets.iter().map(status).collect();
+    assert!(statuses.iter().any(|it| it == b"200"), "{statuses:?}");
+    let grown_mib = (node.peak_resident_bytes() - before) >> 20;
+    assert!(grown_mib < 200, "the responses took {grown_mib} MiB");
 }

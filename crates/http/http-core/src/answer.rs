@@ -77,6 +77,12 @@ impl AnswerBody {
         Poll::Ready(Some(Ok(Frame::data(piece))))
     }
 
+    /// Its length, if it needs room in the budget and has none.
+    pub fn bytes_without_room(&self) -> Option<u64> {
+        (self.left > FREE_BYTES && self.pieces.is_none() && self.room.is_none())
+            .then_some(self.left)
+    }
+
     /// The room that was reserved for it.
     pub fn set_room(&mut self, room: Option<Room>) {
         self.room = room;

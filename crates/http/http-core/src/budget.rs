@@ -148,6 +148,15 @@ impl AnswerBudget {
         room.map(Some).ok_or_else(ApiError::answers_overloaded)
     }
 
+    /// Room for an answer, without a wait.
+    ///
+    /// # Errors
+    /// 429 when there is none.
+    pub fn reserve_now(&self, taker: &Arc<Taker>, bytes: u64) -> Result<Option<Room>, ApiError> {
+        let take = || self.try_take(taker, bytes).ok_or_else(ApiError::answers_overloaded);
+        (bytes > FREE_BYTES).then(take).transpose()
+    }
+
     /// Room for an answer that cannot be refused any more: waited for, and then taken in any case.
     pub async fn insist(&self, taker: &Arc<Taker>, bytes: u64) -> Option<Room> {
         if bytes <= FREE_BYTES {

@@ -27,6 +27,7 @@ use crate::receipt::Receipt;
 const DEADLINE_MAX: Duration = Duration::from_mins(1);
 
 /// What every handler works with.
+#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 pub struct Call<'a> {
     pub gate: &'a Gate,
     pub options: &'a AppOptions,
@@ -37,6 +38,8 @@ pub struct Call<'a> {
     pub guard: &'a Guard,
     /// False on a connection beyond the limit.
     pub may_wait: bool,
+    /// False for a part of a request that must not hold up the other parts.
+    pub waits_for_room: bool,
     pub query: Query<'a>,
     pub tenant: Tenant,
     /// The Raft group that serves the request.
@@ -60,8 +63,16 @@ pub struct Call<'a> {
 
 impl Call<'_> {
     /// The context of a part of this request that has an outcome of its own.
+    ///
+    /// A leader remembers outcomes by request ID. Each part needs its own, and the same one when
+    /// the request is repeated.
     #[must_use]
-    pub fn with_request(&self, request: RequestId) -> Self {
+    pub fn part(&self, index: usize) -> Self {
+        let mut request = self.request;
+        // The end of the ID is random.
+        for (byte, change) in request.id.0.iter_mut().rev().zip(index.to_le_bytes()) {
+            *byte ^= change;
+        }
         Self { request, query: self.query.clone(), ..*self }
     }
 
@@ -109,6 +120,9 @@ impl Call<'_> {
 
     /// Room for an answer of at most this many bytes, before it is rendered.
     pub async fn room(&self, bytes: u64) -> Result<Option<Room>, ApiError> {
+        if !self.waits_for_room {
+            return self.answers.reserve_now(self.taker, bytes);
+        }
         self.answers.reserve(self.taker, bytes).await
     }
 
@@ -119,6 +133,9 @@ impl Call<'_> {
 
     /// Room for the answer to what is done already.
     pub async fn room_for_done(&self, bytes: u64) -> Option<Room> {
+        if !self.waits_for_room {
+            return (bytes > FREE_BYTES).then(|| self.answers.force(self.taker, bytes));
+        }
         self.answers.insist(self.taker, bytes).await
     }
 

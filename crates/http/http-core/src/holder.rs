@@ -7,18 +7,18 @@ use hyper::header::HeaderName;
 use crate::call::Call;
 
 /// The name that a consumer gives itself.
-const CONSUMER: HeaderName = HeaderName::from_static("x-queen-consumer");
+pub static CONSUMER: HeaderName = HeaderName::from_static("x-queen-consumer");
 /// The client's address, as the node that accepted its connection saw it.
-pub const CLIENT: HeaderName = HeaderName::from_static("x-queen-client");
+pub static CLIENT: HeaderName = HeaderName::from_static("x-queen-client");
 
 /// Of a name or a subject. The description is stored with every leased partition.
 const PART_BYTES_MAX: usize = 128;
 
 /// `NAME as SUBJECT at ADDRESS`, with the parts that are known.
 pub fn describe(call: &Call<'_>) -> Option<Arc<str>> {
-    let header = |name| std::str::from_utf8(call.headers.get(name)?.as_bytes()).ok();
+    let header = |name: &HeaderName| std::str::from_utf8(call.headers.get(name)?.as_bytes()).ok();
     let mut text = String::new();
-    for (joint, part) in [("", header(CONSUMER)), (" as ", call.sub), (" at ", header(CLIENT))] {
+    for (joint, part) in [("", header(&CONSUMER)), (" as ", call.sub), (" at ", header(&CLIENT))] {
         let Some(part) = part.filter(|part| !part.is_empty()) else { continue };
         text.push_str(if text.is_empty() { "" } else { joint });
         text.push_str(&part[..part.floor_char_boundary(PART_BYTES_MAX)]);
@@ -28,6 +28,6 @@ pub fn describe(call: &Call<'_>) -> Option<Arc<str>> {
 
 /// The length of the name at the start of that description; 0 without one.
 pub fn name_bytes(call: &Call<'_>) -> usize {
-    let name = call.headers.get(CONSUMER).and_then(|it| std::str::from_utf8(it.as_bytes()).ok());
+    let name = call.headers.get(&CONSUMER).and_then(|it| std::str::from_utf8(it.as_bytes()).ok());
     name.map_or(0, |name| name.floor_char_boundary(PART_BYTES_MAX))
 }

@@ -25,6 +25,17 @@ impl Receipt {
         Self { undo, is_armed: true }
     }
 
+    /// One receipt in place of several; `None` without any.
+    pub fn of_all(receipts: impl Iterator<Item = Self>) -> Option<Self> {
+        let disarm = |mut receipt: Self| {
+            receipt.is_armed = false;
+            receipt
+        };
+        let all: Vec<Self> = receipts.map(disarm).collect();
+        let weight = all.iter().map(Self::weight).sum();
+        (!all.is_empty()).then(|| Self::new(weight, move || all.iter().for_each(Self::give_back)))
+    }
+
     /// The client keeps the lease.
     pub fn confirm(mut self) {
         self.is_armed = false;

@@ -187,7 +187,7 @@ impl App {
             && !attempt::is_forwarded(&parts.headers)
             && let Some(client) = link.activity.client.get()
         {
-            parts.headers.insert(holder::CLIENT, client.clone());
+            parts.headers.insert(&holder::CLIENT, client.clone());
         }
         let is_poll = matched.route.rules.long_poll.is_some();
         let is_overflow = parts.extensions.get::<Overflowed>().is_some();
@@ -391,6 +391,7 @@ impl App {
             let call = Call {
                 guard: &self.guard,
                 may_wait: parts.extensions.get::<Overflowed>().is_none(),
+                waits_for_room: true,
                 gate: &self.gate,
                 options: &self.options,
                 managed_by: self.managed_by.as_deref(),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use queen_api::{CallError, WriteHold};
 use queen_http_core::call::Call;
-use queen_http_core::error::{ApiError, Handled};
+use queen_http_core::error::{Answer, ApiError, Handled};
 use queen_http_core::read::without_bom;
 use queen_http_core::route::{Arguments, Handler, Matched, Rules};
 use tokio::time::{Instant, sleep};
@@ -29,12 +29,25 @@ pub(crate) async fn run(call: &Call<'_>, matched: &Matched, body: Bytes) -> Hand
     parameters::check(route, &call.query, &body)?;
     let handler = HANDLERS.get(route.handler).ok_or_else(ApiError::panicked)?;
     let (arguments, began) = (Arguments { matched, body: &body }, Instant::now());
-    match handler(call, arguments).await {
+    let answer = match handler(call, arguments).await {
         Err(refusal) if refusal.is_standby() => {
             Box::pin(hold(call, (*handler, arguments), began, refusal)).await
         }
         result => result,
+    }?;
+    match answer.body().bytes_without_room() {
+        Some(bytes) => Box::pin(with_room(call, &route.rules, answer, bytes)).await,
+        None => Ok(answer),
     }
+}
+
+/// Takes room in the budget for a large response whose handler has reserved none. Only a read can
+/// still be refused.
+async fn with_room(call: &Call<'_>, rules: &Rules, mut answer: Answer, bytes: u64) -> Handled {
+    let room =
+        if rules.is_change() { call.room_for_done(bytes).await } else { call.room(bytes).await? };
+    answer.body_mut().set_room(room);
+    Ok(answer)
 }
 
 /// Continues a request that got `refusal`, with the code `standby`: during a switchover, or while a restarted source asks its standby.

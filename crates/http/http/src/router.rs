@@ -22,7 +22,7 @@ pub(crate) static TABLE: LazyLock<Table> = LazyLock::new(|| {
 });
 
 /// The operations that [`direct`] recognizes.
-const DIRECT: [&str; 8] = [
+const DIRECT: [&str; 10] = [
     "Push",
     "PopQueue",
     "Ack",
@@ -31,6 +31,8 @@ const DIRECT: [&str; 8] = [
     "Transaction",
     "TransactionAndPop",
     "PopPartition",
+    "AckParts",
+    "TransactionBatch",
 ];
 
 /// The result of routing. A 404 or 405 is sent only to an authorized caller, so it is a value here.

@@ -2,6 +2,7 @@
 #![expect(clippy::struct_excessive_bools, reason = "the API fixes the fields of its types")]
 
 pub(crate) mod ack;
+mod ack_parts;
 mod browse;
 mod changed;
 pub(crate) mod fetch;
@@ -11,6 +12,7 @@ mod messages;
 mod next;
 mod outcomes;
 mod page;
+mod parts;
 pub(crate) mod polls;
 pub(crate) mod pop;
 mod pop_keys;
@@ -28,6 +30,6 @@ use transaction::batch;
 pub(crate) use transaction::{Bundle, Shape, framed};
 
 queen_http_core::routes_of! {
-    pub(crate) mod push, pop, transaction, batch, ack, next, lease, polls, pop_keys, browse, search, messages, outcomes, jobs,
+    pub(crate) mod push, pop, transaction, batch, ack, next, ack_parts, lease, polls, pop_keys, browse, search, messages, outcomes, jobs,
     positions, fetch, changed, state, admin, monitor, page,
 }

@@ -241,3 +241,15 @@ fn the_ack_of_a_cancelled_message_keeps_its_turn() {
     }
     assert_eq!(commits(&mut rig, &reversed), [true; 4]);
 }
+
+#[test]
+fn the_writes_of_one_key_commit_in_the_order_of_the_request() {
+    let mut rig = Rig::new();
+    let increment =
+        json!({"kv": [{"op": "incr", "ns": "n", "key": "k", "delta": 1, "forever": true}]});
+    let outcomes = rig
+        .client
+        .post("/api/v1/transaction/batch", &json!({"transactions": vec![increment; 256]}));
+    let values = outcomes.as_array().unwrap().iter().map(|it| &it["body"]["results"][0]["value"]);
+    assert_eq!(values.cloned().collect::<Value>(), (1..=256).collect::<Value>());
+}

@@ -49,7 +49,9 @@ async fn detail(call: &Call<'_>, partition: &str, transaction_id: String) -> Han
         let status = api.cursor_status(&cursor).filter(|_| is_open);
         status.map_or_else(Blocker::default, |status| Blocker::of_message(status, offset))
     };
-    wire::ok(&render(&report, blocker))
+    // The response has the payload twice.
+    let room = call.room(2 * shared::message_json_len(&report.detail.message)).await?;
+    wire::ok_in(room, &render(&report, blocker))
 }
 
 fn render(

@@ -63,7 +63,7 @@ struct NextParameters {
 #[derive(ToSchema)]
 #[serde(rename_all = "camelCase")]
 #[expect(dead_code, reason = "only its schema is used")]
-struct AckedAndPopped {
+pub(super) struct AckedAndPopped {
     result: AckResponse,
     #[schema(required)]
     next: Option<Popped>,
@@ -127,7 +127,10 @@ routes! {
     ),
 )]
 async fn ack_and_pop(call: &Call<'_>, queue: String, body: &[u8]) -> Handled {
-    let request = request(call, queue)?;
+    ack_then_pop(call, body, request(call, queue)?).await
+}
+
+pub(super) async fn ack_then_pop(call: &Call<'_>, body: &[u8], request: PopRequest) -> Handled {
     let group = request.group.clone();
     then_pop(call, ack::run(call, body, Some(&group)), request).await
 }
@@ -182,7 +185,7 @@ async fn transaction_batch_and_pop(call: &Call<'_>, queue: String, body: &Bytes)
     then_pop(call, batch::run(call, body, Some(&group)), request).await
 }
 
-fn request(call: &Call<'_>, queue: String) -> Result<PopRequest, ApiError> {
+pub(super) fn request(call: &Call<'_>, queue: String) -> Result<PopRequest, ApiError> {
     let partition = call.query.filled("partition").map_err(|error| ApiError::bad_pop(error.0))?;
     let target = match partition {
         Some(partition) => PopTarget::Partition { queue, partition: partition.into_owned() },
@@ -236,8 +239,8 @@ async fn then_pop(
             return write.as_mut().poll(context);
         }
         together::submit(|| {
-            let poll = write.as_mut().poll(context);
-            is_pop_started = poll.is_pending() && together::has_deferred();
+            let (poll, is_submitted) = together::watch(|| write.as_mut().poll(context));
+            is_pop_started = poll.is_pending() && is_submitted;
             if is_pop_started {
                 let _is_done = pop.as_mut().poll(context);
             }
@@ -264,14 +267,19 @@ async fn then_pop(
         Some(Err(error)) => (Bytes::new(), Some(body_of(error.into_answer()).await?)),
         None => (Bytes::new(), None),
     };
+    Ok(receipt::attach(render(&result, &next, error.as_deref()), receipt))
+}
+
+/// `next` is empty without messages.
+pub(super) fn render(result: &[u8], next: &[u8], next_error: Option<&[u8]>) -> Answer {
     let mut json = Json::with_capacity(result.len() + next.len() + 32);
-    json.raw("{").field("result").verbatim(&result);
-    json.field("next").verbatim(if next.is_empty() { b"null" } else { &next });
-    if let Some(error) = error {
-        json.field("nextError").verbatim(&error);
+    json.raw("{").field("result").verbatim(result);
+    json.field("next").verbatim(if next.is_empty() { b"null" } else { next });
+    if let Some(error) = next_error {
+        json.field("nextError").verbatim(error);
     }
     json.raw("}");
-    Ok(receipt::attach(error::ok(json), receipt))
+    error::ok(json)
 }
 
 /// Pops, unless that would create the queue or subscribe the group: here, a new name is a mistake.

@@ -31,10 +31,10 @@ pub(super) const TIMEOUT_MAX: i64 = 60_000;
 const MESSAGE_BYTES: usize = 330;
 
 /// It is a header because released brokers warn about an unknown parameter.
-static UNORDERED: HeaderName = HeaderName::from_static("x-queen-unordered");
-static SPARE_LEASES: HeaderName = HeaderName::from_static("queen-spare-leases");
+pub(super) static UNORDERED: HeaderName = HeaderName::from_static("x-queen-unordered");
+pub(super) static SPARE_LEASES: HeaderName = HeaderName::from_static("queen-spare-leases");
 static CHECK_GROUP: HeaderName = HeaderName::from_static("queen-check-group");
-static ACK_MAY_WAIT: HeaderName = HeaderName::from_static("queen-ack-may-wait");
+pub(super) static ACK_MAY_WAIT: HeaderName = HeaderName::from_static("queen-ack-may-wait");
 
 const LONG_POLL: LongPoll =
     LongPoll { empty: |query| Ok(ended(query)), extra_wait: Duration::ZERO };

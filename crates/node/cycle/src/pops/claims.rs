@@ -146,13 +146,13 @@ impl Pops {
             debug_assert!(entered.is_ok(), "its names were checked when it arrived");
         }
         let claims = self.claim(cx, state, draft.now(), token, &mut pop);
-        let takes_frames = pop.request.frames;
+        let (takes_frames, budget) = (pop.request.frames, cx.budgets.of_pop(&pop.request));
         self.pending.insert(token, pop);
         if claims.is_empty() {
             return Some(Attempt::Nothing);
         }
         self.unpark(token);
-        let held = read_or_ask(cx, (state, reader), (token, takes_frames), claims);
+        let held = read_or_ask(cx, (state, reader), (token, takes_frames), budget, claims);
         let is_complete = held.last().is_some_and(|last| matches!(last.read, Read::Done(_)));
         for held in held.iter().take_while(|_| !is_complete) {
             cx.engine.offer_beside(state, (held.claim.partition, held.group));
@@ -317,7 +317,7 @@ impl Pops {
     /// A pop that asked for frames met an encrypted message, or headers. Messages are larger as JSON, so all its claims are selected again.
     fn read_again_for_json(&mut self, cx: &mut Context, state: &State, token: u64) {
         let Some(mut pop) = self.pending.remove(&token) else { return };
-        let room = ClaimRoom::new(cx.budgets.pop, pop.claims.len());
+        let room = ClaimRoom::new(cx.budgets.of_pop(&pop.request), pop.claims.len());
         let claims = pop.claims.iter_mut().enumerate().map(|(at, held)| {
             (held.sealed, held.read) = (true, Read::Awaited);
             let weight = json_weight(cx, state, held.group, &held.claim);
@@ -441,6 +441,7 @@ fn read_or_ask(
     cx: &mut Context,
     (state, reader): (&State, &Reader),
     (token, takes_frames): (u64, bool),
+    budget: u64,
     claims: Vec<(EngineGroup, Claim)>,
 ) -> Vec<PendingClaim> {
     let offsets_of = |(group, claim): &(EngineGroup, Claim)| {
@@ -462,7 +463,7 @@ fn read_or_ask(
         ClaimLookup { at, claim, sealed: has_key || encrypts || is_filtered, weight }
     });
     let mut asked: Vec<ClaimLookup> = asked.collect();
-    let mut room = ClaimRoom::new(cx.budgets.pop, claims.len());
+    let mut room = ClaimRoom::new(budget, claims.len());
     let read = reader.try_claims(&asked, &offsets, &mut room, cx.lookups.allowance());
     let (done, mut read) = (read.len(), read.into_iter());
     let held = claims.into_iter().zip(&asked).map(|((group, claim), asked)| {

@@ -131,7 +131,12 @@ fn simulate(options: &Options) -> Result<bool, String> {
     {
         missing.push(format!("a fault whose name contains {word:?}"));
     }
-    for what in ["lost pops released", "spare leases allowed", "acks that may wait"] {
+    for what in [
+        "lost pops released",
+        "spare leases allowed",
+        "acks that may wait",
+        "acks that share a request",
+    ] {
         if options.loses_pops && !sum.counts.contains_key(what) {
             missing.push(what.to_owned());
         }

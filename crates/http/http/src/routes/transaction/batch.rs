@@ -1,15 +1,15 @@
 //! `POST /api/v1/transaction/batch`: transactions that share a request, and normally a sync.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use bytes::Bytes;
-use futures_util::future::join_all;
 use hyper::body::Body;
+use queen_api::RequestMember;
 use queen_api::offload::offload;
-use queen_api::{RequestId, RequestMember};
 use queen_http_core::answer::AnswerBody;
 use queen_http_core::budget::FREE_BYTES;
 use queen_http_core::call::Call;
 use queen_http_core::error::{self, Answer, ApiError, Handled};
-use queen_http_core::json::Json;
 use queen_http_core::read::{self, List, Object};
 use queen_http_core::shared::wide;
 use queen_http_core::wire::ErrorResponse;
@@ -19,6 +19,7 @@ use utoipa::ToSchema;
 
 use super::{TransactionRequest, cursors};
 use crate::routes::next::{self, Rejected};
+use crate::routes::parts;
 use crate::routes::schemas::TransactionResponse;
 
 const TRANSACTIONS_MAX: usize = 256;
@@ -65,7 +66,8 @@ routes! {
 ///
 /// - Transactions whose acks or `positions` are for the same partition and group run in offset order. One that would also complete the
 ///   message of a failed transaction is rolled back with `rejected_ack`, which spends no retry. A negative ack ends the lease for those
-///   behind it. Other transactions have no order.
+///   behind it.
+/// - Transactions that have only `kv` and `timers` commit in the order of the request. Others can overtake each other.
 /// - **Check `status`, and then `success`, in each element.** After a `status` of 503, that transaction may or may not have committed.
 /// - If the whole request gets 503 or no response, any of its transactions may have committed, and they can be
 ///   [sent again](transactions.md#resending-a-transaction).
@@ -113,19 +115,13 @@ pub(crate) async fn run(call: &Call<'_>, body: &Bytes, pop_group: Option<&str>) 
             }
         }
     }
-    if let Some(error) = shared_error(&outcomes) {
+    if let Some(error) = parts::shared_error(&outcomes) {
         return Err(error.clone());
     }
-    let (mut json, mut is_rejected) = (Json::new(), false);
-    json.raw("[");
-    for outcome in outcomes {
-        let response = outcome.unwrap_or_else(ApiError::into_answer);
-        let status = response.status();
-        is_rejected |= !has_committed(&response);
-        json.next().raw("{").field("status").u64(status.as_u16().into());
-        json.field("body").verbatim(&next::body_of(response).await?).raw("}");
-    }
-    json.raw("]");
+    let responses: Vec<_> =
+        outcomes.into_iter().map(|it| it.unwrap_or_else(ApiError::into_answer)).collect();
+    let is_rejected = !responses.iter().all(has_committed);
+    let json = parts::render(responses).await?;
     let mut response = error::ok_in(call.room_for_done(wide(json.as_slice().len())).await, json);
     if is_rejected {
         response.extensions_mut().insert(Rejected);
@@ -137,7 +133,12 @@ fn has_committed(response: &Answer) -> bool {
     response.status().is_success() && response.extensions().get::<Rejected>().is_none()
 }
 
-/// Transactions can be refused for the response budget that others of their batch hold. They follow when those have ended.
+fn is_due(outcome: &Handled) -> bool {
+    outcome.as_ref().is_err_and(|error| error.status() == 429)
+}
+
+/// Transactions can be refused for the response budget that others of their batch hold. They follow when those have ended,
+/// and so do the transactions behind them.
 async fn commit_all(
     call: &Call<'_>,
     (bodies, members): (&[Bytes], &[RequestMember]),
@@ -145,30 +146,28 @@ async fn commit_all(
 ) -> Vec<Handled> {
     let mut outcomes: Vec<Handled> =
         members.iter().map(|_| Err(ApiError::answers_overloaded())).collect();
-    let is_due = |outcome: &Handled| outcome.as_ref().is_err_and(|error| error.status() == 429);
     let mut left = outcomes.len();
     loop {
-        let due = members.iter().zip(&mut outcomes).filter(|(_, outcome)| is_due(outcome));
-        let commits = due.map(|(member, outcome)| async move {
-            let Some(body) = bodies.get(member.index()) else { return };
-            let call = call.with_request(numbered(call.request, member.index()));
-            *outcome = commit(&call, (body, member.clone()), pop_group).await;
-        });
-        join_all(commits.collect::<Vec<_>>()).await;
+        let is_refused = &AtomicBool::new(false);
+        let mut commits = Vec::with_capacity(left);
+        for (member, outcome) in members.iter().zip(&mut outcomes) {
+            let Some(body) = bodies.get(member.index()).filter(|_| is_due(outcome)) else {
+                continue;
+            };
+            commits.push(Box::pin(async move {
+                if !is_refused.load(Ordering::Relaxed) {
+                    let call = call.part(member.index());
+                    *outcome = commit(&call, (body, member.clone()), pop_group).await;
+                    is_refused.fetch_or(is_due(outcome), Ordering::Relaxed);
+                }
+            }));
+        }
+        parts::in_order(commits).await;
         let before = std::mem::replace(&mut left, outcomes.iter().filter(|it| is_due(it)).count());
         if left == 0 || left == before {
             return outcomes;
         }
     }
-}
-
-/// A leader remembers outcomes by request ID. Each transaction needs its own, and the same one when the request is repeated.
-fn numbered(mut request: RequestId, index: usize) -> RequestId {
-    // The end of the ID is random.
-    for (byte, change) in request.id.0.iter_mut().rev().zip(index.to_le_bytes()) {
-        *byte ^= change;
-    }
-    request
 }
 
 async fn commit(
@@ -186,15 +185,4 @@ async fn commit(
     let (parts, body) = response.into_parts();
     let bytes = next::body_of(Answer::new(body)).await?;
     Ok(Answer::from_parts(parts, AnswerBody::from(Bytes::copy_from_slice(&bytes))))
-}
-
-/// The error that stands for the whole request, so that it is held or repeated like a single transaction.
-fn shared_error(outcomes: &[Handled]) -> Option<&ApiError> {
-    let mut errors = outcomes.iter().filter_map(|outcome| outcome.as_ref().err());
-    let first = outcomes.first()?.as_ref().err().filter(|error| !error.is_callers());
-    let kind = |error: &ApiError| (error.status(), error.is_standby());
-    let is_shared = |first: &&ApiError| {
-        outcomes.iter().all(|it| it.as_ref().err().map(kind) == Some(kind(first)))
-    };
-    errors.find(|error| error.is_unknown()).or(first.filter(is_shared))
 }
