@@ -13,12 +13,11 @@ import type { Pop } from "./pop.js";
 import { requestsMax } from "./producer.js";
 import { resultKey, RESULTS } from "./results.js";
 import { coalesced, now } from "./time.js";
-import { commit, isTransactionResult, type TransactionResult } from "./transaction.js";
+import { batchCall, bodyOf, commitAlone, type Decision, loneCall, type TransactionResult, TRANSACTIONS_MAX } from "./transaction.js";
 import { type Call, isObject, listOf, type Transport } from "./transport.js";
 import { encodeWrites, type Writes } from "./writes.js";
 
 export const POP_PARTITIONS_MAX = 64;
-const TRANSACTIONS_MAX = 256;
 /** A longer transaction has a request of its own. */
 const SHARED_LENGTH_MAX = 64 << 10;
 const REQUEST_LENGTH_MAX = 1 << 20;
@@ -97,12 +96,6 @@ interface Commit extends Ack {
   body: string;
 }
 
-/** What a transaction of a batch would have received alone. */
-interface Decision {
-  status: number;
-  body: TransactionResult & { code?: string };
-}
-
 /** Acks or commits that wait for room in a request. One request frees no more slots than it can pop for. */
 class Line<T extends Ack> {
   readonly #waiting: T[] = [];
@@ -173,12 +166,9 @@ export class Acks {
 
   async #commitTogether(commits: Commit[]): Promise<void> {
     if (commits.length === 1) return this.#commitAlone(commits[0]!, false);
-    const body = `{"transactions":[${commits.map((commit) => commit.body).join(",")}]}`;
-    const isDecision = ({ status, body }: Decision) => (status === 200 ? isTransactionResult(body) : isObject(body));
-    const accepts = (body: unknown) => listOf(commits.length, "status")(body) && (body as Decision[]).every(isDecision);
     let answer: Answer<Decision[]>;
     try {
-      answer = await this.#sendAndPop("transaction/batch", { path: "/api/v1/transaction/batch", body, accepts }, commits);
+      answer = await this.#sendAndPop("transaction/batch", batchCall(commits.map((commit) => commit.body)), commits);
     } catch (thrown) {
       const error = thrown as QueenError;
       for (const commit of commits) {
@@ -202,7 +192,7 @@ export class Acks {
     const { body } = ack;
     let answer: Answer<TransactionResult>;
     try {
-      answer = await this.#sendAndPop("transaction", { path: "/api/v1/transaction", body, accepts: isTransactionResult, attemptTimeoutMs }, [ack]);
+      answer = await this.#sendAndPop("transaction", { ...loneCall(body), attemptTimeoutMs }, [ack]);
     } catch (error) {
       this.#refused(ack, error as QueenError);
       return this.#owner.receive(undefined);
@@ -263,7 +253,7 @@ export class Acks {
     const error = outcome.status === "retry" && outcome.error ? `${limit}; last error: ${outcome.error}` : (outcome.error ?? limit);
     try {
       const options = { ttlSeconds: this.#router.resultTtlSeconds(message)! };
-      await commit(this.#transport, "kv", keyWrite("put", RESULTS, resultKey(this.#group, message.id), { error }, options));
+      await commitAlone(this.#transport, bodyOf("kv", keyWrite("put", RESULTS, resultKey(this.#group, message.id), { error }, options)));
     } catch (cause) {
       this.#transport.log(`cannot store the failure of message ${JSON.stringify(message.transactionId)} as its result: ${describe(cause)}`);
     }

@@ -1,6 +1,7 @@
 // The entry point of the library.
 
 import { CancelWatch } from "./cancel-watch.js";
+import { Commits } from "./commits.js";
 import { Consumer, type Shared } from "./consumer.js";
 import { DeadLetters } from "./dead-letters.js";
 import { type Draft, draftOf, type EnqueueOptions, enqueuing, type RecurringOptions } from "./enqueue.js";
@@ -11,6 +12,7 @@ import type { BatchHandler, Handler } from "./handler.js";
 import { checkHandler, integer, json, type PushOptions, type Query, text, withQuery } from "./input.js";
 import { JobHandle, type Origin } from "./job-handle.js";
 import type { Job } from "./job.js";
+import { timerName } from "./key-order.js";
 import type { KeyBacklog, KeyLimits, KeyOptions, KeySettings, Purged, PurgeOptions } from "./keys.js";
 import { changeLimits, configureKeys, keyBacklog, purgeKey, scopeOf, switchKey } from "./keys.js";
 import type { JobDefinition, KindHandler } from "./kinds.js";
@@ -27,7 +29,6 @@ import { resultKey, Results } from "./results.js";
 import { type KindWorkerOptions, routerOf } from "./routes.js";
 import { TIMER_MAX_MS } from "./time.js";
 import { type LaterOptions, pushingLater, Timers } from "./timers.js";
-import { commit } from "./transaction.js";
 import { having, Transport } from "./transport.js";
 import { planOf, Worker, type WorkerOptions } from "./worker.js";
 import { type CommitOptions, Transaction } from "./writes.js";
@@ -57,6 +58,7 @@ export interface Cancellation {
 export class Client {
   readonly #transport: Transport;
   readonly #producer: Producer;
+  readonly #commits: Commits;
   readonly #results: Results;
   readonly #shared: Shared;
   /** The running workers, each with a promise of its end that never rejects. */
@@ -74,11 +76,12 @@ export class Client {
   constructor(urls: string | readonly string[], options: ClientOptions = {}) {
     this.#transport = new Transport(urls, settingsOf(options));
     this.#producer = new Producer(this.#transport);
+    this.#commits = new Commits(this.#transport);
     this.#results = new Results(this.#transport);
     this.#shared = { transport: this.#transport, preflight: new Preflight(this.#transport), cancelWatch: new CancelWatch(this.#transport) };
-    this.kv = new Kv(this.#transport);
+    this.kv = new Kv(this.#transport, this.#commits);
     this.locks = new Locks(this.#transport);
-    this.timers = new Timers(this.#transport);
+    this.timers = new Timers(this.#transport, this.#commits);
     this.deadLetters = new DeadLetters(this.#transport);
   }
 
@@ -117,7 +120,7 @@ export class Client {
     const { id } = draft;
     let stored: Promise<Origin> | undefined;
     const push = (item: Item): Promise<Origin> => (stored = this.#producer.push(item, undefined).then(({ partition, messageId, offset, duplicate }) => ({ queue: item.queue, partition, id, messageId, offset, duplicate })));
-    const timer = (text: string): Promise<Origin> => commit(this.#transport, "timers", [text]).then(() => ({ ...(JSON.parse(text) as Origin), id }));
+    const timer = (text: string, key: string, queue: string): Promise<Origin> => this.#commits.write("timers", timerName(queue, key), text).then(() => ({ ...(JSON.parse(text) as Origin), id }));
     const outcome = enqueuing(this.#transport.settings, this.#shared.preflight, draft, { isSent: true, push, timer });
     // `close` waits for the push buffer anyway.
     return outcome === stored ? outcome : this.#track(outcome);
@@ -136,9 +139,9 @@ export class Client {
    * the key after its last slash.
    */
   async pushLater(queue: string, data: unknown, options: LaterOptions): Promise<string> {
-    const send = async (timer: string, key: string): Promise<string> => {
-      if ("delayMs" in options && options.maxWaitMs !== undefined) await requireJobs(this.#transport, "maxWaitMs");
-      return commit(this.#transport, "timers", [timer]).then(() => key);
+    const send = (timer: string, key: string, target: string): Promise<string> => {
+      const check = "delayMs" in options && options.maxWaitMs !== undefined ? requireJobs(this.#transport, "maxWaitMs") : undefined;
+      return this.#commits.write("timers", timerName(target, key), timer, check).then(() => key);
     };
     return this.#track(pushingLater(this.#transport.settings, queue, data, options, send));
   }
@@ -196,7 +199,7 @@ export class Client {
    */
   async commit(transaction: Transaction, options: CommitOptions = {}): Promise<void> {
     if (this.#isClosed) throw new InvalidError("the client is closed");
-    return this.#track(Transaction.commit(this.#transport, transaction, options));
+    return this.#track(Transaction.commit(this.#transport, this.#commits, transaction, options));
   }
 
   /** Changes the separator, the share, or the limits of each key that does not set its own. */

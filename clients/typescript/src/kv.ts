@@ -1,10 +1,12 @@
 // Keys with JSON values.
 
+import type { Commits } from "./commits.js";
 import { InvalidError } from "./errors.js";
 import { integer, json, objectWith, segment, text } from "./input.js";
+import { keyName } from "./key-order.js";
 import { checkOptions } from "./known-options.js";
 import { Lock } from "./locks.js";
-import { commit } from "./transaction.js";
+import { bodyOf, commitAlone } from "./transaction.js";
 import { having, type Transport } from "./transport.js";
 
 /** Every write says how long its key lives. */
@@ -119,10 +121,12 @@ function decimalSum(first: number, second: number): number {
 
 export class Kv {
   readonly #transport: Transport;
+  readonly #commits: Commits;
 
   /** @internal */
-  constructor(transport: Transport) {
+  constructor(transport: Transport, commits: Commits) {
     this.#transport = transport;
+    this.#commits = commits;
   }
 
   /** Resolves to `undefined` if the key does not exist. */
@@ -134,21 +138,22 @@ export class Kv {
   }
 
   async put<T>(namespace: string, key: string, value: T, options: PutOptions): Promise<Written<T>> {
-    return this.#write(keyWrite("put", namespace, key, value, options), options);
+    return this.#write(namespace, key, keyWrite("put", namespace, key, value, options), options);
   }
 
   /** Adds to a counter that starts at 0. A result outside `min` and `max` is not applied. */
   async incr(namespace: string, key: string, delta: number, options: IncrOptions): Promise<Written<number>> {
-    return this.#write(keyWrite("incr", namespace, key, delta, options), options);
+    return this.#write(namespace, key, keyWrite("incr", namespace, key, delta, options), options);
   }
 
   async delete(namespace: string, key: string, options: DeleteOptions = {}): Promise<Written> {
-    return this.#write(keyWrite("delete", namespace, key, undefined, options), options);
+    return this.#write(namespace, key, keyWrite("delete", namespace, key, undefined, options), options);
   }
 
-  async #write<T>(operations: string[], { guard }: Guarded): Promise<Written<T>> {
-    const send = (conditions: string[], limit?: number) => commit<Written<T>>(this.#transport, "kv", [...conditions, ...operations], limit);
-    const { applied, reason, value, version } = await (guard?.isKept ? Lock.unchanging([guard], send) : send([]));
+  async #write<T>(namespace: string, key: string, operations: string[], { guard }: Guarded): Promise<Written<T>> {
+    const send = (conditions: string[], limit?: number) => commitAlone<Written<T>>(this.#transport, bodyOf("kv", [...conditions, ...operations]), limit);
+    const guarded = guard && (guard.isKept ? Lock.unchanging([guard], send) : send([]));
+    const { applied, reason, value, version } = await (guarded || this.#commits.write<Written<T>>("kv", keyName(namespace, key), operations[0]!));
     return { applied, value, version, ...(reason && { reason }) };
   }
 }

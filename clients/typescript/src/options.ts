@@ -17,7 +17,7 @@ export interface ClientOptions {
   timeoutMs?: number;
   /** How long one attempt may take, in addition to the wait of a long poll. Default: 10,000. */
   attemptTimeoutMs?: number;
-  /** The most pushes or acks in one request. 1 turns batching off. Default: 1,000. */
+  /** The most pushes, acks or transactions in one request. 1 turns batching off. Default: 1,000. */
   batchSize?: number;
   /** The capacity of the push buffer in messages. Default: 10,000. */
   bufferSize?: number;

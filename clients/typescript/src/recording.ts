@@ -9,7 +9,7 @@ import type { ClientOptions } from "./options.js";
 export type EnqueuedJob = { kind?: string; queue: string; key?: string; partition: string; id?: string; delayMs?: number; at?: Date; cron?: string; payload: unknown };
 /** An item of a push, or an operation on a timer. @internal */
 export type Operation = EnqueuedJob & { op?: string; headers?: { kind?: string }; transactionId?: string; txn?: string; deliverAt?: string };
-type Body = { items?: Operation[]; operations?: { items: Operation[] }[]; timers?: Operation[] };
+type Body = { items?: Operation[]; operations?: { items: Operation[] }[]; timers?: Operation[]; transactions?: Body[] };
 
 /** @internal */
 export function enqueuedOf(operations: Operation[]): EnqueuedJob[] {
@@ -32,10 +32,15 @@ export class RecordingClient extends Client {
   #respond(url: string, body = "{}"): Response {
     if (url.endsWith("/health")) return Response.json({ raft: { kinds: 14, clusterVersion: 14 } });
     if (url.endsWith("/v1/jobs/prepare")) return Response.json({ separator: "/" });
-    if (!/\/v1\/(push|transaction)$/.test(url)) return Response.json({ error: "a recording client only stores jobs: use startBroker" }, { status: 400 });
-    const { items = [], operations = [], timers = [] } = parseExact(body) as Body;
+    if (!/\/v1\/(push|transaction|transaction\/batch)$/.test(url)) return Response.json({ error: "a recording client only stores jobs: use startBroker" }, { status: 400 });
+    return Response.json(this.#record(parseExact(body) as Body));
+  }
+
+  /** Returns what a broker would respond. */
+  #record({ items = [], operations = [], timers = [], transactions }: Body): unknown {
+    if (transactions) return transactions.map((transaction) => ({ status: 200, body: this.#record(transaction) }));
     for (const job of enqueuedOf([...items, ...operations.flatMap(({ items }) => items), ...timers])) this.enqueued.push(job);
-    if (items.length > 0) return Response.json(items.map((_, offset) => ({ status: "queued", message_id: randomUUID(), offset })));
-    return Response.json({ success: true, results: [{ applied: true, status: "absent", deliverAt: new Date() }] });
+    if (items.length > 0) return items.map((_, offset) => ({ status: "queued", message_id: randomUUID(), offset }));
+    return { success: true, results: [{ applied: true, status: "absent", deliverAt: new Date() }] };
   }
 }

@@ -6,7 +6,7 @@ import { requireJobs, sendJobsCall } from "./features.js";
 import type { Delivery, Message, Steps, Workplace } from "./job.js";
 import type { Lane } from "./lease.js";
 import { Lock } from "./locks.js";
-import { commitBody, isTransactionResult } from "./transaction.js";
+import { commitAlone, loneCall } from "./transaction.js";
 import { type Call, isObject, listOf, type Transport } from "./transport.js";
 import { encodeWrites } from "./writes.js";
 
@@ -36,7 +36,7 @@ export function leasedSteps(transport: Transport, lane: Lane, { workplace, messa
         const value = newest;
         const progress = { isWanted: () => !open.isClosed, isUncertain: false };
         // A rollback means a lost lease or a cancellation, which the worker learns by itself.
-        await transport.send({ path: "/api/v1/transaction", body: `{${field("progress", value)}}`, accepts: isTransactionResult, repeat: "never", progress });
+        await transport.send({ ...loneCall(`{${field("progress", value)}}`), repeat: "never", progress });
         written = value;
       } catch (error) {
         // `writing` stays set, so that the job makes no further attempt.
@@ -55,7 +55,7 @@ export function leasedSteps(transport: Transport, lane: Lane, { workplace, messa
     async checkpoint(value, writes) {
       await requireJobs(transport, "a checkpoint");
       const fields = `"idempotencyKey":"${randomUUID()}",${field("checkpoint", value)}`;
-      const send = (conditions: string[], limit?: number): Promise<unknown> => commitBody(transport, `{${fields},${encodeWrites(writes, [], conditions)}}`, limit);
+      const send = (conditions: string[], limit?: number): Promise<unknown> => commitAlone(transport, `{${fields},${encodeWrites(writes, [], conditions)}}`, limit);
       await (writes.guards ? Lock.unchanging(writes.guards, send) : send([])).catch((error: QueenError) => {
         if (error.code === "job_cancelled") lane.withdraw(place.offset);
         if (error.code === "rejected_ack") lane.cancel("its lease has ended");

@@ -1,13 +1,14 @@
 // Messages that the broker pushes later.
 
 import { randomUUID } from "node:crypto";
+import type { Commits } from "./commits.js";
 import { InvalidError } from "./errors.js";
 import { requireJobs } from "./features.js";
 import { integer, type PushOptions, text, time } from "./input.js";
+import { timerName } from "./key-order.js";
 import { checkOptions } from "./known-options.js";
 import type { Settings } from "./options.js";
 import { around, messageFields, partitionOf } from "./outgoing.js";
-import { commit } from "./transaction.js";
 import type { Transport } from "./transport.js";
 
 /** After a delay, at a time, or at each occurrence of a cron schedule. */
@@ -93,31 +94,34 @@ export interface Scheduled {
 
 export class Timers {
   readonly #transport: Transport;
+  readonly #commits: Commits;
 
   /** @internal */
-  constructor(transport: Transport) {
+  constructor(transport: Transport, commits: Commits) {
     this.#transport = transport;
+    this.#commits = commits;
   }
 
   /** Sets the timer `key` of a queue, or replaces it. */
   async schedule(queue: string, key: string, data: unknown, options: TimerOptions): Promise<Scheduled> {
     const { settings } = this.#transport;
     checkOptions("timer", options, TIMER_OPTIONS);
-    const send = (timer: string) => commit<{ status: string; deliverAt: string }>(this.#transport, "timers", [timer]);
+    const send = (timer: string, target: string) => this.#commits.write<{ status: string; deliverAt: string }>("timers", timerName(target, key), timer);
     const result = await scheduling(settings, queue, key, data, options, send);
     return { at: new Date(result.deliverAt), replaced: result.status === "rescheduled" };
   }
 
   /** Resolves to false if no such timer was pending. It may have fired already. */
   async cancel(queue: string, key: string): Promise<boolean> {
-    return (await commit<{ status: string }>(this.#transport, "timers", [cancellation(queue, key)])).status === "cancelled";
+    const operation = cancellation(queue, key);
+    return (await this.#commits.write<{ status: string }>("timers", timerName(queue, key), operation)).status === "cancelled";
   }
 
   /** Fires a timer now, and resolves to the ID of its message, or to `null` if no such timer is pending. A recurring one keeps its schedule. */
   async run(queue: string, key: string): Promise<string | null> {
     const operation = JSON.stringify({ op: "run", queue: text("queue", queue), timerKey: text("key", key), txn: randomUUID() });
-    await requireJobs(this.#transport, "running a timer");
-    const { status, txn } = await commit<{ status: string; txn: string }>(this.#transport, "timers", [operation]);
+    const check = requireJobs(this.#transport, "running a timer");
+    const { status, txn } = await this.#commits.write<{ status: string; txn: string }>("timers", timerName(queue, key), operation, check);
     return status === "due" ? txn : null;
   }
 }

@@ -1,6 +1,6 @@
 // Carries an OpenTelemetry context in message headers, if the application has installed `@opentelemetry/api`.
 
-import type { Span } from "@opentelemetry/api";
+import type { Context, Span } from "@opentelemetry/api";
 import { describe, isOutcome, Retry } from "./errors.js";
 import modules from "./modules.cjs";
 
@@ -75,7 +75,12 @@ async function ending<T>(span: Span, work: () => T): Promise<Awaited<T>> {
   }
 }
 
-/** Runs work that many calls share outside the context of the call that happens to start it. */
-export function detached<T>(work: () => T): T {
-  return api ? api.context.with(api.ROOT_CONTEXT, work) : work();
+/** For `detached`. Its type is opaque, because the declarations must not need the package. */
+export function currentContext(): unknown {
+  return api?.context.active();
+}
+
+/** Runs work outside the context of the call that happens to start it: in that of its `owner`, or in none if many calls share it. */
+export function detached<T>(work: () => T, owner?: unknown): T {
+  return api ? api.context.with((owner as Context | undefined) ?? api.ROOT_CONTEXT, work) : work();
 }

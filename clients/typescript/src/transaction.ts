@@ -2,8 +2,11 @@
 
 import { randomUUID } from "node:crypto";
 import { ConflictError, NotFoundError, type QueenError, rejection } from "./errors.js";
-import { isObject, type Transport } from "./transport.js";
+import { type Call, isObject, listOf, type Transport } from "./transport.js";
 import { VersionCheck } from "./version.js";
+
+/** The most that one request takes. */
+export const TRANSACTIONS_MAX = 256;
 
 export interface TransactionResult<T = unknown> {
   success: boolean;
@@ -24,15 +27,33 @@ const ROLLBACKS: Record<string, typeof QueenError> = {
   queue_not_found: NotFoundError,
 };
 
-/** Returns the result of the last of the encoded operations. */
-export function commit<T>(transport: Transport, list: "kv" | "timers", operations: string[], attemptTimeoutMs?: number): Promise<T> {
-  return commitBody(transport, `{"idempotencyKey":"${randomUUID()}","${list}":[${operations.join(",")}]}`, attemptTimeoutMs);
+/** What a transaction of a batch would have received alone. */
+export interface Decision {
+  status: number;
+  body: TransactionResult & { code?: string };
 }
 
-export async function commitBody<T>(transport: Transport, body: string, attemptTimeoutMs?: number): Promise<T> {
-  const call = { path: "/api/v1/transaction", body, accepts: isTransactionResult, attemptTimeoutMs };
-  const reply = await transport.send<TransactionResult<T>>({ ...call, versionCheck: VersionCheck.strict });
-  const { success, results, reason: code = "", error = code } = reply.body;
+export function loneCall(body: string): Call {
+  return { path: "/api/v1/transaction", body, accepts: isTransactionResult };
+}
+
+export function batchCall(bodies: string[]): Call {
+  const isDecision = ({ status, body }: Decision) => (status === 200 ? isTransactionResult(body) : isObject(body));
+  const accepts = (body: unknown) => listOf(bodies.length, "status")(body) && (body as Decision[]).every(isDecision);
+  return { path: "/api/v1/transaction/batch", body: `{"transactions":[${bodies.join(",")}]}`, accepts };
+}
+
+export function bodyOf(list: "kv" | "timers", operations: string[]): string {
+  return `{"idempotencyKey":"${randomUUID()}","${list}":[${operations.join(",")}]}`;
+}
+
+/** Sends a transaction at once, in a request of its own. Returns the result of its last operation. */
+export async function commitAlone<T>(transport: Transport, body: string, attemptTimeoutMs?: number): Promise<T> {
+  return lastResult((await transport.send<TransactionResult<T>>({ ...loneCall(body), attemptTimeoutMs, versionCheck: VersionCheck.strict })).body);
+}
+
+/** It throws after a rollback. */
+export function lastResult<T>({ success, results, reason: code = "", error = code }: TransactionResult<T>): T {
   if (!success) throw ROLLBACKS[code] ? new ROLLBACKS[code](error, { code }) : rejection(error, code);
   return results.at(-1)!;
 }

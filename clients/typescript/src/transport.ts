@@ -43,6 +43,8 @@ export interface Progress {
   isWanted(): boolean;
   /** Whether an attempt may have taken effect, including one that is running. */
   isUncertain: boolean;
+  /** Of the latest attempt that has failed. */
+  failure?: Failure;
   /** Set during an attempt. After a caller's deadline, it starts a probe of the node. */
   probe?: () => void;
 }
@@ -127,7 +129,7 @@ interface Success {
   text: string;
 }
 
-interface Failure {
+export interface Failure {
   reason: string;
   isUnknown: boolean;
   isFinal?: boolean;
@@ -188,17 +190,17 @@ export class Transport {
   }
 
   async send<T>(call: Call): Promise<Reply<T>> {
-    const { stop = call.signal, progress, repeat = "always", pauseMaxMs = PAUSE_MAX_MS } = call;
+    const { stop = call.signal, progress, repeat = "always", pauseMaxMs } = call;
     const end = now() + this.settings.timeoutMs;
     const deadline = call.deadline ?? (() => end);
-    let failure: Failure = { reason: "it was not sent before its deadline", isUnknown: false };
+    let failure: Failure | undefined;
     let mayHaveTakenEffect = false;
     let staleTokens = this.#tokensFetched;
     let [failures, pauses, resumeAt] = [0, 0, 0];
     /** Where this call goes alone, for as long as the client stays at `from`. */
     let detour: { from: number; to: number } | undefined;
     for (;;) {
-      const current = this.#choose(failure.status === 429);
+      const current = this.#choose(failure?.status === 429);
       if (detour?.from !== current) detour = undefined;
       const index = detour?.to ?? current;
       const endpoint = this.#endpoints[index]!;
@@ -220,7 +222,7 @@ export class Transport {
       failure = outcome;
       if (popKey && failure.isUnknown && failure.status !== 429) call.popKeys!.lost(popKey);
       mayHaveTakenEffect ||= failure.isUnknown;
-      if (progress) progress.isUncertain = mayHaveTakenEffect;
+      if (progress) Object.assign(progress, { isUncertain: mayHaveTakenEffect, failure });
       if (failure.status === 401) this.#discard(token);
       if (failure.isFinal) {
         if (failure.status === 401 && token && token.number <= staleTokens) continue;
@@ -245,11 +247,10 @@ export class Transport {
       if (repeat === "never" || (repeat === "unsent" && mayHaveTakenEffect)) break;
       if (failure.isLeft) continue;
       if (failure.status === 429 || ++failures % this.#endpoints.length === 0) {
-        resumeAt = now() + Math.min(PAUSE_MIN_MS * 2 ** pauses++, pauseMaxMs) * (1 - Math.random() / 2);
+        resumeAt = now() + pauseMs(pauses++, pauseMaxMs);
       }
     }
-    const { reason, status, code, cause } = failure;
-    throw new UnavailableError(`the request failed: ${reason}`, { status, code, cause, mayHaveTakenEffect });
+    throw unavailable(failure, mayHaveTakenEffect);
   }
 
   /** Keeps the current URL, unless it has asked for a pause and another is free sooner. A 429 is repeated where it came from. */
@@ -423,23 +424,39 @@ export class Transport {
     warnings?.forEach((warning) => this.settings.warnOnce(warning.trim()));
     if (status >= 200 && status < 300 && (body !== undefined || status === 204) && call.accepts(body)) return { body, text };
     endpoint.notBefore = Math.max(endpoint.notBefore, now() + retryAfterMs(retryAfter));
-    if (status < 400 || !isObject(body) || typeof body.error !== "string") {
-      if (TOO_LARGE.includes(status)) return { reason: "the request is too large", isUnknown: false, isFinal: true, status };
-      return { reason: `${endpoint.url}: the response with status ${status} is not the broker's`, isUnknown: true, status };
-    }
-    // The KV, lock and timer routes have the code in `reason` and the message in `detail`.
-    const code = [body.code, body.reason].find((field) => typeof field === "string");
-    const message = typeof body.detail === "string" ? body.detail : body.error;
-    // A push with `results` may have stored the items of other partitions, so it must not be repeated.
-    if (isFull(code)) return { reason: message, isUnknown: "results" in body, isFinal: true, status, code };
-    const isFinal = status < 500 && status !== 408 && status !== 429;
-    const reason = isFinal ? message : `${endpoint.url}: ${status} ${message}`;
-    return { reason, isUnknown: status >= 500 || status === 408 || code === "pop_outcome_unknown", isFinal, status, code };
+    return failureOf(endpoint.url, status, body);
   }
 
   log(message: string): void {
     this.settings.log(message);
   }
+}
+
+/** Classifies a response that is not the expected one. */
+export function failureOf(url: string, status: number, body: unknown): Failure {
+  if (status < 400 || !isObject(body) || typeof body.error !== "string") {
+    if (TOO_LARGE.includes(status)) return { reason: "the request is too large", isUnknown: false, isFinal: true, status };
+    return { reason: `${url}: the response with status ${status} is not the broker's`, isUnknown: true, status };
+  }
+  // The KV, lock and timer routes have the code in `reason` and the message in `detail`.
+  const code = [body.code, body.reason].find((field) => typeof field === "string");
+  const message = typeof body.detail === "string" ? body.detail : body.error;
+  // A push with `results` may have stored the items of other partitions, so it must not be repeated.
+  if (isFull(code)) return { reason: message, isUnknown: "results" in body, isFinal: true, status, code };
+  const isFinal = status < 500 && status !== 408 && status !== 429;
+  const reason = isFinal ? message : `${url}: ${status} ${message}`;
+  return { reason, isUnknown: status >= 500 || status === 408 || code === "pop_outcome_unknown", isFinal, status, code };
+}
+
+/** The error of a call that has ended without a decision. `failure` is that of its latest attempt. */
+export function unavailable(failure: Failure | undefined, mayHaveTakenEffect: boolean): UnavailableError {
+  const { reason = mayHaveTakenEffect ? "no response before its deadline" : "it was not sent before its deadline", status, code, cause } = failure ?? {};
+  return new UnavailableError(`the request failed: ${reason}`, { status, code, cause, mayHaveTakenEffect });
+}
+
+/** The length of a pause, after `count` earlier ones. */
+export function pauseMs(count: number, maxMs = PAUSE_MAX_MS): number {
+  return Math.min(PAUSE_MIN_MS * 2 ** count, maxMs) * (1 - Math.random() / 2);
 }
 
 function baseUrl(text: string): string {

@@ -1,10 +1,12 @@
 // Collects writes that are committed together, by `client.commit` or with a job's ack.
 
 import { randomUUID } from "node:crypto";
+import type { Commits } from "./commits.js";
 import { draftOf, type EnqueueOptions, enqueuing } from "./enqueue.js";
 import { InvalidError } from "./errors.js";
 import { requireJobs } from "./features.js";
 import { type PushOptions, text } from "./input.js";
+import { keyName, timerName } from "./key-order.js";
 import type { JobDefinition } from "./kinds.js";
 import { checkOptions } from "./known-options.js";
 import { type DeleteOptions, type Guarded, type IncrOptions, keyWrite, merged, type PutOptions } from "./kv.js";
@@ -13,7 +15,7 @@ import type { Settings } from "./options.js";
 import { type Item, pushing } from "./outgoing.js";
 import type { Preflight } from "./preflight.js";
 import { cancellation, type LaterOptions, pushingLater, scheduling, TIMER_OPTIONS, type TimerOptions } from "./timers.js";
-import { commitBody } from "./transaction.js";
+import { commitAlone } from "./transaction.js";
 import type { Transport } from "./transport.js";
 
 const COMMIT_OPTIONS = new Set(["idempotencyKey"]);
@@ -27,6 +29,9 @@ export interface CommitOptions {
 export interface Writes {
   pushes: string[];
   keys: string[];
+  /** Outside a job: the names of those keys, and whether any lock guards one. */
+  keyNames?: string[];
+  isGuarded?: boolean;
   /** By queue and key, because a transaction may name a timer only once. */
   timers?: Map<string, string>;
   /** How many calls have named a timer, and the number of the latest one in effect for each. They add to `target`. */
@@ -119,37 +124,46 @@ export class Transaction {
   }
 
   put(namespace: string, key: string, value: unknown, options: PutOptions): void {
-    this.#addKey(keyWrite("put", namespace, key, value, options, true), options);
+    this.#addKey(namespace, key, keyWrite("put", namespace, key, value, options, true), options);
   }
 
   incr(namespace: string, key: string, delta: number, options: IncrOptions): void {
-    this.#addKey(keyWrite("incr", namespace, key, delta, options, true), options);
+    this.#addKey(namespace, key, keyWrite("incr", namespace, key, delta, options, true), options);
   }
 
   /** Without `expect`, the key need not exist. */
   delete(namespace: string, key: string, options: DeleteOptions = {}): void {
-    this.#addKey(keyWrite("delete", namespace, key, undefined, options, options.expect !== undefined), options);
+    this.#addKey(namespace, key, keyWrite("delete", namespace, key, undefined, options, options.expect !== undefined), options);
   }
 
   /** @internal */
-  static async commit(transport: Transport, transaction: Transaction, options: CommitOptions): Promise<void> {
+  static async commit(transport: Transport, commits: Commits, transaction: Transaction, options: CommitOptions): Promise<void> {
     if (!(transaction instanceof Transaction)) throw new InvalidError("invalid transaction: use client.transaction()");
     const writes = transaction.#writes;
     if (writes.isJob) throw new InvalidError("a job is committed with its ack, when its handler returns");
     checkOptions("commit", options, COMMIT_OPTIONS);
     const key = JSON.stringify(text("idempotencyKey", options.idempotencyKey ?? randomUUID()));
     writes.isClosed = true;
+    if (writes.pushes.length + writes.keys.length + writes.pending.length === 0 && !writes.timers) return;
     // They stay in the list, so that a failed middleware also fails a second commit.
-    await Promise.all(writes.pending);
-    if (writes.pushes.length + writes.keys.length === 0 && !writes.timers) return;
-    const send = (conditions: string[], limit?: number) =>
-      commitBody(transport, `{"idempotencyKey":${key},${encodeWrites(writes, [], conditions)}}`, limit);
-    await (writes.guards ? Lock.unchanging(writes.guards, send) : send([]));
+    const pending = writes.pending.length > 0 ? Promise.all(writes.pending) : undefined;
+    const bodyWith = (conditions: string[]) => `{"idempotencyKey":${key},${encodeWrites(writes, [], conditions)}}`;
+    if (writes.isGuarded) {
+      await pending;
+      const send = (conditions: string[], limit?: number) => commitAlone(transport, bodyWith(conditions), limit);
+      await (writes.guards ? Lock.unchanging(writes.guards, send) : send([]));
+      return;
+    }
+    const names = () => [...(writes.keyNames ?? []), ...(writes.timers?.keys() ?? [])];
+    const encode = () => ({ body: bodyWith([]), names: names(), hasPushes: writes.pushes.length > 0 });
+    await commits.commit(names(), pending?.then(encode) ?? encode());
   }
 
-  #addKey(operations: string[], { guard }: Guarded): void {
+  #addKey(namespace: string, key: string, operations: string[], { guard }: Guarded): void {
     const writes = this.open();
     writes.keys.push(...operations);
+    if (!writes.isJob) (writes.keyNames ??= []).push(keyName(namespace, key));
+    if (guard) writes.isGuarded = true;
     if (guard?.isKept && !writes.guards?.includes(guard)) writes.guards = [...(writes.guards ?? []), guard];
     if (writes.locks && guard?.holdFor(writes)) writes.locks.push(guard);
   }
@@ -160,7 +174,7 @@ export class Transaction {
     const calls = (writes.timerCalls ??= { count: 0, latest: new Map<string, number>(), target: writes });
     const number = ++calls.count;
     return (queue, key, operation) => {
-      const name = JSON.stringify([queue, key]);
+      const name = timerName(queue, key);
       if (number < (calls.latest.get(name) ?? 0)) return;
       calls.latest.set(name, number);
       (calls.target.timers ??= new Map()).set(name, operation);
