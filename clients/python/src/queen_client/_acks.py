@@ -7,7 +7,8 @@ from dataclasses import dataclass
 from time import monotonic
 from typing import Any, Protocol, TypeVar
 
-from . import _permits, _results, _state, _transaction
+from . import _permits, _results, _transaction
+from ._commits import commit_alone
 from ._core import Core
 from ._encoding import array, encode, milliseconds, present, route
 from ._errors import QueenError, Unauthorized, Unavailable
@@ -17,6 +18,7 @@ from ._lost_pops import LostPops
 from ._options import WorkerSettings
 from ._pops import PARTITIONS_MAX, POP_HEADERS, Popped, Pops
 from ._runtime import Tasks, Work, warn
+from ._transaction import BATCH_PATH, PATH, TRANSACTIONS_MAX
 from ._transport import Backoff, Progress, Request, Response, failure
 from ._version import VersionCheck
 
@@ -29,9 +31,6 @@ _ERROR_BYTES_MAX = 8192
 _REPEATED_ERROR_BYTES_MAX = 256
 _CAUSES_MAX = 8
 _ACK_PATH = route("ack", "batch")
-_TRANSACTION_PATH = route("transaction")
-_BATCH_PATH = route("transaction", "batch")
-_TRANSACTIONS_MAX = 256
 # A larger transaction has a request of its own.
 _SHARED_BYTES_MAX = 64 << 10
 # The result of a commit that must be sent again.
@@ -124,7 +123,7 @@ class Acks:
         self._owner = owner
         self._acks = _Line(tasks, core.settings.batch_size, settings.concurrency, self._send)
         self._commits = _Line(
-            tasks, min(core.settings.batch_size, _TRANSACTIONS_MAX), settings.concurrency, self._commit_together
+            tasks, min(core.settings.batch_size, TRANSACTIONS_MAX), settings.concurrency, self._commit_together
         )
 
     def settle(self, claim: Claim, outcome: BaseException | None, *, drops_writes: bool = False) -> None:
@@ -200,7 +199,7 @@ class Acks:
         body = b'{"transactions":%s}' % array([_transaction.body(ack.job, ack=[ack.fields]) for ack in batch])
         results: Sequence[object]
         try:
-            response = await self._send_and_pop(Request("POST", _BATCH_PATH, body, parse), "transaction/batch", batch)
+            response = await self._send_and_pop(Request("POST", BATCH_PATH, body, parse), "transaction/batch", batch)
             results = response.value[0] if response else [None] * len(batch)
         except QueenError:
             # A refusal of the whole request says nothing about any one job.
@@ -216,7 +215,7 @@ class Acks:
         async def send() -> Response[tuple[Any, Popped | None]] | None:
             body = _transaction.body(ack.job, ack=[ack.fields])
             timeout = _permits.attempt_timeout(self._core.transport, ack.job._permits)
-            request = Request("POST", _TRANSACTION_PATH, body, _transaction.parse, timeout)
+            request = Request("POST", PATH, body, _transaction.parse, timeout)
             if ack.job._version_check is VersionCheck.JOBS:
                 request.version_check = VersionCheck.JOBS
             return await self._send_and_pop(request, "transaction", [ack])
@@ -258,7 +257,7 @@ class Acks:
             key = _results.key(self._settings.group, job.message_id)
             writes.put(_results.NAMESPACE, key, value, ttl=ttl)
             try:
-                await _state.commit(self._core.transport, writes)
+                await commit_alone(self._core.transport, writes)
             except QueenError as error:
                 warn(self._core.runtime, "cannot store the failure of %r as its result: %s", job, error)
 

@@ -72,7 +72,7 @@ class Calls(KeyCalls):
             partitions=partitions,
             transaction_id=transaction_id,
         )
-        await _state.commit(self._transport, writes)
+        await self._cores().commits.commit(writes)
         return timer
 
     async def schedule(
@@ -184,8 +184,7 @@ class Calls(KeyCalls):
         if isinstance(transaction, Job):
             raise Invalid("a job is committed with its ack, when its handler returns")
         if _transaction.has_writes(transaction):
-            await self._cores().separators.place(transaction)
-            await _state.commit(self._transport, transaction, idempotency_key)
+            await self._cores().commits.commit(transaction, idempotency_key)
 
     async def configure(self, queue: str, options: Mapping[str, object] | None = None) -> dict[str, Any]:
         """Creates a queue or changes its options, which have the names of the HTTP API. Returns all its options.

@@ -5,8 +5,9 @@ from collections.abc import Iterable
 from time import monotonic
 from typing import Any
 
-from . import _running, _state
+from . import _running
 from ._blocking import BlockingRuntime
+from ._commits import commit_alone
 from ._core import Core
 from ._encoding import encode
 from ._errors import Invalid, QueenError, Unavailable
@@ -82,4 +83,4 @@ class Checkpoints:
     async def _commit(self, lease: Lease, job: Job, writes: Transaction, field: bytes, progress: Progress) -> None:
         writes._job = b"%s,%s}" % (encode(job._address() | {"leaseId": lease.id})[:-1], field)
         writes._version_check = VersionCheck.JOBS
-        await _state.commit(self._core.transport, writes, progress=progress)
+        await commit_alone(self._core.transport, writes, progress=progress)

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 
+from ._commits import Commits
 from ._lost_locks import LostLocks
 from ._options import ClientSettings
 from ._pushes import Pushes
@@ -22,10 +23,12 @@ class Core:
         self.results = Results(self.transport)
         self.lost_locks = LostLocks(self.transport)
         self.separators = Separators(self.transport)
+        self.commits = Commits(self.transport, self.separators, settings.batch_size)
         self.running = Running(self.transport)
 
     async def close(self) -> None:
         await self.pushes.close()
+        await self.commits.close()
         await self.lost_locks.close()
         self.running.tasks.close()
         self.transport.close()

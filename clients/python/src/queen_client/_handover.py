@@ -5,8 +5,9 @@ from dataclasses import dataclass
 from time import monotonic
 from typing import Any
 
-from . import _lease, _results, _state
+from . import _lease, _results
 from ._blocking import BlockingRuntime
+from ._commits import commit_alone
 from ._encoding import encode, route
 from ._errors import QueenError
 from ._http import Endpoint
@@ -76,7 +77,7 @@ async def fail(transport: Transport, jobs: list[Overdue], length: int) -> None:
             if is_dead and job.result_ttl:
                 writes, key = Transaction(), _results.key(group, job.message_id)
                 writes.put(_results.NAMESPACE, key, {"error": job.ack.get("error", "")}, ttl=job.result_ttl)
-                await _state.commit(transport, writes)
+                await commit_alone(transport, writes)
     except QueenError as error:
         log.warning("cannot fail the overdue jobs, so they return when their leases expire: %s", error)
         return

@@ -27,7 +27,7 @@ class ClientOptions(TypedDict, total=False):
     deadline: float
     """Seconds for a call, with its repetitions and its time in the buffer (60)."""
     batch_size: int
-    """Pushes or acks in one request (1,000). 1 turns batching off."""
+    """Pushes, acks or transactions in one request (1,000). 1 turns batching off."""
     buffer_size: int
     """Pushes without a result, beyond which callers wait (10,000)."""
     buffer_bytes: int

@@ -4,6 +4,7 @@ import math
 from collections import defaultdict
 from time import monotonic
 
+from ._decoding import decode
 from ._encoding import encode, route
 from ._kinds import Draft
 from ._runtime import Signal
@@ -62,6 +63,8 @@ class Separators:
                 old, new = (b":" + encode(it)[:-1] for it in (draft.usual_partition, partition))
                 for field in (b'"timerKey"', b'"partition"') if draft.later else (b'"partition"',):
                     moved[write] = moved.get(write, write).replace(field + old, field + new, 1)
+                if draft.later:
+                    writes._names.append(("timers", draft.queue, decode(moved[write].decode())["timerKey"]))
         for items in (writes._operations, writes._timers) if moved else ():
             items[:] = [moved.get(it, it) for it in items]
 

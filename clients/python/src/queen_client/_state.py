@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Self, TypedDict, Unpack
 
 from . import _lock_waits, _permits, _transaction
 from ._encoding import DEFAULT_PARTITION, Query, count, encode, name, present, route, seconds, with_query
-from ._errors import Conflict, NotFound, QueenError
+from ._errors import Conflict, NotFound
 from ._job import RUNNING, WaitForRoom
 from ._message import new_id
 from ._transaction import Transaction
@@ -58,20 +58,6 @@ class DeadLetterFilter(TypedDict, total=False):
     where: str | None
 
 
-async def commit(
-    transport: Transport, writes: Transaction, idempotency_key: str | None = None, progress: Progress | None = None
-) -> list[dict[str, Any]]:
-    timeout = _permits.attempt_timeout(transport, writes._permits) if writes._permits else None
-    async with _permits.unchanging(transport.runtime, writes._permits):
-        body = _transaction.body(writes, idempotency_key)
-        request = Request("POST", route("transaction"), body, _transaction.parse, timeout)
-        request.version_check = writes._version_check
-        result = (await transport.send(request, progress=progress)).value
-    if isinstance(result, QueenError):
-        raise result
-    return result
-
-
 async def _read(transport: Transport, **fields: object) -> Response[dict[str, Any]]:
     body = encode([present(**fields)])
     return await transport.send(Request("POST", route("kv"), body, lambda body: dict(body["results"][0])))
@@ -113,20 +99,20 @@ class AsyncKv(_Api):
         """
         writes = self._writes()
         writes.put(namespace, key, value, ttl=ttl, expect=expect)
-        return int((await commit(self._transport, writes))[0]["version"])
+        return int((await self._cores().commits.commit(writes))[0]["version"])
 
     async def incr(self, namespace: str, key: str, delta: float = 1, *, ttl: int | None) -> float:
         """Adds to a counter, and returns its new value."""
         writes = self._writes()
         writes.incr(namespace, key, delta, ttl=ttl)
-        value: float = (await commit(self._transport, writes))[0]["value"]
+        value: float = (await self._cores().commits.commit(writes))[0]["value"]
         return value
 
     async def delete(self, namespace: str, key: str, *, expect: int | None = None) -> bool:
         """Returns whether the key existed."""
         writes = self._writes()
         writes.delete(namespace, key, expect=expect)
-        return bool((await commit(self._transport, writes))[0]["applied"])
+        return bool((await self._cores().commits.commit(writes))[0]["applied"])
 
 
 class AsyncLock(_Api):
@@ -243,20 +229,20 @@ class AsyncTimers(_Api):
         writes.schedule(
             queue, key, data, delay=delay, at=at, cron=cron, timezone=timezone, partition=partition, headers=headers
         )
-        return datetime.fromisoformat((await commit(self._transport, writes))[0]["deliverAt"])
+        return datetime.fromisoformat((await self._cores().commits.commit(writes))[0]["deliverAt"])
 
     async def cancel(self, queue: str, key: str) -> bool:
         """Returns whether the timer was pending."""
         writes = self._writes()
         writes.cancel_timer(queue, key)
-        return bool((await commit(self._transport, writes))[0]["status"] == "cancelled")
+        return bool((await self._cores().commits.commit(writes))[0]["status"] == "cancelled")
 
     async def run(self, queue: str, key: str) -> str | None:
         """Fires a timer now. Returns its job's ID, or None without a timer. A recurring one keeps its schedule."""
         writes = self._writes()
-        run = {"op": "run", "queue": name("queue", queue), "timerKey": name("key", key), "txn": new_id()}
-        writes._timers, writes._version_check = [encode(run)], VersionCheck.JOBS
-        result = (await commit(self._transport, writes))[0]
+        writes._change_timer("run", queue, key, txn=new_id())
+        writes._version_check = VersionCheck.JOBS
+        result = (await self._cores().commits.commit(writes))[0]
         return str(result["txn"]) if result["status"] == "due" else None
 
 

@@ -5,14 +5,20 @@ from datetime import datetime
 from typing import Any, Protocol, TypeVar, Unpack
 
 from . import _merging
-from ._encoding import DEFAULT_PARTITION, array, count, encode, milliseconds, name, present
+from ._encoding import DEFAULT_PARTITION, array, count, encode, milliseconds, name, present, route
 from ._errors import Invalid, QueenError, rollback
+from ._key_order import Name
 from ._kinds import Draft, EnqueueOptions, JobKind, P
 from ._message import NO_HOOKS, Hooks, Message, chosen_id, new_id, new_message
 from ._permits import Permit
 from ._version import VersionCheck
 
 T = TypeVar("T")
+
+PATH = route("transaction")
+BATCH_PATH = route("transaction", "batch")
+# The most that one request takes.
+TRANSACTIONS_MAX = 256
 
 
 class Guard(Protocol):
@@ -39,6 +45,7 @@ class Transaction:
     _is_closed = False
     # Every lock that guards it.
     _guards: Sequence[Permit] = ()
+    _has_guard = False
     _version_check = VersionCheck.STRICT
     # The encoded progress or checkpoint that is committed with it.
     _job = b""
@@ -48,6 +55,8 @@ class Transaction:
         self._operations: list[bytes] = []
         self._kv: list[bytes] = []
         self._timers: list[bytes] = []
+        # The keys and timers that it names.
+        self._names: list[Name] = []
         # The locks that are renewed in the background. Their guards are added at the commit.
         self._permits: list[Permit] = []
         # The jobs of a kind, each with its encoded push or timer.
@@ -136,7 +145,7 @@ class Transaction:
 
     def guard(self, lock: Guard) -> None:
         """Commits the transaction only if the lock is held."""
-        permit = getattr(lock, "_permit", None)
+        permit, self._has_guard = getattr(lock, "_permit", None), True
         if isinstance(permit, Permit):
             # Its token is read at the commit, because a `with` block may renew it before that.
             self._add(self._permits, permit)
@@ -166,15 +175,22 @@ class Transaction:
 
     def cancel_timer(self, queue: str, key: str) -> None:
         """Cancels a timer, if it is pending."""
-        self._add(self._timers, encode({"op": "cancel", "queue": name("queue", queue), "timerKey": name("key", key)}))
+        self._change_timer("cancel", queue, key)
+
+    def _change_timer(self, op: str, queue: str, key: str, **fields: object) -> None:
+        timer = {"op": op, "queue": name("queue", queue), "timerKey": name("key", key), **fields}
+        self._add(self._timers, encode(timer))
+        self._names.append(("timers", queue, key))
 
     def _schedule(self, key: str, message: Message, when: Mapping[str, object]) -> None:
         timer = {"op": "schedule", "timerKey": name("key", key), "payloadEncoding": "json", **when}
         with self._hooks.pushing(message):
             self._add(self._timers, self._hooks.encode_message(timer | message.fields()))
+            self._names.append(("timers", message.queue, key))
 
     def _write(self, op: str, namespace: str, key: str, **fields: object) -> None:
         self._add(self._kv, self._hooks.encode({"op": op, "ns": namespace, "key": name("key", key), **fields}))
+        self._names.append(("kv", str(namespace), key))
 
     def _add(self, writes: list[T], write: T) -> None:
         if self._is_closed:
@@ -194,7 +210,7 @@ def has_writes(transaction: Transaction) -> bool:
 
 def move_writes(source: Transaction, target: Transaction) -> Transaction:
     """Puts them before those of `target`. The locks guard both transactions."""
-    for field in ("_operations", "_kv", "_timers", "_drafts"):
+    for field in ("_operations", "_kv", "_timers", "_names", "_drafts"):
         getattr(target, field)[:0] = getattr(source, field)
         getattr(source, field).clear()
     target._permits = target._permits or list(source._permits)

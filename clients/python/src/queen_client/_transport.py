@@ -99,6 +99,8 @@ class Progress:
     node: Node | None = None
     sent_at: float = 0.0
     pop_key: str = ""
+    # The latest transient failure.
+    failure: Unavailable | None = None
 
 
 class Transport:
@@ -172,6 +174,7 @@ class Transport:
                 value = await self._attempt(node, request, min(timeout, share), progress, attempt)
             except Unavailable as error:
                 last, is_token_new, untried = error, False, untried - 1
+                progress.failure = error
                 is_uncertain = progress.is_uncertain = is_uncertain or error.may_have_taken_effect
                 if request.on_lost_pop and (error.may_have_taken_effect or error.status not in (None, 429)):
                     request.on_lost_pop(progress.pop_key)
@@ -210,13 +213,7 @@ class Transport:
                 backoff.failures = self._failures = 0
                 return Response(value, sent_at, is_uncertain)
             request = request.then or request
-        outcome = "it may have taken effect" if is_uncertain else "it had no effect"
-        raise Unavailable(
-            f"the call failed, and {outcome}: {last or 'its deadline passed before it could be sent'}",
-            status=last.status if last else None,
-            code=last.code if last else None,
-            may_have_taken_effect=is_uncertain,
-        ) from last
+        raise unavailable(last, is_uncertain)
 
     async def _next_node(
         self, deadline: float, backoff: Backoff, progress: Progress, passed: list[Node]
@@ -425,6 +422,16 @@ class Transport:
                 del self._warnings[next(iter(self._warnings))]
             self._warnings[warning] = None
             warn(self.runtime, "the broker warns: %s", warning)
+
+
+def unavailable(last: QueenError | None, is_uncertain: bool) -> Unavailable:
+    """The error of a call that has ended without a decision. `last` is that of its latest attempt."""
+    outcome = "it may have taken effect" if is_uncertain else "it had no effect"
+    reason = last or f"its deadline passed before {'a response' if is_uncertain else 'it could be sent'}"
+    error = Unavailable(f"the call failed, and {outcome}: {reason}", may_have_taken_effect=is_uncertain)
+    if last:
+        error.status, error.code, error.__cause__ = last.status, last.code, last
+    return error
 
 
 def _is_timeout(error: Unavailable) -> bool:

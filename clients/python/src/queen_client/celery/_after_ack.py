@@ -2,9 +2,9 @@
 
 from time import monotonic
 
+from .._commits import commit_alone
 from .._errors import QueenError
 from .._runtime import warn
-from .._state import commit
 from .._transaction import Transaction
 from .._transport import Transport
 from . import _retries, _timers
@@ -27,6 +27,6 @@ async def remove_record(transport: Transport, namespace: str, delivery: Delivery
     writes = Transaction()
     _retries.remove(writes, namespace, _retries.record_key(delivery.job), delivery.record)
     try:
-        await commit(transport, writes)
+        await commit_alone(transport, writes)
     except QueenError as error:
         warn(transport.runtime, "cannot delete the retry of %r, which is left to expire: %s", delivery.job, error)

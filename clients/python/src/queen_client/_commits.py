@@ -1,0 +1,280 @@
+"""Sends the transactions that are committed outside a job's ack. Concurrent ones share a request (rule T1).
+
+A lone call is sent in its caller's thread or task. A shared request lasts until the latest deadline of its calls, so
+that call's thread sends it, or with asyncio a task of its own.
+"""
+
+import copy
+import math
+from functools import partial
+from operator import attrgetter
+from time import monotonic
+from typing import Any
+
+from . import _permits, _transaction
+from ._blocking import BlockingRuntime
+from ._encoding import array
+from ._errors import Closed, QueenError, Unauthorized, Unavailable
+from ._key_order import KeyOrder, Place
+from ._runtime import Signal, report_failure
+from ._separators import Separators
+from ._transaction import BATCH_PATH, PATH, TRANSACTIONS_MAX, Transaction
+from ._transport import Backoff, Progress, Request, Transport, failure, unavailable
+from ._version import VersionCheck
+
+Results = list[dict[str, Any]]
+
+_REQUESTS_MAX = 2
+_CLOSE_INTERVAL = 0.005
+
+
+async def commit_alone(
+    transport: Transport, writes: Transaction, idempotency_key: str | None = None, progress: Progress | None = None
+) -> Results:
+    """Sends the transaction at once, in a request of its own."""
+    timeout = _permits.attempt_timeout(transport, writes._permits) if writes._permits else None
+    async with _permits.unchanging(transport.runtime, writes._permits):
+        request = Request("POST", PATH, _transaction.body(writes, idempotency_key), _transaction.parse, timeout)
+        request.version_check = writes._version_check
+        result = (await transport.send(request, progress=progress)).value
+    if isinstance(result, QueenError):
+        raise result
+    return result
+
+
+class _Call(Place):
+    wakeup: Signal
+    version_check: VersionCheck
+    deadline = math.inf
+    outcome: Results | QueenError | None = None
+    has_left = False
+    is_asleep = False
+    # The batch whose next request its caller must send.
+    batch: "_Batch | None" = None
+    # Of the request that has it.
+    progress: Progress | None = None
+    # What its earlier requests have shown.
+    failure: QueenError | None = None
+    is_uncertain = False
+
+    def finish(self, outcome: Results | QueenError) -> None:
+        self.outcome = outcome
+        self.wakeup.set()
+
+    def fail(self, error: QueenError) -> None:
+        """After a transient error, the call is sent again."""
+        self.is_uncertain = error.may_have_taken_effect = self.is_uncertain or error.may_have_taken_effect
+        if isinstance(error, Unavailable):
+            self.failure = error
+        else:
+            self.finish(error)
+
+    def may_have_taken_effect(self) -> bool:
+        return self.is_uncertain or (self.progress is not None and self.progress.is_uncertain)
+
+    def expiry(self) -> Unavailable:
+        return unavailable((self.progress and self.progress.failure) or self.failure, self.may_have_taken_effect())
+
+
+class _Batch:
+    """Calls that hold one of the requests that may be in flight, until all have ended."""
+
+    # Whether they are sent one at a time, after a refusal of the whole request.
+    is_split = False
+    # The call whose caller is sending it.
+    sender: _Call | None = None
+
+    def __init__(self, calls: list[_Call]) -> None:
+        self.calls = calls
+        # For the calls that get a transient status in a successful response.
+        self.backoff = Backoff()
+
+
+class Commits:
+    def __init__(self, transport: Transport, separators: Separators, batch_size: int) -> None:
+        self._transport = transport
+        self._runtime = transport.runtime
+        self._has_threads = isinstance(self._runtime, BlockingRuntime)
+        self._separators = separators
+        self._count_max = min(batch_size, TRANSACTIONS_MAX)
+        self._requests_max = _REQUESTS_MAX if batch_size > 1 else math.inf
+        self._order = KeyOrder[_Call]()
+        self._callers: set[_Call] = set()
+        self._batches: set[_Batch] = set()
+        self._tasks = self._runtime.tasks(report_failure(self._runtime, "a request of transactions failed"))
+
+    async def commit(self, writes: Transaction, idempotency_key: str | None = None) -> Results:
+        if writes._has_guard:
+            await self._separators.place(writes)
+            return await commit_alone(self._transport, writes, idempotency_key)
+        call = _Call()
+        call.wakeup = self._runtime.signal()
+        try:
+            self._callers.add(call)
+            await self._enter(call, writes, idempotency_key)
+            await self._wait(call)
+            self._leave(call)
+        except BaseException:
+            if self._has_threads and not call.is_asleep:
+                self._recover(call)
+            self._leave(call)
+            raise
+        if call.outcome is None or isinstance(call.outcome, QueenError):
+            raise call.outcome or call.expiry()
+        return call.outcome
+
+    async def close(self) -> None:
+        """Waits until the calls have been sent, unless the broker is failing."""
+        for call in list(self._callers):
+            while call in self._callers and not call.may_have_taken_effect() and monotonic() < call.deadline < math.inf:
+                if any(it.failure or (it.progress and it.progress.failure) for b in self._batches for it in b.calls):
+                    return
+                await self._runtime.sleep(_CLOSE_INTERVAL)
+
+    async def _enter(self, call: _Call, writes: Transaction, idempotency_key: str | None) -> None:
+        self._order.join(call, writes._names)
+        try:
+            if writes._drafts:
+                await self._separators.place(writes)
+                self._order.join(call, writes._names)
+            call.body, call.has_pushes = _transaction.body(writes, idempotency_key), bool(writes._operations)
+            call.version_check, call.deadline = writes._version_check, monotonic() + self._transport.deadline
+        finally:
+            self._order.admit(call)
+        if self._batches:
+            # Lets the tasks that are due add their calls.
+            await self._runtime.sleep(0)
+        self._dispatch()
+
+    async def _wait(self, call: _Call) -> None:
+        while call.outcome is None and (left := call.deadline - monotonic()) > 0:
+            if call.batch and not self._needs_task(call.batch):
+                await self._send_next(call)
+            else:
+                call.is_asleep = True
+                await call.wakeup.wait(left)
+                call.is_asleep = False
+
+    def _needs_task(self, batch: _Batch) -> bool:
+        """The cancellation of a caller's task must not end a request that others share."""
+        return len(batch.calls) > 1 and not self._has_threads
+
+    def _leave(self, call: _Call) -> None:
+        self._callers.discard(call)
+        if call.outcome is not None:
+            return
+        call.has_left = True
+        if call.progress:
+            self._transport.check_soon(call.progress)
+        if batch := call.batch:
+            call.batch = None
+            self._assign(batch)
+        elif not call.is_taken:
+            self._order.end(call)
+        self._dispatch()
+
+    def _recover(self, interrupted: _Call) -> None:
+        """A signal handler can raise in the middle of any change. This keeps only the other threads' requests."""
+        self._callers.discard(interrupted)
+        interrupted.has_left, interrupted.batch = True, None
+        self._batches = {batch for batch in self._batches if batch.sender in self._callers}
+        taken = {call for batch in self._batches for call in batch.calls}
+        for call in self._callers - taken:
+            call.is_uncertain = call.is_uncertain or call.is_taken
+            call.is_taken, call.batch, call.progress = False, None, None
+            call.wakeup.set()
+        waiting = {call for call in self._callers if call.outcome is None}
+        self._order.rebuild(call for call in taken | waiting if not call.has_ended)
+        # It has no place in the new order, unless another thread is sending it.
+        interrupted.is_taken = True
+        self._dispatch()
+
+    def _dispatch(self) -> None:
+        while self._order.ready and len(self._batches) < self._requests_max:
+            self._batches.add(batch := _Batch(self._order.take(self._count_max)))
+            self._assign(batch)
+
+    def _assign(self, batch: _Batch) -> None:
+        """Ends the calls that need no further request, and chooses the sender of the others."""
+        waiting = [call for call in batch.calls if call.outcome is None and not call.has_left]
+        for call in batch.calls:
+            # A call that may have taken effect is repeated with the others, so that none of them overtakes it.
+            is_repeated = call.is_uncertain and waiting and not batch.is_split
+            if call.outcome is not None or (call.has_left and not is_repeated):
+                self._order.end(call)
+        if not waiting:
+            self._batches.discard(batch)
+            return
+        batch.calls = [call for call in batch.calls if not call.has_ended]
+        sender = waiting[0] if batch.is_split else max(waiting, key=attrgetter("deadline"))
+        sender.batch = batch
+        if self._needs_task(batch):
+            self._tasks.spawn(self._send_next(sender))
+        else:
+            sender.wakeup.set()
+
+    async def _send_next(self, sender: _Call) -> None:
+        if batch := sender.batch:
+            try:
+                sender.batch, batch.sender = None, sender
+                await self._send(batch, [sender] if batch.is_split else batch.calls, sender.deadline)
+            finally:
+                batch.sender = None
+                self._assign(batch)
+                self._dispatch()
+
+    async def _send(self, batch: _Batch, calls: list[_Call], deadline: float) -> None:
+        def is_wanted() -> bool:
+            gone = [call for call in calls if call.has_left]
+            return not gone or (len(gone) < len(calls) and all(call.may_have_taken_effect() for call in gone))
+
+        request, progress = self._request(calls), Progress(is_wanted)
+        backoff = Backoff(resume_at=batch.backoff.resume_at)
+        outcomes: list[Results | QueenError] = []
+        for call in calls:
+            call.progress = progress
+        try:
+            response = await self._transport.send(request, deadline, backoff, progress)
+            outcomes, progress.is_uncertain = response.value, response.is_repetition
+        except Unavailable:
+            # Unless a caller has left, the last attempt has used up the time.
+            for call in calls if is_wanted() else ():
+                call.finish(call.expiry())
+        except QueenError as error:
+            if len(calls) > 1 and not isinstance(error, Unauthorized | Closed):
+                # A refusal of the whole request says nothing about any one call.
+                batch.is_split = True
+            else:
+                for call in calls:
+                    call.fail(error if len(calls) == 1 else copy.copy(error))
+        finally:
+            for call in calls:
+                call.is_uncertain, call.progress = call.may_have_taken_effect(), None
+                call.failure = progress.failure or call.failure
+        for call, outcome in zip(calls, outcomes, strict=False):
+            # A rollback has no status, and is certain.
+            if isinstance(outcome, QueenError) and outcome.status:
+                call.fail(outcome)
+            else:
+                call.finish(outcome)
+        if any(isinstance(outcome, Unavailable) for outcome in outcomes):
+            batch.backoff.fail(1)
+
+    def _request(self, calls: list[_Call]) -> Request[list[Results | QueenError]]:
+        if len(calls) == 1:
+            return Request("POST", PATH, calls[0].body, _parse_lone, version_check=calls[0].version_check)
+        body = b'{"transactions":%s}' % array([call.body for call in calls])
+        parse = partial(_parse_shared, self._transport, len(calls))
+        return Request("POST", BATCH_PATH, body, parse, version_check=max(call.version_check for call in calls))
+
+
+def _parse_lone(result: Any) -> list[Results | QueenError]:
+    return [_transaction.parse(result)]
+
+
+def _parse_shared(transport: Transport, count: int, results: Any) -> list[Results | QueenError]:
+    url = transport.current().url
+    return [
+        _transaction.parse(it["body"]) if it["status"] == 200 else failure(url, it["status"], it["body"])
+        for _, it in zip(range(count), results, strict=True)
+    ]
