@@ -16,6 +16,7 @@ use crate::push::Push;
 use crate::queue_options;
 use crate::results::Results;
 use crate::token::Callback;
+use crate::transaction::commits::Commits;
 use crate::transport::{Request, Transport};
 
 /// The options of a [`Client`].
@@ -76,7 +77,8 @@ impl ClientOptions {
         Self { max_pause, ..self }
     }
 
-    /// The most pushes or acks in one request. The default is 1,000. With 1, every push, ack and lease is separate.
+    /// The most pushes, acks or transactions in one request. The default is 1,000. With 1, each of
+    /// those and each lease is separate.
     pub fn batch_size(self, batch_size: usize) -> Self {
         Self { batch_size, ..self }
     }
@@ -91,7 +93,7 @@ impl ClientOptions {
         Self { middleware: self.middleware.with(Arc::new(middleware)), ..self }
     }
 
-    /// The limit for concurrent push requests, and for a worker's ack requests.
+    /// The limit for concurrent requests of pushes, of transactions, and of a worker's acks.
     pub(crate) fn requests_max(&self) -> usize {
         if self.batch_size == 1 { usize::MAX } else { 2 }
     }
@@ -102,6 +104,7 @@ impl ClientOptions {
 pub struct Client {
     pub(crate) connection: Arc<Connection>,
     producer: Arc<Producer>,
+    pub(crate) commits: Arc<Commits>,
     pub(crate) results: Arc<Results>,
 }
 
@@ -123,7 +126,9 @@ impl Client {
         let urls = urls.into_iter().map(Into::into).collect();
         let connection = Connection::new(urls, options, Box::new(transport))?;
         let producer = Arc::new(Producer::new(Arc::clone(&connection)));
-        Ok(Self { producer, results: Arc::new(Results::new(Arc::clone(&connection))), connection })
+        let commits = Arc::new(Commits::new(Arc::clone(&connection)));
+        let results = Arc::new(Results::new(Arc::clone(&connection)));
+        Ok(Self { connection, producer, commits, results })
     }
 
     /// Stores a message, and returns when it is durable. Concurrent calls share requests.

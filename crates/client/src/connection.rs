@@ -27,7 +27,7 @@ use crate::token::Tokens;
 use crate::transport::{Attempt, POLL_ID_HEADER, Reported, Request, Transport};
 use crate::worker::cancels::Watch;
 
-const PAUSE_MIN: Duration = Duration::from_millis(50);
+pub(crate) const PAUSE_MIN: Duration = Duration::from_millis(50);
 /// The limits for a `Retry-After`, which may come from any proxy.
 pub(crate) const RETRY_AFTER_MIN: Duration = Duration::from_millis(100);
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(30);
@@ -165,6 +165,10 @@ impl Connection {
         Moment::now().plus(self.options.deadline)
     }
 
+    pub(crate) fn current_url(&self) -> &str {
+        self.urls.get(lock(&self.route).current).map_or("", String::as_str)
+    }
+
     /// Waits for the end of the current URL's `Retry-After`.
     pub(crate) async fn ready(&self) {
         loop {
@@ -202,6 +206,19 @@ impl Connection {
         is_expected: impl Fn(&T) -> bool,
         is_wanted: impl Fn() -> bool,
     ) -> Result<T, Error> {
+        self.call_watched(deadline, request, is_expected, is_wanted, |_| true).await
+    }
+
+    /// As [`Connection::call_while`]. After each failed attempt, `goes_on` gets the error with
+    /// which the call would end, and can end it.
+    pub(crate) async fn call_watched<T: DeserializeOwned>(
+        &self,
+        deadline: Moment,
+        request: &Request,
+        is_expected: impl Fn(&T) -> bool,
+        is_wanted: impl Fn() -> bool,
+        goes_on: impl Fn(&Error) -> bool,
+    ) -> Result<T, Error> {
         let (mut backoff, mut failed_urls) = (Backoff::default(), BTreeSet::new());
         let mut last = not_sent();
         // While the client stays at the first of these URLs, this call uses the second.
@@ -229,7 +246,9 @@ impl Connection {
             detour = chosen.and_then(|failed| self.detour_after(failed, &error, detour));
             let may_have_taken_effect = error.may_have_taken_effect || last.may_have_taken_effect;
             last = Error { may_have_taken_effect, ..error };
-            if !last.is_transient() || (may_have_taken_effect && !request.is_repeatable) {
+            let is_final =
+                !last.is_transient() || (may_have_taken_effect && !request.is_repeatable);
+            if !goes_on(&last) || is_final {
                 break;
             }
             tracing::debug!("{last}; retrying");

@@ -2,6 +2,11 @@
 
 use std::time::Duration;
 
+use serde::Deserialize;
+
+/// How much of a proxy's page an error shows.
+const SHOWN_CHARS_MAX: usize = 200;
+
 /// What went wrong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -101,6 +106,30 @@ impl Error {
             !is_from_broker || (status >= 500 && code.as_deref() != Some("standby"));
         let status = Some(status);
         Self { status, code, is_from_broker, may_have_taken_effect, ..Self::new(kind, message) }
+    }
+
+    /// Reads the body of a response that is not a success.
+    pub(crate) fn from_response(url: &str, status: u16, body: &[u8]) -> Self {
+        #[derive(Deserialize)]
+        struct Body {
+            error: String,
+            code: Option<String>,
+            reason: Option<String>,
+            detail: Option<String>,
+            /// A push that a cap refuses may have stored the items of other partitions.
+            results: Option<serde::de::IgnoredAny>,
+        }
+        let Ok(Body { error, code, reason, detail, results }) = serde_json::from_slice(body) else {
+            let page: String =
+                String::from_utf8_lossy(body).chars().take(SHOWN_CHARS_MAX).collect();
+            let message = format!("{url} responded {status}: {page:?}");
+            // A request that is too large stays so, whoever refuses it. The broker's own 413 is plain text too.
+            return Self::from_status(status, None, matches!(status, 413 | 414 | 431), message);
+        };
+        let message = format!("{url} responded {status}: {}", detail.unwrap_or(error));
+        let mut error = Self::from_status(status, code.or(reason), true, message);
+        error.may_have_taken_effect |= status == 429 && results.is_some();
+        error
     }
 
     pub(crate) fn invalid(message: impl Into<String>) -> Self {

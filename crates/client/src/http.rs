@@ -13,7 +13,6 @@ use reqwest::header::{
 };
 use reqwest::redirect::Policy;
 use reqwest::{RequestBuilder, Response, StatusCode};
-use serde::Deserialize;
 use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
@@ -26,8 +25,6 @@ use crate::{background, lock};
 pub(crate) const DEFAULT_URL: &str = "http://127.0.0.1:6632";
 const NAME: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
 const WARNINGS_MAX: usize = 256;
-/// How much of a proxy's page an error shows.
-const SHOWN_CHARS_MAX: usize = 200;
 /// A node reads a smaller body to its end, even one that it refuses.
 const LARGE_BODY_BYTES: usize = 1 << 20;
 /// How long a node gets to refuse a length. One that accepts it waits for the body.
@@ -141,7 +138,7 @@ impl HttpTransport {
             return Ok(body);
         }
         let body = attempt.reported.refusal_body.get_or_init(|| body);
-        Err(Error { retry_after, ..refusal(url, status.as_u16(), body) })
+        Err(Error { retry_after, ..Error::from_response(url, status.as_u16(), body) })
     }
 
     fn log_warnings(&self, headers: &HeaderMap) {
@@ -234,26 +231,4 @@ fn no_response(url: &str, error: reqwest::Error) -> Error {
     }
     let message = format!("no response from {url}: {}", describe(&error));
     Error { may_have_taken_effect: !error.is_connect(), ..Error::no_response(message) }
-}
-
-fn refusal(url: &str, status: u16, body: &[u8]) -> Error {
-    #[derive(Deserialize)]
-    struct Body {
-        error: String,
-        code: Option<String>,
-        reason: Option<String>,
-        detail: Option<String>,
-        /// A push that a cap refuses may have stored the items of other partitions.
-        results: Option<serde::de::IgnoredAny>,
-    }
-    let Ok(Body { error, code, reason, detail, results }) = serde_json::from_slice(body) else {
-        let page: String = String::from_utf8_lossy(body).chars().take(SHOWN_CHARS_MAX).collect();
-        let message = format!("{url} responded {status}: {page:?}");
-        // A request that is too large stays so, whoever refuses it. The broker's own 413 is plain text too.
-        return Error::from_status(status, None, matches!(status, 413 | 414 | 431), message);
-    };
-    let message = format!("{url} responded {status}: {}", detail.unwrap_or(error));
-    let mut error = Error::from_status(status, code.or(reason), true, message);
-    error.may_have_taken_effect |= status == 429 && results.is_some();
-    error
 }

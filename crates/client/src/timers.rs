@@ -88,9 +88,10 @@ impl Timers<'_> {
             ok: bool,
             txn: Option<String>,
         }
-        self.0.connection.require_jobs().await?;
         let operation = json!({"op": "run", "queue": queue, "timerKey": key, "txn": new_id()});
-        let Fired { ok, txn } = self.0.commit_one(Transaction::new().timer(&operation)).await?;
+        let mut run = Transaction::new().timer(&operation);
+        run.needs_jobs = true;
+        let Fired { ok, txn } = self.0.commit_one(run).await?;
         Ok(txn.filter(|_| ok))
     }
 }

@@ -1,12 +1,15 @@
 //! Writes that commit together. Every write of a key or a timer is a transaction, because that has an idempotency key.
 
+pub(crate) mod commits;
 mod merge;
+mod order;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
 use serde_json::{Value, json};
 use tokio::sync::OwnedMutexGuard;
 
@@ -20,6 +23,10 @@ use crate::push::{Push, not_json};
 use crate::timers::{self, When};
 use crate::transport::{Request, VersionCheck};
 use crate::{clock, new_id};
+use order::Name;
+
+/// The most that one request takes.
+pub(crate) const TRANSACTIONS_MAX: usize = 256;
 
 /// Pushes, key writes and timers that take effect together or not at all. An invalid argument fails the commit.
 #[derive(Clone, Debug, Default)]
@@ -36,6 +43,8 @@ pub struct Transaction {
     fixed_guards: Vec<Arc<Held>>,
     /// The job whose checkpoint it commits.
     pub(crate) job: Option<Value>,
+    /// Whether an encoded operation needs the cluster version of jobs.
+    pub(crate) needs_jobs: bool,
     error: Option<Error>,
 }
 
@@ -54,6 +63,17 @@ pub(crate) struct Response<T> {
     results: Vec<T>,
     reason: Option<String>,
     error: Option<String>,
+}
+
+/// What a transaction of a batch would have received alone.
+#[derive(Deserialize)]
+pub(crate) struct Outcome {
+    pub(crate) status: u16,
+    pub(crate) body: Box<RawValue>,
+}
+
+pub(crate) fn batch_body<'a>(bodies: impl Iterator<Item = &'a str>) -> String {
+    format!(r#"{{"transactions":[{}]}}"#, bodies.collect::<Vec<_>>().join(","))
 }
 
 impl<T> Response<T> {
@@ -185,7 +205,7 @@ impl Transaction {
         if self.error.is_some() {
             return Ok(());
         }
-        let mut has_new_fields = self.job.is_some();
+        let mut has_new_fields = self.needs_jobs || self.job.is_some();
         for (message, _) in &mut self.pushes {
             connection.prepare(message).await?;
         }
@@ -201,6 +221,21 @@ impl Transaction {
             }
         }
         if has_new_fields { connection.require_jobs().await } else { Ok(()) }
+    }
+
+    /// Its keys and timers.
+    fn names(&self) -> Vec<Name> {
+        let timers = self.timers.iter().filter_map(|timer| match timer {
+            Timer::Schedule { key, message, .. } => Some(Name::timer(&message.queue, key)),
+            Timer::Encoded(operation) => Name::of(operation),
+        });
+        self.kv.iter().filter_map(|operation| Name::of(operation)).chain(timers).collect()
+    }
+
+    fn has_delayed_job(&self) -> bool {
+        let is_job =
+            |it: &Timer| matches!(it, Timer::Schedule { message, .. } if message.needs_separator);
+        self.timers.iter().any(is_job)
     }
 
     /// A transaction that has only its guards of locks.
@@ -324,12 +359,15 @@ impl Transaction {
 
 impl Client {
     /// Commits a transaction exactly once. A rollback is an error whose code is the broker's reason.
+    ///
+    /// Concurrent calls share requests, and keep their order for each key and timer, unless a lock
+    /// guards them. Dropping the future withdraws the transaction, unless it has been sent.
     pub async fn commit(&self, transaction: Transaction) -> Result<(), Error> {
         if transaction.is_empty() {
             return Ok(());
         }
         let transaction = transaction.prepared(&self.connection.options.middleware);
-        self.connection.commit::<Value>(transaction).await.map(drop)
+        self.commits.commit(transaction).await.map(drop)
     }
 
     /// Commits a transaction of one operation, and returns that operation's result.
@@ -337,14 +375,15 @@ impl Client {
         &self,
         transaction: Transaction,
     ) -> Result<T, Error> {
-        let result = self.connection.commit(transaction).await?.pop();
-        result.ok_or_else(|| Error::no_response("the transaction's response has no result"))
+        let result = self.commits.commit(transaction).await?.pop();
+        let result = result.and_then(|result| serde_json::from_str(result.get()).ok());
+        result.ok_or_else(|| Error::no_response("the transaction's response has no valid result"))
     }
 }
 
 impl Connection {
-    /// Commits a transaction with an idempotency key, and returns the results of its operations.
-    pub(crate) async fn commit<T: DeserializeOwned>(
+    /// Commits a transaction in a request of its own, and returns the results of its operations.
+    pub(crate) async fn commit_alone<T: DeserializeOwned>(
         &self,
         mut transaction: Transaction,
     ) -> Result<Vec<T>, Error> {

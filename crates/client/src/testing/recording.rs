@@ -61,22 +61,35 @@ impl Recording {
     pub fn jobs(&self) -> Vec<Enqueued> {
         lock(&self.0).clone()
     }
+
+    fn record(&self, body: &Value) {
+        let pushes = list(body, "operations").filter_map(|it| it.pointer("/items/0"));
+        let items = list(body, "items").chain(pushes).chain(list(body, "timers"));
+        lock(&self.0).extend(items.filter_map(Enqueued::of));
+        list(body, "transactions").for_each(|transaction| self.record(transaction));
+    }
+}
+
+fn list<'a>(body: &'a Value, name: &str) -> impl Iterator<Item = &'a Value> + use<'a> {
+    body.get(name).and_then(Value::as_array).into_iter().flatten()
 }
 
 impl Transport for Recording {
     fn send<'a>(&'a self, attempt: Attempt<'a>) -> BoxFuture<'a, Result<Vec<u8>, Error>> {
         let body = attempt.request.body.as_deref().unwrap_or_default();
         let body: Value = serde_json::from_slice(body).unwrap_or_default();
-        let list = |name| body.get(name).and_then(Value::as_array).into_iter().flatten();
-        let pushes = list("operations").filter_map(|it| it.pointer("/items/0"));
-        let items = list("items").chain(pushes).chain(list("timers"));
-        lock(&self.0).extend(items.filter_map(Enqueued::of));
+        self.record(&body);
+        let list = |name| list(&body, name);
+        let committed = json!({"success": true, "results": [{"ok": true}]});
         let stored = |_| json!({"status": "queued", "offset": 0, "message_id": new_id()});
         let response = match &*attempt.request.path.join("/") {
             "health" => Ok(json!({"raft": {"kinds": u32::MAX, "clusterVersion": u32::MAX}})),
             "api/v1/jobs/prepare" => Ok(json!({"separator": "/"})),
             "api/v1/push" => Ok(list("items").map(stored).collect()),
-            "api/v1/transaction" => Ok(json!({"success": true, "results": [{"ok": true}]})),
+            "api/v1/transaction" => Ok(committed),
+            "api/v1/transaction/batch" => Ok(list("transactions")
+                .map(|_| json!({"status": 200, "body": committed}))
+                .collect()),
             path => Err(Error::invalid(format!("a recording client has no broker for /{path}"))),
         };
         Box::pin(std::future::ready(response.map(|it| it.to_string().into_bytes())))

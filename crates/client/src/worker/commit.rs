@@ -7,7 +7,6 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
-use serde_json::value::RawValue;
 
 use super::Running;
 use super::event::Event;
@@ -19,7 +18,7 @@ use super::settle::{ACK_PATIENCE, Ack, Retries, Settled, attempt_timeout};
 use super::slots::Slot;
 use crate::error::{Error, ErrorKind};
 use crate::push::not_json;
-use crate::transaction::{self, Transaction};
+use crate::transaction::{self, Outcome, TRANSACTIONS_MAX, Transaction, batch_body};
 use crate::transport::Request;
 use crate::{lock, results};
 
@@ -132,13 +131,6 @@ pub(super) struct Commit(Arc<str>);
 
 type Decision = transaction::Response<IgnoredAny>;
 
-/// What a transaction of a batch would have received alone.
-#[derive(Deserialize)]
-struct Outcome {
-    status: u16,
-    body: Box<RawValue>,
-}
-
 impl Outcome {
     fn into_decision(self) -> Result<Decision, Error> {
         #[derive(Deserialize)]
@@ -175,8 +167,7 @@ impl Commit {
         slots: Option<&mut Vec<Slot>>,
     ) -> Result<Vec<Result<Decision, Error>>, Error> {
         const ROUTE: &[&str] = &["transaction", "batch"];
-        let bodies: Vec<&str> = commits.iter().map(|commit| &*commit.0).collect();
-        let body = format!(r#"{{"transactions":[{}]}}"#, bodies.join(","));
+        let body = batch_body(commits.iter().map(|commit| &*commit.0));
         let is_complete = |outcomes: &Vec<Outcome>| outcomes.len() == commits.len();
         let outcomes = if let Some(slots) = slots {
             line::send_and_pop(worker, (ROUTE, body), (slots, commits.len()), is_complete).await?
@@ -190,7 +181,7 @@ impl Commit {
 
 impl Item for Commit {
     type Outcome = Decision;
-    const COUNT_MAX: usize = 256;
+    const COUNT_MAX: usize = TRANSACTIONS_MAX;
 
     fn line(worker: &Running) -> &Line<Self> {
         &worker.commits
@@ -264,7 +255,7 @@ pub(super) async fn store_failure(worker: &Running, job: &Job, error: &str) {
     let message = job.message();
     let write = results::write((&worker.options.group, &message.id), Err(error), ttl);
     let reason = tokio::select! {
-        stored = worker.connection.commit::<IgnoredAny>(write) => match stored {
+        stored = worker.connection.commit_alone::<IgnoredAny>(write) => match stored {
             Ok(_) => return,
             Err(error) => error.message,
         },

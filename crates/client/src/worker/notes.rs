@@ -108,7 +108,7 @@ impl Job {
         let mut writes = self.take_writes();
         self.restore_writes(writes.guards_only());
         writes.job = Some(self.noted(source, CHECKPOINT.0, value));
-        let Err(error) = source.connection.commit::<IgnoredAny>(writes).await else {
+        let Err(error) = source.connection.commit_alone::<IgnoredAny>(writes).await else {
             *has_lost_writes = false;
             return Ok(());
         };
