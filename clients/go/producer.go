@@ -12,6 +12,12 @@ import (
 const (
 	pushPath        = "/api/v1/push"
 	requestBytesMax = 1 << 20
+	// A node is near for nearFor after it has responded to a push within nearWithin. A second request
+	// then costs more than it gains, until so many partitions wait or the first has lasted stallAfter.
+	nearWithin       = 5 * time.Millisecond
+	nearFor          = time.Second
+	secondPartitions = 64
+	stallAfter       = 20 * time.Millisecond
 )
 
 type partitionKey struct{ queue, partition string }
@@ -58,7 +64,10 @@ type producer struct {
 	// buffered has the pushes that are in no request. It has an entry for each partition that is ready or in a request.
 	buffered map[partitionKey][]*Receipt
 	ready    []partitionKey
-	senders  int
+	// requests counts the senders that have a batch.
+	senders, requests int
+	nearUntil         time.Time
+	pacer             pacer
 	// isSenderDue is true while a sender has yet to take its first batch.
 	isSenderDue, isClosed bool
 	submissions           submissions
@@ -68,6 +77,7 @@ type producer struct {
 func newProducer(t *transport) *producer {
 	p := &producer{transport: t, buffered: map[partitionKey][]*Receipt{}}
 	p.drained.L = &p.mu
+	p.pacer = pacer{mu: &p.mu, dispatch: p.dispatch, limit: stallAfter}
 	return p
 }
 
@@ -143,10 +153,20 @@ func (p *producer) dispatch() {
 		}
 		p.waiting = p.waiting[1:]
 	}
-	if len(p.ready) > 0 && !p.isSenderDue && (p.senders < 2 || p.transport.BatchSize == 1) {
+	if !p.isSenderDue && (p.senders < 2 || p.transport.BatchSize == 1) && p.isRequestDue() {
 		p.senders, p.isSenderDue = p.senders+1, true
 		go p.send()
 	}
+}
+
+// isRequestDue reports whether the ready partitions are sent now, or wait for the request in flight (rule P2).
+func (p *producer) isRequestDue() bool {
+	if len(p.ready) == 0 {
+		return false
+	}
+	isBusy := len(p.ready) >= secondPartitions || p.count >= p.transport.BatchSize || p.bytes >= requestBytesMax
+	isDistant := !p.pacer.startedAt.Before(p.nearUntil)
+	return p.requests == 0 || isBusy || isDistant || !p.pacer.holds()
 }
 
 // withdraw gives r a result. A message that may have been stored is still repeated, so that no later one overtakes it.
@@ -193,17 +213,21 @@ func (p *producer) close() {
 	}
 }
 
-// send runs until no partition is ready.
+// send runs until no request is due.
 func (p *producer) send() {
 	growStack()
 	// Callers that are ready to run join the request.
 	runtime.Gosched()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for p.isSenderDue = false; len(p.ready) > 0; {
+	for p.isSenderDue = false; p.isRequestDue(); {
 		batch, keys := p.take()
+		startedAt := p.pacer.start()
+		p.requests++
 		p.dispatch()
-		p.store(batch, batch)
+		if p.store(batch, batch); time.Since(startedAt) < nearWithin {
+			p.nearUntil = startedAt.Add(nearFor)
+		}
 		p.mu.Unlock()
 		runtime.Gosched()
 		p.mu.Lock()
@@ -215,6 +239,7 @@ func (p *producer) send() {
 			}
 		}
 		p.dispatch()
+		p.requests--
 	}
 	if p.senders--; p.senders == 0 {
 		p.drained.Broadcast()
