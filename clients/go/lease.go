@@ -67,6 +67,10 @@ func (l *lease) run() {
 	l.running.Add(len(l.lanes))
 	// Most leases end before their first renewal, and need no goroutine for it.
 	keeper := time.AfterFunc(time.Until(l.dueAt()), l.keep)
+	// Lanes get their slots in order, so the last is a spare if any is.
+	if last := l.lanes[len(l.lanes)-1]; last.turn != nil {
+		defer time.AfterFunc(time.Until(last.since.Add(spareWindow)), l.dropOwnSpares).Stop()
+	}
 	for _, lane := range l.lanes {
 		go lane.run()
 	}

@@ -116,6 +116,18 @@ func (s *slots) dropSpares() {
 	s.waiting, s.finished = nil, nil
 }
 
+// dropOwnSpares does that for the lanes of one lease, which have all waited equally long.
+func (l *lease) dropOwnSpares() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.slots.waiting = slices.DeleteFunc(l.slots.waiting, func(it *lane) bool {
+		if it.lease == l {
+			close(it.turn)
+		}
+		return it.lease == l
+	})
+}
+
 // freeEarly frees the slot of a lane whose last job is completed, before its ack is durable.
 func (l *lane) freeEarly() {
 	l.mu.Lock()
@@ -142,11 +154,8 @@ func (l *lane) beCareful() {
 
 // awaitSlot reports whether a spare lane has got a slot in time.
 func (l *lane) awaitSlot() bool {
-	timeout := time.NewTimer(time.Until(l.since.Add(spareWindow)))
-	defer timeout.Stop()
 	select {
 	case <-l.turn:
-	case <-timeout.C:
 	case <-l.ctx.Done():
 	case <-l.stopping.Done():
 	}

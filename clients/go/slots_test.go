@@ -1,6 +1,7 @@
 package queen
 
 import (
+	"context"
 	"testing"
 	"time"
 )
@@ -34,4 +35,23 @@ func TestRedeliveredJobWithoutSlotStopsSpares(t *testing.T) {
 	s.pausedUntil = time.Now()
 	add(1)
 	expect(1, "after the pause")
+}
+
+func TestWhatEndsTheWaitOfASpare(t *testing.T) {
+	c := &consumer{jobs: t.Context(), slots: slots{areAllowed: true}}
+	c.stopping, c.stop = context.WithCancel(t.Context())
+	first, second := c.newLease("first", time.Now()), c.newLease("second", time.Now())
+	for _, l := range []*lease{first, second, first} {
+		spare := l.addLane("id", "p")
+		spare.jobs = []*Delivery{{}}
+		c.slots.add(spare)
+	}
+	first.dropOwnSpares()
+	if first.lanes[0].awaitSlot() || first.lanes[1].awaitSlot() || len(c.slots.waiting) != 1 {
+		t.Fatalf("%d spares wait after the window of one lease", len(c.slots.waiting))
+	}
+	c.stop()
+	if second.lanes[0].awaitSlot() || len(c.slots.waiting) != 0 {
+		t.Fatal("a spare has outlasted the stop")
+	}
 }
