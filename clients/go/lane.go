@@ -81,6 +81,14 @@ func growStack() {
 	runtime.KeepAlive(&frame)
 }
 
+// growSenderStack gives it 16 KiB, because a response is decoded below the frames of its request.
+//
+//go:noinline
+func growSenderStack() {
+	var frame [10 << 10]byte
+	runtime.KeepAlive(&frame)
+}
+
 func (l *lane) run() {
 	isSpare := l.turn != nil && !l.awaitSlot()
 	if isSpare && l.ctx.Err() == nil {

@@ -76,7 +76,7 @@ func (l *line) submit(t *ticket) {
 }
 
 func (l *line) serve() {
-	growStack()
+	growSenderStack()
 	for batch := l.take(); len(batch) > 0; batch = l.take() {
 		l.send(batch)
 		for _, t := range batch {

@@ -215,7 +215,7 @@ func (p *producer) close() {
 
 // send runs until no request is due.
 func (p *producer) send() {
-	growStack()
+	growSenderStack()
 	// Callers that are ready to run join the request.
 	runtime.Gosched()
 	p.mu.Lock()
