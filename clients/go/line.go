@@ -27,6 +27,8 @@ type ticket struct {
 	err   *Error
 	// isShared tells that err is that of a request that also had a pop, or other tickets.
 	isShared bool
+	// isRepeated tells that an earlier attempt may have succeeded, which would explain a rejection.
+	isRepeated bool
 }
 
 func (t *ticket) size() int {

@@ -125,7 +125,7 @@ func (l *lane) acknowledge(job *Delivery, fields ack, freesSlot bool, repeats ..
 	switch {
 	case t.err != nil && t.err.kind != ErrUnavailable:
 		l.fail(t.err)
-	case t.err == nil && !t.acked.isAccepted():
+	case t.err == nil && !t.acked.isAccepted() && !t.isRepeated:
 		l.note("the ack was rejected, so the message may be delivered again", job, errors.New(t.acked.Error))
 	}
 	return t.acked
@@ -148,7 +148,9 @@ func (l *lane) commit(count int, added writes) bool {
 		return true
 	case t.err.kind == ErrUnavailable:
 	case t.err.Code == "rejected_ack":
-		l.note("the commit was rejected, so the message may be delivered again", last, t.err)
+		if !t.isRepeated {
+			l.note("the commit was rejected, so the message may be delivered again", last, t.err)
+		}
 	case t.err.Code == "duplicate":
 		// Another run would push the same ID.
 		return l.reject(count, DeadLetter(fmt.Errorf("a push of the handler is a duplicate: %w", t.err)))
@@ -200,10 +202,10 @@ func (l *lane) forbidden(count int, err *Error, isOnlyResult bool) bool {
 
 // deliver repeats an ack or a commit for at least as long as its lease may be live (rule W8).
 func (l *lane) deliver(line *line, job *Delivery, first ticket) *ticket {
-	freesSlot := first.freesSlot
+	freesSlot, isRepeated := first.freesSlot, false
 	began, pauses, isAlone := time.Now(), backoff{longest: min(l.options.Lease/4, pauseMax)}, first.timeout > 0
 	for {
-		t := &ticket{lane: l, body: first.body, repeats: first.repeats, freesSlot: freesSlot, timeout: first.timeout}
+		t := &ticket{lane: l, body: first.body, repeats: first.repeats, freesSlot: freesSlot, timeout: first.timeout, isRepeated: isRepeated}
 		if isAlone {
 			line.send([]*ticket{t})
 		} else {
@@ -214,6 +216,7 @@ func (l *lane) deliver(line *line, job *Delivery, first ticket) *ticket {
 		if t.err == nil {
 			return t
 		}
+		isRepeated = isRepeated || t.err.MayHaveTakenEffect
 		if t.err.kind != ErrUnavailable {
 			if !t.isShared {
 				return t
