@@ -30,7 +30,7 @@ type Options struct {
 	Timeout time.Duration
 	// Deadline limits a call, with its repetitions and its time in the buffer. The default is one minute.
 	Deadline time.Duration
-	// BatchSize is the most pushes or acks in one request. The default is 1,000, and 1 turns batching off.
+	// BatchSize is the most pushes, acks or transactions in one request. The default is 1,000, and 1 turns batching off.
 	BatchSize int
 	// BufferSize and BufferBytes limit the pushes that have no result yet. The defaults are 10,000 and 16 MiB.
 	BufferSize, BufferBytes int
@@ -65,6 +65,7 @@ type Client struct {
 	options   Options
 	transport *transport
 	producer  *producer
+	committer *committer
 	results   results
 	// acquisitions has a channel for each request for a lock, which is closed at its end.
 	acquisitions sync.Map
@@ -99,7 +100,7 @@ func New(urls []string, options Options) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	client := &Client{options: options, transport: transport, producer: newProducer(transport)}
+	client := &Client{options: options, transport: transport, producer: newProducer(transport), committer: newCommitter(transport)}
 	client.results.transport = transport
 	client.closing, client.beginClose = context.WithCancel(context.Background())
 	return client, nil

@@ -1,8 +1,6 @@
 package queen
 
 import (
-	"encoding/json"
-	"net/http"
 	"runtime"
 	"slices"
 	"sync"
@@ -91,12 +89,8 @@ func (l *line) serve() {
 func (l *line) take() []*ticket {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	// Handlers end one by one. A request for the first few would make the others wait for its response.
-	for before := 0; before < len(l.waiting) && len(l.waiting) < l.batchSize; {
-		before = len(l.waiting)
-		l.mu.Unlock()
-		runtime.Gosched()
-		l.mu.Lock()
+	if len(l.waiting) > 0 {
+		gather(&l.mu, l.batchSize, func() int { return len(l.waiting) })
 	}
 	// A request frees no more slots than it can pop for.
 	count, size := 0, 0
@@ -108,6 +102,17 @@ func (l *line) take() []*ticket {
 		l.senders--
 	}
 	return batch
+}
+
+// gather yields until the count of waiting calls stops growing. Callers arrive one by one, and a
+// request for the first few would make the others wait for its response. It releases mu meanwhile.
+func gather(mu *sync.Mutex, enough int, count func() int) {
+	for before := -1; before < count() && count() < enough; {
+		before = count()
+		mu.Unlock()
+		runtime.Gosched()
+		mu.Lock()
+	}
 }
 
 func bodiesOf(tickets []*ticket) [][]byte {
@@ -172,31 +177,18 @@ func (c *consumer) sendAcks(tickets []*ticket) {
 func (c *consumer) sendCommits(tickets []*ticket) {
 	if len(tickets) == 1 {
 		if result, isOK := sendAndPop(c, tickets, transactionPath, "transaction/pop", tickets[0].body, (*decision).isComplete); isOK {
-			tickets[0].decide(result)
+			_, tickets[0].err = result.result()
 		}
 		return
 	}
-	// Each has what its transaction would have received alone.
-	type outcome struct {
-		Status int
-		Body   json.RawMessage
-	}
-	body := list(`{"transactions":[`, bodiesOf(tickets), "]}")
-	isComplete := func(outcomes *[]outcome) bool { return len(*outcomes) == len(tickets) }
-	if outcomes, isOK := sendAndPop(c, tickets, transactionPath+"/batch", "transaction/batch/pop", body, isComplete); isOK {
-		for index, it := range outcomes {
-			var result decision
-			if it.Status == http.StatusOK && into(&result, result.isComplete)(it.Body) {
-				tickets[index].decide(result)
-			} else {
-				tickets[index].err = refusal("the broker", it.Status, it.Body)
+	body := list(txBatchStart, bodiesOf(tickets), txBatchEnd)
+	isComplete := func(elements *[]element) bool { return len(*elements) == len(tickets) }
+	if elements, isOK := sendAndPop(c, tickets, txBatchPath, "transaction/batch/pop", body, isComplete); isOK {
+		for index, it := range elements {
+			outcome := it.outcome((*decision).isComplete)
+			if tickets[index].err = outcome.err; outcome.err == nil {
+				_, tickets[index].err = outcome.decision.result()
 			}
 		}
-	}
-}
-
-func (t *ticket) decide(result decision) {
-	if !*result.Success {
-		t.err = rejection(result.Reason, result.Error)
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -122,4 +123,37 @@ func (r *relay) seen(route string) []exchange {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return slices.DeleteFunc(slices.Clone(r.passed), func(it exchange) bool { return !strings.Contains(it.URL.Path, route) })
+}
+
+// hold makes the next request of a route wait, until the test sends an action for it or ends.
+// isHeld reports whether that request has arrived.
+func (r *relay) hold(route string) (gate chan<- action, isHeld func() bool) {
+	actions := make(chan action, 1)
+	var hasArrived atomic.Bool
+	r.next(route, func(e exchange) (*http.Response, error) {
+		hasArrived.Store(true)
+		select {
+		case act := <-actions:
+			return act(e)
+		case <-r.t.Context().Done():
+			return e.pass()
+		}
+	})
+	return actions, hasArrived.Load
+}
+
+func (r *relay) until(what string, isMet func() bool) {
+	r.t.Helper()
+	for ; !isMet(); time.Sleep(time.Millisecond) {
+		if r.ctx.Err() != nil {
+			r.t.Fatalf("timed out waiting for %s", what)
+		}
+	}
+}
+
+// start runs a call in the background, and returns the function that waits for its error.
+func start(call func() error) func() error {
+	result := sync.OnceValue(call)
+	go result()
+	return result
 }

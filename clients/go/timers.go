@@ -133,19 +133,19 @@ func mergeTimers(all []timerWrite) (merged []json.RawMessage) {
 	return merged
 }
 
-// PushLater commits [Tx.PushLater] alone.
+// PushLater commits [Tx.PushLater] as a transaction of its own.
 func (c *Client) PushLater(ctx context.Context, when When, message Message) (key string, err error) {
 	_, err = c.commitOne(ctx, func(tx *Tx) (err error) { key, err = tx.PushLater(ctx, when, message); return err })
 	return key, err
 }
 
-// Debounce commits [Tx.Debounce] alone.
+// Debounce commits [Tx.Debounce] as a transaction of its own.
 func (c *Client) Debounce(ctx context.Context, name string, when When, message Message) (key string, err error) {
 	_, err = c.commitOne(ctx, func(tx *Tx) (err error) { key, err = tx.Debounce(ctx, name, when, message); return err })
 	return key, err
 }
 
-// Schedule commits [Tx.Schedule] alone.
+// Schedule commits [Tx.Schedule] as a transaction of its own.
 func (c *Client) Schedule(ctx context.Context, key string, when When, message Message) error {
 	_, err := c.commitOne(ctx, func(tx *Tx) error { return tx.Schedule(ctx, key, when, message) })
 	return err

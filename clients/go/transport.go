@@ -91,9 +91,10 @@ type request struct {
 	// begin is called before each attempt, and can withdraw the request. failed is called after each that fails.
 	begin  func() bool
 	failed func(*Error)
-	// onSend is called when an attempt has its token and has passed the check of the version.
-	// It returns the context of the exchange.
-	onSend func(context.Context) context.Context
+	// These are called when an attempt has its token and has passed the check of the version.
+	// confirm can still withdraw the request, and onSend returns the context of the exchange.
+	confirm func() bool
+	onSend  func(context.Context) context.Context
 	// shared is set if the request runs for callers whose contexts it does not have.
 	shared *sharedAttempt
 	// moved counts the bytes of the running attempt, in a client with several URLs.
@@ -219,7 +220,7 @@ func (t *transport) call(ctx context.Context, r request) (reply, *Error) {
 	if own, ok := ctx.Deadline(); ok && own.Before(deadline) {
 		deadline = own
 	}
-	last, isUncertain := newError(ErrUnavailable, "the call ended before its request was sent"), false
+	last, isUncertain := notSent(), false
 	pauses, resumeAt := backoff{longest: cmp.Or(r.pauseMax, pauseMax)}, time.Time{}
 	var way detour
 	for stop.Err() == nil && ctx.Err() == nil && time.Now().Before(deadline) {
@@ -275,14 +276,24 @@ func (t *transport) call(ctx context.Context, r request) (reply, *Error) {
 	if own, ok := ctx.Deadline(); ok && last.kind == ErrUnavailable && !time.Now().Before(own) {
 		<-ctx.Done()
 	}
-	if last.kind == ErrUnavailable && ctx.Err() != nil {
-		if !errors.Is(last.cause, ctx.Err()) {
-			last.text += ": " + ctx.Err().Error()
-		}
-		last.cause = errors.Join(ctx.Err(), last.cause)
-	}
+	last.addEnd(ctx)
 	last.MayHaveTakenEffect = isUncertain
 	return reply{}, last
+}
+
+// errWithdrawn is the kind of error of a request whose confirm has returned false.
+var errWithdrawn = errors.New("withdrawn")
+
+func notSent() *Error { return newError(ErrUnavailable, "the call ended before its request was sent") }
+
+// addEnd adds the error of a context that has ended the repetitions after a transient failure.
+func (e *Error) addEnd(ctx context.Context) {
+	if e.kind == ErrUnavailable && ctx.Err() != nil {
+		if !errors.Is(e.cause, ctx.Err()) {
+			e.text += ": " + ctx.Err().Error()
+		}
+		e.cause = errors.Join(ctx.Err(), e.cause)
+	}
 }
 
 // A detour takes one call some URLs further, for as long as the client stays at from.
@@ -372,6 +383,9 @@ func (t *transport) checkedExchange(ctx context.Context, index int, r request, t
 		if err := t.checkVersion(ctx, index, r.check, token); err != nil {
 			return err
 		}
+	}
+	if r.confirm != nil && !r.confirm() {
+		return newError(errWithdrawn, "the request was withdrawn")
 	}
 	if r.onSend != nil {
 		ctx = r.onSend(ctx)

@@ -8,7 +8,11 @@ import (
 	"sync"
 )
 
-const transactionPath = "/api/v1/transaction"
+const (
+	transactionPath          = "/api/v1/transaction"
+	txBatchPath              = transactionPath + "/batch"
+	txBatchStart, txBatchEnd = `{"transactions":[`, "]}"
+)
 
 // A Tx collects writes that are committed together, or not at all. Each value is encoded when it is added.
 // If a method returns an error, the commit fails with it too.
@@ -142,25 +146,9 @@ func (w writes) body(ack *ack) []byte {
 	return mustEncode(body)
 }
 
-// decision is the response to a transaction.
-type decision struct {
-	Success       *bool
-	Reason, Error string
-	Results       []operationResult
-}
-
-type operationResult struct {
-	Applied bool
-	Value   json.RawMessage
-	Version uint64
-	Status  string
-	Txn     string
-}
-
-func (d *decision) isComplete() bool { return d.Success != nil && d.Results != nil }
-
 // Commit applies all writes of tx once, or none. A rollback is an [Error] whose code is the broker's reason.
 // Each call is a new transaction, so do not repeat one whose error has MayHaveTakenEffect.
+// Concurrent commits without a guard share requests, as do the client's writes of keys and timers.
 func (c *Client) Commit(ctx context.Context, tx *Tx) error {
 	if tx.isJob {
 		return invalid("a job's writes are committed with its ack, when its handler returns")
@@ -169,30 +157,42 @@ func (c *Client) Commit(ctx context.Context, tx *Tx) error {
 	return err
 }
 
-// commitWrites returns the result of the last operation.
+// commitWrites returns the result of the last operation, if w has neither a guard nor a step.
 func (c *Client) commitWrites(ctx context.Context, w writes) (operationResult, error) {
 	if w.err != nil || (w.count() == 0 && w.step == nil) {
 		return operationResult{}, w.err
 	}
+	if len(w.guards) > 0 || w.step != nil {
+		return operationResult{}, c.commitAlone(ctx, w)
+	}
+	result, err := c.committer.commit(ctx, w)
+	if err != nil {
+		return result, err
+	}
+	return result, nil
+}
+
+// commitAlone is for a transaction that races a lock or a lease, and so must not wait for others.
+func (c *Client) commitAlone(ctx context.Context, w writes) error {
 	giveBack, err := takeTurns(ctx, w.guards)
 	if err != nil {
-		return operationResult{}, err
+		return err
 	}
 	defer giveBack()
 	var response decision
-	hasResult := func() bool { return w.step != nil || len(response.Results) > 0 }
-	isComplete := func() bool { return response.isComplete() && (!*response.Success || hasResult()) }
+	isComplete := response.hasResult
+	if w.step != nil {
+		isComplete = response.isComplete
+	}
 	call := request{path: transactionPath, body: w.body(nil), accept: into(&response, isComplete), timeout: guardedTimeout(w.guards)}
 	call.check = checkStrict
 	if _, err := c.transport.send(ctx, call); err != nil {
-		return operationResult{}, err
+		return err
 	}
-	if !*response.Success {
-		return operationResult{}, rejection(response.Reason, response.Error)
-	} else if w.step != nil {
-		return operationResult{}, nil
+	if _, err := response.result(); err != nil {
+		return err
 	}
-	return response.Results[len(response.Results)-1], nil
+	return nil
 }
 
 // commitOne commits the write that add makes.

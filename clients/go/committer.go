@@ -1,0 +1,265 @@
+package queen
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"sync"
+	"time"
+)
+
+// A txCall is a transaction whose caller waits for the committer.
+type txCall struct {
+	ctx       context.Context
+	deadline  time.Time
+	body      []byte
+	targets   []target
+	hasPushes bool
+
+	// The committer's mutex guards the rest. done is closed when the broker has decided.
+	done   chan struct{}
+	result operationResult
+	// err is final if done is closed. Otherwise it is the latest failure, if there was one.
+	err *Error
+	// isOver means that the caller has its result, or has left.
+	isOver bool
+	// sending is set during an attempt, and isUncertain after one that may have committed.
+	sending     *sharedAttempt
+	isUncertain bool
+}
+
+// committer sends the transactions that have neither an ack nor a guard, in shared requests (rule T1).
+type committer struct {
+	transport *transport
+	batchSize int
+
+	mu      sync.Mutex
+	order   txOrder
+	senders int
+	// isSenderDue is true while a sender has yet to take its first batch.
+	isSenderDue bool
+}
+
+func newCommitter(t *transport) *committer {
+	return &committer{transport: t, batchSize: min(t.BatchSize, transactionsMax), order: txOrder{taken: map[target]int{}}}
+}
+
+// commit returns the result of the last operation.
+func (c *committer) commit(ctx context.Context, w writes) (operationResult, *Error) {
+	call := &txCall{ctx: ctx, body: w.body(nil), targets: w.targets(), hasPushes: len(w.pushes) > 0, done: make(chan struct{})}
+	call.deadline = time.Now().Add(c.transport.Deadline)
+	var expired <-chan time.Time
+	if own, ok := ctx.Deadline(); ok && own.Before(call.deadline) {
+		call.deadline = own
+	} else {
+		timer := time.NewTimer(c.transport.Deadline)
+		defer timer.Stop()
+		expired = timer.C
+	}
+	c.mu.Lock()
+	if c.order.waiting = append(c.order.waiting, call); !c.order.isBehindRequest(call) {
+		c.dispatch()
+	}
+	c.mu.Unlock()
+	select {
+	case <-call.done:
+	case <-ctx.Done():
+		c.leave(call)
+	case <-expired:
+		c.leave(call)
+	}
+	return call.result, call.err
+}
+
+// leave ends a call without a decision. A running attempt continues, and keeps the call's targets.
+func (c *committer) leave(call *txCall) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if call.isOver {
+		return
+	}
+	err := *cmp.Or(call.err, notSent())
+	if call.sending != nil {
+		call.sending.callerLeft(cmp.Or(call.ctx.Err(), context.DeadlineExceeded))
+		if call.isUncertain = true; call.err == nil {
+			err.text = "the call ended before its response arrived"
+		}
+	}
+	err.addEnd(call.ctx)
+	call.fail(&err)
+	// Only a call with several targets can hold back one that has no other reason to wait.
+	if c.order.waiting = without(c.order.waiting, call); len(call.targets) > 1 {
+		c.dispatch()
+	}
+}
+
+func (c *committer) dispatch() {
+	if len(c.order.waiting) > 0 && !c.isSenderDue && (c.senders < 2 || c.batchSize == 1) {
+		c.senders, c.isSenderDue = c.senders+1, true
+		go c.send()
+	}
+}
+
+// send runs until no waiting call may be sent.
+func (c *committer) send() {
+	growSenderStack()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for isFirst := true; ; isFirst = false {
+		gather(&c.mu, c.batchSize, func() int { return len(c.order.waiting) })
+		c.isSenderDue = c.isSenderDue && !isFirst
+		batch := c.order.take(c.batchSize)
+		if len(batch) == 0 {
+			c.senders--
+			return
+		}
+		c.store(batch)
+	}
+}
+
+// store sends calls until each is decided or no longer wanted. It releases the mutex meanwhile.
+func (c *committer) store(calls []*txCall) {
+	pauses := backoff{longest: pauseMax}
+	for calls = c.keepWanted(calls); len(calls) > 0; calls = c.keepWanted(calls) {
+		c.dispatch()
+		outcomes, err := c.post(calls)
+		switch {
+		case err == nil:
+			for index, call := range calls {
+				call.settle(outcomes[index])
+			}
+			if calls = c.keepWanted(calls); len(calls) > 0 {
+				c.pause(pauses.next(calls[0].err, 1))
+			}
+		case err.kind == ErrUnavailable || err.kind == errWithdrawn:
+			// Some callers have left, and the others continue without them.
+		case len(calls) > 1 && err.kind != ErrUnauthorized:
+			for index := range calls {
+				c.store(calls[index : index+1])
+			}
+			return
+		default:
+			for _, call := range calls {
+				call.fail(err)
+			}
+		}
+	}
+}
+
+// keepWanted releases the calls that are not sent again, and returns the others.
+func (c *committer) keepWanted(calls []*txCall) []*txCall {
+	return slices.DeleteFunc(calls, func(call *txCall) bool {
+		isUnwanted := call.isUnwanted()
+		if isUnwanted {
+			c.order.release(call)
+		}
+		return isUnwanted
+	})
+}
+
+func (c *committer) pause(length time.Duration) {
+	c.dispatch()
+	c.mu.Unlock()
+	defer c.mu.Lock()
+	sleep(c.transport.alive, length)
+}
+
+// post repeats one request until it has a response or a final refusal, or until a caller has left.
+func (c *committer) post(calls []*txCall) (outcomes []txOutcome, err *Error) {
+	c.mu.Unlock()
+	ctx, r := context.Background(), c.requestFor(calls)
+	if len(calls) == 1 {
+		outcomes = make([]txOutcome, 1)
+		ctx, r.path, r.body = context.WithoutCancel(calls[0].ctx), transactionPath, calls[0].body
+		r.accept = into(&outcomes[0].decision, outcomes[0].decision.hasResult)
+	} else {
+		bodies := make([][]byte, len(calls))
+		for index, call := range calls {
+			bodies[index] = call.body
+		}
+		r.path, r.body = txBatchPath, list(txBatchStart, bodies, txBatchEnd)
+		r.accept = func(text []byte) bool {
+			var elements []element
+			if outcomes = nil; into(&elements, func() bool { return len(elements) == len(calls) })(text) {
+				for _, it := range elements {
+					outcomes = append(outcomes, it.outcome((*decision).hasResult))
+				}
+			}
+			return outcomes != nil
+		}
+	}
+	_, err = c.transport.call(ctx, r)
+	c.mu.Lock()
+	for _, call := range calls {
+		call.sending = nil
+	}
+	return outcomes, err
+}
+
+// requestFor returns a request that records its attempts in the calls, and lasts as long as any of them.
+func (c *committer) requestFor(calls []*txCall) request {
+	r := request{check: checkStrict, shared: new(sharedAttempt)}
+	r.deadline = slices.MaxFunc(calls, func(a, b *txCall) int { return a.deadline.Compare(b.deadline) }).deadline
+	areWanted := func(sending *sharedAttempt) bool {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		if slices.ContainsFunc(calls, (*txCall).isUnwanted) {
+			return false
+		}
+		for _, call := range calls {
+			call.sending = sending
+		}
+		return true
+	}
+	r.begin = func() bool { return areWanted(nil) }
+	r.confirm = func() bool { return areWanted(r.shared) }
+	r.failed = func(err *Error) {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		for _, call := range calls {
+			if call.sending = nil; err.kind == ErrUnavailable {
+				call.note(err)
+			}
+		}
+	}
+	return r
+}
+
+// isUnwanted does not wait for a caller to notice that its time is over.
+func (call *txCall) isUnwanted() bool {
+	return call.isOver || call.ctx.Err() != nil || !time.Now().Before(call.deadline)
+}
+
+// settle ends the call, unless its outcome is a transient failure.
+func (call *txCall) settle(outcome txOutcome) {
+	switch {
+	case call.isOver:
+	case outcome.err == nil:
+		call.end(outcome.decision.result())
+	case outcome.err.kind == ErrUnavailable:
+		call.note(outcome.err)
+	default:
+		call.fail(outcome.err)
+	}
+}
+
+// note records a transient failure.
+func (call *txCall) note(err *Error) {
+	if !call.isOver {
+		copied := *err
+		call.err, call.isUncertain = &copied, call.isUncertain || err.MayHaveTakenEffect
+	}
+}
+
+func (call *txCall) fail(shared *Error) {
+	if !call.isOver {
+		err := *shared
+		err.MayHaveTakenEffect = err.MayHaveTakenEffect || call.isUncertain
+		call.end(operationResult{}, &err)
+	}
+}
+
+func (call *txCall) end(result operationResult, err *Error) {
+	call.isOver, call.result, call.err = true, result, err
+	close(call.done)
+}
