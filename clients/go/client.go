@@ -66,6 +66,7 @@ type Client struct {
 	transport *transport
 	producer  *producer
 	committer *committer
+	acks      *ackPool
 	results   results
 	// acquisitions has a channel for each request for a lock, which is closed at its end.
 	acquisitions sync.Map
@@ -101,7 +102,7 @@ func New(urls []string, options Options) (*Client, error) {
 		return nil, err
 	}
 	client := &Client{options: options, transport: transport, producer: newProducer(transport), committer: newCommitter(transport)}
-	client.results.transport = transport
+	client.acks, client.results.transport = newAckPool(transport), transport
 	client.closing, client.beginClose = context.WithCancel(context.Background())
 	return client, nil
 }

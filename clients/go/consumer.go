@@ -17,7 +17,8 @@ type consumer struct {
 	*Worker
 	transport *transport
 	log       *slog.Logger
-	popTarget string
+	// popQuery has the parameters of all pops, and ackStart is how the body of each ack request begins.
+	popQuery, ackStart string
 	// stopping ends when no handler may start. jobs is the parent of the handlers' contexts.
 	stopping, jobs context.Context
 	stop           context.CancelFunc
@@ -75,7 +76,7 @@ type pop struct {
 }
 
 func newConsumer(ctx context.Context, w *Worker) *consumer {
-	c := &consumer{Worker: w, transport: w.client.transport, popTarget: w.target(), changed: make(chan struct{}, 1)}
+	c := &consumer{Worker: w, transport: w.client.transport, popQuery: w.query(), changed: make(chan struct{}, 1)}
 	c.log = c.transport.Logger.With("queue", w.queue, "group", w.group)
 	c.lanes, c.refused, c.expectsFilter = map[string][]*lane{}, map[string]bool{}, w.options.Where != ""
 	c.stopping, c.stop = context.WithCancel(ctx)
@@ -83,7 +84,9 @@ func newConsumer(ctx context.Context, w *Worker) *consumer {
 	c.jobs = context.WithoutCancel(ctx)
 	c.requests, c.endRequests = context.WithCancel(context.Background())
 	c.lostPops.consumer, c.slots.concurrency = c, w.options.Concurrency
-	c.acks, c.commits = c.newLine(c.transport.BatchSize, c.sendAcks), c.newLine(transactionsMax, c.sendCommits)
+	c.ackStart = `{"consumerGroup":` + string(mustEncode(c.group)) + `,"acknowledgments":[`
+	c.acks = c.newLine(c.transport.BatchSize, c.sendAcks, w.client.acks)
+	c.commits = c.newLine(transactionsMax, c.sendCommits, nil)
 	return c
 }
 
@@ -98,6 +101,8 @@ func (c *consumer) run() error {
 	defer c.endRequests()
 	c.client.consumers.Store(c, nil)
 	defer c.client.consumers.Delete(c)
+	c.client.acks.addWorkers(1)
+	defer c.client.acks.addWorkers(-1)
 	c.client.watching.Do(func() { go c.client.watchCancels() })
 	stoppedAt := make(chan time.Time, 1)
 	context.AfterFunc(c.stopping, func() { stoppedAt <- time.Now(); c.limitStop() })
@@ -188,8 +193,12 @@ func (c *consumer) beginPop(tickets []*ticket) pop {
 func (p pop) growth() int { return max(p.partitions-p.replaced, 0) }
 
 func (c *consumer) popPath(route string, slots int) string {
+	return "/api/v1/" + route + "/" + segment(c.queue) + "?" + c.queryFor(slots)
+}
+
+func (c *consumer) queryFor(slots int) string {
 	slots = min(slots, popPartitionsMax)
-	return fmt.Sprintf("/api/v1/%s/%s&partitions=%d&batch=%d", route, c.popTarget, slots, min(slots*c.options.Prefetch, popMessagesMax))
+	return fmt.Sprintf("%s&partitions=%d&batch=%d", c.popQuery, slots, min(slots*c.options.Prefetch, popMessagesMax))
 }
 
 // endPop starts a lane for each partition of a response, which may be nil.

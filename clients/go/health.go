@@ -14,11 +14,12 @@ const searchInterval = 5 * time.Second
 type health struct{ Raft *raftStatus }
 
 type raftStatus struct {
-	Role      string
-	Leader    *bool
-	Term      uint64
-	Link      struct{ Role string }
-	isHealthy bool
+	Role           string
+	Leader         *bool
+	Term           uint64
+	Link           struct{ Role string }
+	ClusterVersion int
+	isHealthy      bool
 }
 
 func (s *raftStatus) serves() bool { return s != nil && s.isHealthy }

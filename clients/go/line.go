@@ -49,16 +49,23 @@ func (r ackResult) isAccepted() bool { return r.Success != nil && *r.Success }
 type line struct {
 	send                  func([]*ticket)
 	batchSize, sendersMax int
+	// pool is set for acks, and mu is then its mutex.
+	pool *ackPool
 
-	mu      sync.Mutex
+	mu      *sync.Mutex
 	waiting []*ticket
-	senders int
+	// senders includes the pool while the line is offered to it, and its requests that have tickets of the line.
+	senders   int
+	isOffered bool
 }
 
-func (c *consumer) newLine(batchSize int, send func([]*ticket)) *line {
-	l := &line{send: send, batchSize: min(batchSize, c.transport.BatchSize)}
+func (c *consumer) newLine(batchSize int, send func([]*ticket), pool *ackPool) *line {
+	l := &line{send: send, batchSize: min(batchSize, c.transport.BatchSize), pool: pool, mu: new(sync.Mutex)}
 	if l.sendersMax = max(2, (c.options.Concurrency-1)/popPartitionsMax+1); l.batchSize == 1 {
 		l.sendersMax = c.options.Concurrency
+	}
+	if pool != nil {
+		l.mu = &pool.mu
 	}
 	return l
 }
@@ -67,41 +74,68 @@ func (c *consumer) newLine(batchSize int, send func([]*ticket)) *line {
 func (l *line) submit(t *ticket) {
 	l.mu.Lock()
 	t.done, l.waiting = make(chan struct{}), append(l.waiting, t)
-	if l.senders < l.sendersMax {
-		l.senders++
-		go l.serve()
+	if l.dispatch(); l.isOffered && !t.lane.isFinished {
+		l.pool.hurry()
 	}
 	l.mu.Unlock()
 	<-t.done
 }
 
-func (l *line) serve() {
-	growSenderStack()
-	for batch := l.take(); len(batch) > 0; batch = l.take() {
-		l.send(batch)
-		for _, t := range batch {
-			close(t.done)
-		}
+// dispatch finds a sender for the waiting tickets, if the worker has room for a request.
+func (l *line) dispatch() {
+	if len(l.waiting) == 0 || l.isOffered || l.senders == l.sendersMax {
+		return
+	}
+	if l.senders++; l.isPooled() {
+		l.isOffered = true
+		l.pool.offer(l)
+	} else {
+		go l.serve()
 	}
 }
 
-// take returns the next batch. If there is none, the sender must end.
-func (l *line) take() []*ticket {
+func (l *line) isPooled() bool { return l.pool != nil && l.pool.isOpen() }
+
+func (l *line) serve() {
+	growSenderStack()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if len(l.waiting) > 0 {
-		gather(&l.mu, l.batchSize, func() int { return len(l.waiting) })
+	for len(l.waiting) > 0 && !l.isPooled() {
+		gather(l.mu, l.batchSize, func() int { return len(l.waiting) })
+		// The pool has a claim on the tickets of a line that was offered to it.
+		if len(l.waiting) == 0 || l.isOffered {
+			break
+		}
+		batch := l.take(l.batchSize)
+		l.mu.Unlock()
+		l.send(batch)
+		wake(batch)
+		l.mu.Lock()
 	}
+	l.senderEnded()
+}
+
+func (l *line) senderEnded() {
+	l.senders--
+	l.dispatch()
+}
+
+// take returns the next batch, which may be empty.
+func (l *line) take(countMax int) []*ticket {
 	// A request frees no more slots than it can pop for.
 	count, size := 0, 0
-	for count < min(len(l.waiting), l.batchSize, popPartitionsMax) && (count == 0 || size+l.waiting[count].size() < requestBytesMax) {
+	for count < min(len(l.waiting), countMax, popPartitionsMax) && (count == 0 || size+l.waiting[count].size() < requestBytesMax) {
 		count, size = count+1, size+l.waiting[count].size()
 	}
 	batch := slices.Clone(l.waiting[:count])
-	if l.waiting = slices.Delete(l.waiting, 0, count); count == 0 {
-		l.senders--
-	}
+	l.waiting = slices.Delete(l.waiting, 0, count)
 	return batch
+}
+
+func wake(tickets []*ticket) {
+	for _, t := range tickets {
+		close(t.done)
+	}
 }
 
 // gather yields until the count of waiting calls stops growing. Callers arrive one by one, and a
@@ -123,31 +157,40 @@ func bodiesOf(tickets []*ticket) [][]byte {
 	return bodies
 }
 
+// A writeAndPop is the response of a route that also pops.
+type writeAndPop[T any] struct {
+	Result T
+	Next   *popped
+	// The next long poll reports an error that persists.
+	NextError any
+}
+
+// endPop passes the messages to the worker, or releases the pop's key if they may be lost (rule W24).
+func (r *writeAndPop[T]) endPop(c *consumer, p pop, key string, sentAt time.Time, err *Error) {
+	isLost := r.NextError != nil || (err != nil && err.mayHaveLeased())
+	if isLost {
+		c.lostPops.add(key, 0)
+	}
+	if err != nil || isLost {
+		r.Next = nil
+	}
+	c.endPop(p, r.Next, sentAt)
+}
+
 // sendAndPop makes one attempt, by the variant of the route that pops if it can. After a failure the tickets have it.
 func sendAndPop[T any](c *consumer, tickets []*ticket, plainPath, popRoute string, body []byte, isComplete func(*T) bool) (result T, isOK bool) {
 	var err *Error
 	next := c.beginPop(tickets)
 	pops := next.partitions > 0
 	if pops {
-		var response struct {
-			Result T
-			Next   *popped
-			// The next long poll reports an error that persists.
-			NextError any
-		}
+		var response writeAndPop[T]
 		var sent reply
 		key := newID()
 		call := request{path: c.popPath(popRoute, next.partitions), body: body, popKey: func() string { return key }}
 		call.takesSpares, call.mayWait = !c.options.NoSpareLeases, next.mayWait
 		sent, err = c.attempt(call, tickets[0].timeout, into(&response, func() bool { return isComplete(&response.Result) }))
-		isLost := response.NextError != nil || (err != nil && err.mayHaveLeased())
-		if isLost {
-			c.lostPops.add(key, 0)
-		}
-		if result = response.Result; err != nil || isLost {
-			response.Next = nil
-		}
-		c.endPop(next, response.Next, sent.sentAt)
+		response.endPop(c, next, key, sent.sentAt, err)
+		result = response.Result
 	} else {
 		_, err = c.attempt(request{path: plainPath, body: body}, tickets[0].timeout, into(&result, func() bool { return isComplete(&result) }))
 	}
@@ -157,16 +200,20 @@ func sendAndPop[T any](c *consumer, tickets []*ticket, plainPath, popRoute strin
 	return result, err == nil
 }
 
-func (c *consumer) sendAcks(tickets []*ticket) {
+// ackBody also returns the check of the response's results.
+func (c *consumer) ackBody(tickets []*ticket) (body []byte, isComplete func(*[]ackResult) bool) {
 	// The repeats go last, and their results are not read: they share the lease of their ack.
 	items := bodiesOf(tickets)
 	for _, t := range tickets {
 		items = append(items, t.repeats...)
 	}
-	body := list(`{"consumerGroup":`+string(mustEncode(c.group))+`,"acknowledgments":[`, items, "]}")
-	isComplete := func(results *[]ackResult) bool {
+	return list(c.ackStart, items, "]}"), func(results *[]ackResult) bool {
 		return len(*results) == len(items) && !slices.ContainsFunc(*results, func(it ackResult) bool { return it.Success == nil })
 	}
+}
+
+func (c *consumer) sendAcks(tickets []*ticket) {
+	body, isComplete := c.ackBody(tickets)
 	if results, isOK := sendAndPop(c, tickets, "/api/v1/ack/batch", "ack/pop", body, isComplete); isOK {
 		for index, t := range tickets {
 			t.acked = results[index]

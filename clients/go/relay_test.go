@@ -72,10 +72,10 @@ type relay struct {
 	log    strings.Builder
 }
 
-func newRelay(t *testing.T, options queen.Options) *relay {
+func newRelay(t *testing.T, options queen.Options, script ...step) *relay {
 	t.Parallel()
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
-	r := &relay{t: t, ctx: ctx, queue: rand.Text()}
+	r := &relay{t: t, ctx: ctx, queue: rand.Text(), script: script}
 	options.Transport, options.Logger, options.Timeout = r, slog.New(slog.NewTextHandler(r, nil)), time.Minute
 	var err error
 	r.Client, err = queen.New([]string{url}, options)

@@ -2,6 +2,7 @@ package queen
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"strings"
@@ -237,10 +238,17 @@ func (l *lane) deliver(line *line, job *Delivery, first ticket) *ticket {
 
 // attempt sends a request of a line once.
 func (c *consumer) attempt(call request, limit time.Duration, accept func([]byte) bool) (reply, *Error) {
-	timeout := min(max(c.options.Lease/2, 5*time.Second), cmp.Or(limit, c.transport.Timeout))
 	call.accept, call.failed = accept, c.report
+	return c.transport.callOnce(c.requests, call, c.attemptTimeout(limit))
+}
+
+func (c *consumer) attemptTimeout(limit time.Duration) time.Duration {
+	return min(max(c.options.Lease/2, 5*time.Second), cmp.Or(limit, c.transport.Timeout))
+}
+
+func (t *transport) callOnce(ctx context.Context, call request, timeout time.Duration) (reply, *Error) {
 	call.isOnce, call.timeout = true, timeout
 	// The deadline bounds the wait for a Retry-After, and leaves the attempt its whole timeout.
-	call.deadline = time.Now().Add(timeout*time.Duration(len(c.transport.urls)) + lastAttempt)
-	return c.transport.call(c.requests, call)
+	call.deadline = time.Now().Add(timeout*time.Duration(len(t.urls)) + lastAttempt)
+	return t.call(ctx, call)
 }

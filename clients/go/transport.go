@@ -47,7 +47,9 @@ type transport struct {
 	alive context.Context
 	end   context.CancelFunc
 	// canEndPolls tells whether the response to the latest poll said so.
-	canEndPolls   atomic.Bool
+	canEndPolls atomic.Bool
+	// hasAckParts tells that a node's /health has shown the cluster version of that route.
+	hasAckParts   atomic.Bool
 	ownsTransport bool
 	// failures counts how often a failure has moved the client since its last success.
 	failures atomic.Int64
@@ -72,6 +74,8 @@ type request struct {
 	// popKey returns the key of the running attempt. It is set for a worker's pop, which may share
 	// unordered partitions (rules W23 and W24).
 	popKey func() string
+	// hasPops is set instead if the pops and their keys are in the body.
+	hasPops bool
 	// takesSpares and mayWait are headers of such a pop (rules W27 and W28).
 	takesSpares, mayWait bool
 	// checksGroup refuses to create a group that looks misspelt (rule W29).
@@ -443,6 +447,8 @@ func (t *transport) exchange(ctx context.Context, index int, r request, token *t
 	}
 	if r.popKey != nil {
 		call.Header["Queen-Pop-Key"] = []string{r.popKey()}
+	}
+	if r.popKey != nil || r.hasPops {
 		call.Header["X-Queen-Unordered"] = []string{"true"}
 	}
 	if r.takesSpares {

@@ -13,6 +13,9 @@ const kindsMin = 13
 // jobsVersion is the cluster version that has kinds of job.
 const jobsVersion = 14
 
+// ackPartsVersion is the cluster version in which the acks of several workers can share a request.
+const ackPartsVersion = 14
+
 func tooOld(feature string) *Error {
 	return invalid("%s needs cluster version %d: upgrade every node to 0.8.0 or later", feature, jobsVersion).withCode("cluster_version")
 }
@@ -32,6 +35,20 @@ func (c *Client) requireJobs(ctx context.Context, feature string) error {
 	}
 	c.hasJobs.Store(true)
 	return nil
+}
+
+func (t *transport) noteVersion(clusterVersion int) {
+	if clusterVersion >= ackPartsVersion {
+		t.hasAckParts.Store(true)
+	}
+}
+
+// rereadVersion notices an upgrade of the cluster. Its failure does not move the client.
+func (t *transport) rereadVersion() {
+	index, _ := t.choose(new(detour))
+	if status := t.statusOf(index); status != nil {
+		t.noteVersion(status.ClusterVersion)
+	}
 }
 
 // callJobs calls a route that older nodes do not have.
@@ -73,7 +90,10 @@ func (t *transport) checkVersion(ctx context.Context, index int, check versionCh
 	}
 	var body struct {
 		Version string
-		Raft    struct{ Kinds *int }
+		Raft    struct {
+			Kinds          *int
+			ClusterVersion int
+		}
 	}
 	hasVersion := json.Unmarshal(text, &body) == nil && body.Raft.Kinds != nil
 	switch url := t.urls[index]; {
@@ -82,6 +102,7 @@ func (t *transport) checkVersion(ctx context.Context, index int, check versionCh
 		return invalid(text, url, cmp.Or(body.Version, "unknown"), *body.Raft.Kinds).withCode("cluster_version")
 	case hasVersion:
 		t.nodes[index].isSupported.Store(true)
+		t.noteVersion(body.Raft.ClusterVersion)
 	case check == checkStrict && response.StatusCode == http.StatusUnauthorized:
 		err = refusal(url, response.StatusCode, text)
 		err.MayHaveTakenEffect = false

@@ -165,8 +165,8 @@ func (o *WorkerOptions) startsNamed() (count int) {
 	return count
 }
 
-// target returns the queue and the parameters that all pops have.
-func (w *Worker) target() string {
+// query returns the parameters that all pops have.
+func (w *Worker) query() string {
 	query := url.Values{
 		"consumerGroup": {w.group},
 		"perPartition":  {strconv.Itoa(w.options.Prefetch)},
@@ -183,7 +183,7 @@ func (w *Worker) target() string {
 	default:
 		query.Set("subscriptionFrom", w.options.StartAt.UTC().Format(time.RFC3339Nano))
 	}
-	return segment(w.queue) + "?" + query.Encode()
+	return query.Encode()
 }
 
 // segment escapes dots too, because a proxy may remove the segments "." and "..".
