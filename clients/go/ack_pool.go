@@ -4,6 +4,7 @@ import (
 	"net/http"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -24,6 +25,7 @@ const (
 // keeps its tickets until a request starts, and keeps its own limit on requests.
 type ackPool struct {
 	transport *transport
+	busyUntil atomic.Pointer[time.Time]
 
 	// mu also guards the lines.
 	mu sync.Mutex
@@ -143,6 +145,7 @@ func (p *ackPool) sendApart(part *ackPart) {
 
 // sendTogether reports whether the tickets have a result. They have none after a refusal of the whole request.
 func (p *ackPool) sendTogether(parts []*ackPart) bool {
+	p.noteParts(len(parts))
 	err := p.transport.sendParts(parts)
 	if err != nil {
 		// A proxy may pass only the routes that it knows, so the repetitions take those.

@@ -41,6 +41,8 @@ type consumer struct {
 	// pops counts the requests in flight that can lease messages.
 	pops, leaseCount int
 	isPolling        bool
+	// pollPacer runs from the latest pop, if that had messages.
+	pollPacer pacer
 	// suspect may have ended the process of an earlier consumer, and runs alone (rule W11).
 	suspect *lane
 	// popping ends at a stop, and when a suspect arrives. It is replaced after the suspect.
@@ -84,6 +86,7 @@ func newConsumer(ctx context.Context, w *Worker) *consumer {
 	c.jobs = context.WithoutCancel(ctx)
 	c.requests, c.endRequests = context.WithCancel(context.Background())
 	c.lostPops.consumer, c.slots.concurrency = c, w.options.Concurrency
+	c.pollPacer = pacer{mu: &c.mu, dispatch: c.wakePoll, limit: pollHold}
 	c.ackStart = `{"consumerGroup":` + string(mustEncode(c.group)) + `,"acknowledgments":[`
 	c.acks = c.newLine(c.transport.BatchSize, c.sendAcks, w.client.acks)
 	c.commits = c.newLine(transactionsMax, c.sendCommits, nil)
@@ -157,7 +160,7 @@ func (c *consumer) report(err *Error) {
 func (c *consumer) beginPoll() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	partitions := min(c.slots.forPoll(), c.transport.BatchSize)
+	partitions := min(c.pollRoom(), c.transport.BatchSize)
 	if partitions <= 0 || c.suspect != nil {
 		return 0
 	}
@@ -166,7 +169,7 @@ func (c *consumer) beginPoll() int {
 }
 
 func (c *consumer) wakePoll() {
-	if !c.isPolling && c.slots.forPoll() > 0 {
+	if !c.isPolling && c.pollRoom() > 0 {
 		signal(c.changed)
 	}
 }
@@ -208,6 +211,7 @@ func (c *consumer) endPop(p pop, response *popped, sentAt time.Time) {
 	defer c.wakeSuspect()
 	defer c.wakePoll()
 	c.slots.asked -= p.growth()
+	c.pollPacer.end()
 	if p.tickets == nil {
 		c.isPolling = false
 	} else {
@@ -224,6 +228,7 @@ func (c *consumer) endPop(p pop, response *popped, sentAt time.Time) {
 		c.failLocked(newError(ErrConflict, "the group has no filter, because it was deleted: "+
 			"stop its consumers before you create it again with its filter, which can repeat or skip messages").withCode("where_mismatch"))
 	}
+	c.pollPacer.start()
 	lease := c.newLease(response.LeaseID, sentAt)
 	byID := make(map[string]*lane, min(len(response.Messages), popPartitionsMax))
 	for _, message := range response.Messages {

@@ -23,6 +23,9 @@ func (p *pacer) start() time.Time {
 	return p.startedAt
 }
 
+// end lifts the hold until the next start.
+func (p *pacer) end() { p.startedAt = time.Time{} }
+
 // holds reports whether a further request must wait.
 func (p *pacer) holds() bool {
 	left := p.limit - time.Since(p.startedAt)
