@@ -136,7 +136,7 @@ func (c *Client) patchLimits(ctx context.Context, scope KeyScope, patch map[stri
 	var document map[string]json.RawMessage
 	path := "/api/v1/limits/" + segment(scope.Queue) + "?" + scope.withGroup(url.Values{})
 	accept := into(&document, func() bool { return document != nil })
-	_, err = c.transport.send(ctx, request{method: http.MethodPatch, path: path, body: body, accept: accept})
+	_, err = c.transport.send(ctx, request{method: http.MethodPatch, path: path, body: body, accept: accept, isMinimal: true})
 	return err
 }
 

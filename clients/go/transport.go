@@ -80,6 +80,8 @@ type request struct {
 	takesSpares, mayWait bool
 	// checksGroup refuses to create a group that looks misspelt (rule W29).
 	checksGroup bool
+	// isMinimal asks for a response without a document.
+	isMinimal bool
 	// isAside means that a timeout does not move the client.
 	isAside bool
 	check   versionCheck
@@ -456,6 +458,9 @@ func (t *transport) exchange(ctx context.Context, index int, r request, token *t
 	}
 	if r.checksGroup {
 		call.Header["Queen-Check-Group"] = []string{"true"}
+	}
+	if r.isMinimal {
+		call.Header["Prefer"] = []string{"return=minimal"}
 	}
 	if r.mayWait {
 		call.Header["Queen-Ack-May-Wait"] = []string{"true"}

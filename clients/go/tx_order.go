@@ -29,7 +29,8 @@ type txOrder struct {
 
 // take returns the calls of the next request. The sender must release each of them.
 func (o *txOrder) take(countMax int) (batch []*txCall) {
-	closed := map[target]bool{}
+	closed, shared := map[target]bool{}, map[target]bool{}
+	isShared := func(it target) bool { return shared[it] }
 	isClosed := func(it target) bool { return closed[it] || o.taken[it] > 0 }
 	kept, size := o.waiting[:0], len(txBatchStart)+len(txBatchEnd)
 	for index, call := range o.waiting {
@@ -37,15 +38,16 @@ func (o *txOrder) take(countMax int) (batch []*txCall) {
 			kept = append(kept, o.waiting[index:]...)
 			break
 		}
-		mustWait := slices.ContainsFunc(call.targets, isClosed)
+		// Within a request, the broker keeps the order only of transactions without pushes.
+		mustWait := slices.ContainsFunc(call.targets, isClosed) || (call.hasPushes && slices.ContainsFunc(call.targets, isShared))
 		if mustWait {
 			kept = append(kept, call)
 		} else {
 			batch, size = append(batch, call), size+len(call.body)+1
 		}
-		// Within a request, the broker keeps the order only of transactions without pushes.
-		if mustWait || call.hasPushes {
-			for _, it := range call.targets {
+		for _, it := range call.targets {
+			shared[it] = true
+			if mustWait || call.hasPushes {
 				closed[it] = true
 			}
 		}

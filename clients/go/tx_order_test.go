@@ -24,7 +24,7 @@ func TestWhichTransactionsShareARequest(t *testing.T) {
 		{"", "a a A A", "a a A A"},
 		{"a", "a b A", "b A"},
 		{"a", "ab b c bc c", "c"},
-		{"", "a a+ a b + +", "a a+ b + +"},
+		{"", "a a+ a b + +", "a b + +"},
 		{"", "A+ Ab b", "A+"},
 		{"", "a b c d e f", "a b c d e"},
 	} {

@@ -140,7 +140,7 @@ function isLimit(value: unknown): boolean {
 
 async function patchLimits(transport: Transport, queue: string, consumerGroup: string | undefined, patch: object): Promise<void> {
   const path = withQuery(`/api/v1/limits/${segment("queue", queue)}`, { consumerGroup });
-  await transport.send({ method: "PATCH", path, body: JSON.stringify(patch), accepts: isObject });
+  await transport.send({ method: "PATCH", path, body: JSON.stringify(patch), headers: { prefer: "return=minimal" }, accepts: isObject });
 }
 
 /** @internal */

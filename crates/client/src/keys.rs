@@ -220,10 +220,11 @@ impl Client {
         group: Option<&str>,
         patch: Value,
     ) -> Result<(), Error> {
-        let request = Request::new("PATCH", &["limits", queue])
+        let mut request = Request::new("PATCH", &["limits", queue])
             .repeatable()
             .with_some("consumerGroup", group)
             .json(&patch);
+        request.headers.push(("prefer", "return=minimal".to_owned()));
         let connection = &self.connection;
         connection.call_until(connection.deadline(), &request, Value::is_object).await.map(drop)
     }

@@ -1,5 +1,6 @@
 //! The failures that every library must survive. Each scenario runs all libraries at once, on the same nodes.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -8,8 +9,8 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
-use queen_conformance::broker::steps;
-use queen_conformance::driver::{Library, number};
+use queen_conformance::broker::{ok, steps};
+use queen_conformance::driver::{Driver, Library, number};
 use queen_conformance::relay::{Action, Relay};
 use queen_testkit::wait::{LIMIT, pause, until};
 use serde_json::{Value, json};
@@ -24,7 +25,7 @@ use crate::test::Tally;
 
 pub(crate) type Scenario = fn(&Stage<'_>) -> Result<()>;
 
-pub(crate) const SCENARIOS: [(&str, Scenario); 8] = [
+pub(crate) const SCENARIOS: [(&str, Scenario); 9] = [
     ("rolling restart", rolling_restart),
     ("leader kill", leader_kill),
     ("lost lease", lost_lease),
@@ -33,6 +34,7 @@ pub(crate) const SCENARIOS: [(&str, Scenario); 8] = [
     ("switchover", switchover),
     ("moved leader", moved_leader),
     ("checkpoint failover", checkpoint_failover),
+    ("shared acks", shared_acks),
 ];
 
 /// The messages that each library must handle between two faults.
@@ -350,4 +352,41 @@ fn lost_lease(stage: &Stage<'_>) -> Result<()> {
     }
     finish(&mut teams, &mut broker)?;
     node.stop()
+}
+
+/// One client works on several queues through a follower. Some responses to its shared acks are
+/// lost, and then the leader is killed. No lease expires, so each lost pop must be released.
+fn shared_acks(stage: &Stage<'_>) -> Result<()> {
+    const ROUTE: &str = "/ack/parts";
+    const JOBS: usize = 6 * 200;
+    // Only this library shares acks.
+    let Some(library) = stage.libraries.iter().find(|it| it.name == "go") else { return Ok(()) };
+    let mut cluster = Cluster::new(stage.base, stage.binary)?;
+    cluster.start_all()?;
+    let (at, mut broker) = (cluster.leader()?, leader(&mut cluster)?);
+    let queues: Vec<_> = (0..6).map(|n| format!("q{n}")).collect();
+    let item = |(n, queue): (usize, &String)| {
+        let partition = format!("{queue}-{}", n / queues.len() % 4);
+        json!({"queue": queue, "partition": partition, "payload": {"n": n, "sleepMs": 60}})
+    };
+    let items: Vec<_> = (0..JOBS).zip(queues.iter().cycle()).map(item).collect();
+    ok(&mut broker, "push", Some(json!({"items": items})))?;
+    let relay = Relay::start(cluster.options((at + 1) % MEMBERS)?.address)?;
+    relay.on(ROUTE, 1..=1, Action::Drop);
+    let options = json!({"urls": [relay.url()], "queue": queues.first(), "moreQueues": queues.get(1..),
+        "concurrency": 4, "leaseSeconds": 600});
+    let mut driver = Driver::start(library, &options, &stage.base.join("driver"))?;
+    // After the loss, the workers use their own routes for a second.
+    relay.wait_for(ROUTE, 3)?;
+    cluster.kill(at);
+    until("the end of all jobs", || driver.read().map(|()| driver.of("end").count() >= JOBS))
+        .with_context(|| driver.log_tail())?;
+    driver.stop()?;
+    let mut last = BTreeMap::new();
+    for start in driver.of("start") {
+        let (n, partition) = (number(start, "n"), start.get("partition").map(Value::to_string));
+        let is_in_order = last.insert(partition, n).is_none_or(|before| before < n);
+        ensure!(is_in_order && number(start, "attempt") < 2.0, "{start} is early or repeated");
+    }
+    Ok(())
 }

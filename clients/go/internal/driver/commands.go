@@ -44,7 +44,7 @@ func obey(pushes *sync.WaitGroup) {
 		must(input.Decode(&c))
 		if c.Op == "bench" {
 			c.bench()
-		} else if c.Op == "enqueue" {
+		} else if c.Op == "enqueue" && !c.Alone {
 			// One at a time, so that a partition has the order of the commands.
 			c.report(c.call())
 		} else if c.Op != "push" || c.Alone || c.WithdrawMs > 0 {

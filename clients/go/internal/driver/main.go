@@ -29,7 +29,7 @@ var (
 	given struct {
 		URLs                                  []string
 		Queue, Group, TokenFile, Style, Where string
-		Kinds, SkipKinds                      []string
+		Kinds, SkipKinds, MoreQueues          []string
 		CAFile                                string
 		NamesStart                            bool
 		TimeoutMs, DeadlineMs, TimeLimitMs    int
@@ -141,10 +141,20 @@ func work(ctx context.Context) {
 	if len(given.Kinds) > 0 {
 		worker = kindWorker(options)
 	}
-	if err := worker.Run(ctx); err != nil {
-		emit("workerError", describe(err))
-		os.Exit(1)
+	var running sync.WaitGroup
+	run := func(worker *queen.Worker) {
+		start(&running, func() {
+			if err := worker.Run(ctx); err != nil {
+				emit("workerError", describe(err))
+				os.Exit(1)
+			}
+		})
 	}
+	run(worker)
+	for _, queue := range given.MoreQueues {
+		run(queen.NewWorker(client, queue, given.Group, one, options))
+	}
+	running.Wait()
 }
 
 func main() {

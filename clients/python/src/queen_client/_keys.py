@@ -153,7 +153,7 @@ class KeyCalls(_Api):
     async def _patch_limits(self, queue: str, group: str | None, patch: Mapping[str, object]) -> None:
         query = {"consumerGroup": None if group is None else name("group", group)}
         path = with_query(route("limits", name("queue", queue)), query)
-        await self._transport.call(Request("PATCH", path, encode(patch), dict))
+        await self._transport.call(Request("PATCH", path, encode(patch), dict, headers="prefer: return=minimal\r\n"))
 
     async def _switch(self, action: str, scope: dict[str, str]) -> None:
         request = Request("POST", route(action), encode(scope), lambda body: body["paused"])

@@ -1,6 +1,7 @@
 //! The Rust client library against a real node. The scenarios of `xtask` cover failover.
 
 mod busy;
+mod commits;
 mod jobs;
 mod kinds;
 mod manual;

@@ -16,6 +16,7 @@ mod requests;
 mod spares;
 mod state;
 mod stops;
+mod transactions;
 mod unordered;
 
 use std::fs;
@@ -62,6 +63,7 @@ fn cases() -> impl Iterator<Item = (&'static str, Check)> {
         batch_retries::CASES,
         options::CASES,
         kinds::CASES,
+        transactions::CASES,
     ]
     .concat()
     .into_iter()

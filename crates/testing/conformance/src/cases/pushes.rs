@@ -31,12 +31,15 @@ fn held_push(case: &Case<'_>, driver: &mut Driver) -> Result<(u64, Gate)> {
 }
 
 /// Starts pushes, and waits until the buffer has them.
-fn buffered(driver: &mut Driver, commands: impl IntoIterator<Item = Value>) -> Result<Vec<u64>> {
+pub(super) fn buffered(
+    driver: &mut Driver,
+    commands: impl IntoIterator<Item = Value>,
+) -> Result<Vec<u64>> {
     let numbers = commands.into_iter().map(|it| driver.ask(it)).collect::<Result<_>>()?;
     driver.call(json!({"op": "ping"})).map(|_| numbers)
 }
 
-fn answers(driver: &mut Driver, numbers: &[u64], field: &str) -> Result<Vec<Value>> {
+pub(super) fn answers(driver: &mut Driver, numbers: &[u64], field: &str) -> Result<Vec<Value>> {
     numbers.iter().map(|n| Ok(driver.answer(*n)?[field].clone())).collect()
 }
 
