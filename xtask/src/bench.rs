@@ -1,6 +1,7 @@
 //! `cargo xtask bench`, `cargo xtask profile` and `cargo xtask soak`: builds the broker and the load driver, and runs them.
 
 mod apps;
+mod features;
 mod fleet;
 mod isolation;
 
@@ -28,6 +29,7 @@ pub(crate) fn budget(args: Vec<String>) -> anyhow::Result<()> {
 pub(crate) fn run(args: &[String]) -> anyhow::Result<()> {
     match args {
         [name, ..] if name == "apps" => return apps::run(args),
+        [name, ..] if name == "features" => return features::run(args),
         [name, ..] if name == "isolation" => return isolation::run(args),
         [name, options @ ..] if name == "fleet" => return fleet::run(options),
         _ => {}

@@ -76,7 +76,7 @@ pub(crate) fn libraries(args: Args) -> Result<()> {
     Ok(())
 }
 
-fn install(only: Option<&str>, is_optimized: bool) -> Result<Vec<Library>> {
+pub(crate) fn install(only: Option<&str>, is_optimized: bool) -> Result<Vec<Library>> {
     let mut libraries = Vec::new();
     let rust = if is_optimized { rust::optimized_driver } else { rust::driver };
     let all: [(_, fn() -> _); 4] = [

@@ -110,7 +110,7 @@ enum Command {
     /// Corrupt each bit, sector, length and file of a small data directory, and check the result
     Damage(Forwarded),
     Fuzz(fuzz::Args),
-    /// Benchmark the shipped build; `bench apps`, `fleet` and `isolation` compare it with other queues
+    /// Benchmark the shipped build; `bench apps`, `fleet` and `isolation` compare it with other queues, and `bench features` its features with each other
     Bench(Forwarded),
     /// Profile the instructions, allocations and system calls per message
     Profile(Forwarded),
