@@ -400,14 +400,18 @@ fn an_erasure_removes_the_timer_id_that_an_idempotency_key_has_kept() {
 #[test]
 #[cfg(target_os = "linux")]
 fn an_import_refuses_an_endless_line_with_512_mib() {
-    let script = r#"ulimit -d 524288; head -c 629145600 /dev/zero | "$0" import -"#;
-    let mut shell = std::process::Command::new("sh");
-    let output = shell.args(["-c", script, env!("CARGO_BIN_EXE_queen")]).output().unwrap();
-    let said = crate::text(&output.stderr);
-    assert!(
-        output.status.code() == Some(1) && said.contains("more than 268435456 bytes"),
-        "{output:?}"
-    );
+    let node = crate::program::Program::fresh(&[]);
+    let header = json!({"type": "export", "version": 1, "queue": "q", "all": true, "groups": [],
+        "id": "01a2e9e4-1481-7a2e-8146-60d7f23583cf", "exportedAt": "2027-01-01T00:00:00Z", "options": {}});
+    let script = r#"ulimit -d 524288
+        { printf %s "$1"; head -c 629145600 /dev/zero; } | "$0" import - --yes --url "$2""#;
+    for (start, bytes_max) in [(String::new(), 64 << 20), (format!("{header}\n"), 256 << 20)] {
+        let mut shell = std::process::Command::new("sh");
+        shell.args(["-c", script, env!("CARGO_BIN_EXE_queen"), &start]);
+        let output = shell.arg(format!("http://{}", node.address())).output().unwrap();
+        let is_said = crate::text(&output.stderr).contains(&format!("more than {bytes_max} bytes"));
+        assert!(output.status.code() == Some(1) && is_said, "{output:?}");
+    }
 }
 
 #[test]
