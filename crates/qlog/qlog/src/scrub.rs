@@ -142,8 +142,9 @@ impl Scrub {
         let handle = self.qlog.shared.disk.open(&file.path, OpenMode::Read);
         let handle = handle.map_err(|error| (0, format!("cannot be opened: {error}")))?;
         let unreadable = |error: std::io::Error| (0, format!("cannot be read: {error}"));
-        let mut len = handle.len().map_err(unreadable)?;
+        // The active file can grow between these two calls, so the log is asked first.
         let (known, is_active) = self.known_len(file).unwrap_or((0, false));
+        let mut len = handle.len().map_err(unreadable)?;
         if len < known {
             return Err((len, format!("the file ends here, {known} bytes were written")));
         }

@@ -3,9 +3,10 @@
 use std::path::{Path, PathBuf};
 
 use queen_io::{Disk, SimDisk};
-use queen_qlog::{Qlog, Scrub, Scrubbed};
+use queen_qlog::{Options, Qlog, Scrub, Scrubbed};
 use queen_record::ids::EntryIndex;
 
+use crate::common::watched::Watched;
 use crate::common::{DIR, Model, commit, open, options, reopen};
 
 /// Two logs of several small files.
@@ -109,4 +110,20 @@ fn an_active_file_with_damage_is_sealed_and_the_next_start_serves() {
     let point = qlog.durable_point(EntryIndex(12));
     drop(qlog);
     reopen(&sim, options(DIR, 256), &point).unwrap();
+}
+
+#[test]
+fn a_write_while_the_active_file_is_opened_is_not_damage() {
+    let disk = Watched::default();
+    let qlog = open(&disk, Options { prealloc_kb: 0, ..options(DIR, 1 << 20) });
+    let mut model = Model::default();
+    commit(&qlog, &[model.entry(&[(10_000, 1)], 2, 60, &[])]);
+    let (writer, entry) = (qlog.clone(), model.entry(&[(10_000, 1)], 2, 60, &[]));
+    *disk.after_len.lock().unwrap() = Some(Box::new(move || commit(&writer, &[entry])));
+
+    let (read, damage) = round(&mut Scrub::new(qlog), 1 << 20);
+
+    assert!(disk.after_len.lock().unwrap().is_none(), "the write has happened");
+    assert_eq!(damage, []);
+    assert!(read > 0);
 }

@@ -2,15 +2,17 @@
 
 use std::io;
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
+use std::sync::{Arc, Mutex};
 
 use queen_io::{DirEntry, Disk, DiskFile, OpenMode, SimDisk, Volume};
 
 use super::DIR;
 
 const EMFILE: i32 = 24;
+
+pub(crate) type Hook = Box<dyn FnOnce() + Send>;
 
 /// What has been counted. A test resets the counters that it reads.
 #[derive(Default)]
@@ -41,6 +43,8 @@ pub(crate) struct Watched {
     pub(crate) is_volume_failing: Arc<AtomicBool>,
     /// While set, the volume syncs nothing and reports the write error of some file.
     pub(crate) has_file_error: Arc<AtomicBool>,
+    /// Runs once, after the next call that has read a file's length and before that call returns.
+    pub(crate) after_len: Arc<Mutex<Option<Hook>>>,
 }
 
 impl Watched {
@@ -180,7 +184,12 @@ impl DiskFile for WatchedFile {
     }
 
     fn len(&self) -> io::Result<u64> {
-        self.file.len()
+        let len = self.file.len();
+        let hook = self.disk.after_len.lock().unwrap().take();
+        if let Some(hook) = hook {
+            hook();
+        }
+        len
     }
 
     fn forget_range(&self, offset: u64, len: u64) {
