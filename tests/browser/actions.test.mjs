@@ -390,7 +390,7 @@ test("also: timers are searched by prefix, over several pages", async () => {
   const keys = ["a", "order", ...numbered("order/", 105), "other"];
   await api("POST", "api/v1/timers", keys.map((timerKey) => ({ op: "schedule", queue: "many", timerKey, txn: timerKey, delayMs: 3_600_000, payload: {} })));
   await dash.go("timers", "many");
-  await page.getByLabel("Key prefix").fill("order");
+  await page.getByLabel("Timer key prefix").fill("order");
   await press("Search");
   await page.getByText("106 timers in many").waitFor();
   const listed = () => page.locator("tbody button.link").allInnerTexts();

@@ -109,10 +109,10 @@ test("dead letters say why", async () => {
 test("keys show their values and stand in no address", async () => {
   await dash.go("keys");
   await page.getByRole("button", { name: "stock" }).click();
-  await page.getByRole("table", { name: "Keys" }).waitFor();
-  assert.equal(await cell(page, "Namespaces", "stock", "Keys"), "3");
-  assert.equal(await cell(page, "Keys", "tea", "Value"), '{"left":12}');
-  await page.getByLabel("Key prefix").fill("honey");
+  await page.getByRole("table", { name: "KV keys" }).waitFor();
+  assert.equal(await cell(page, "Namespaces", "stock", "KV keys"), "3");
+  assert.equal(await cell(page, "KV keys", "tea", "Value"), '{"left":12}');
+  await page.getByLabel("KV key prefix").fill("honey");
   await page.getByRole("button", { name: "Search" }).click();
   await page.getByRole("button", { name: "tea" }).waitFor({ state: "detached" });
   await page.getByRole("button", { name: "honey/dark" }).click();

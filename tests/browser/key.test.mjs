@@ -69,7 +69,7 @@ after(() => dash?.close());
 
 test("a partition and a named key link to the key", async () => {
   await dash.go("partitions", "orders", `${KEY}/1`);
-  await page.getByRole("link", { name: "View key" }).click();
+  await page.getByRole("link", { name: "View customer key" }).click();
   await page.getByRole("heading", { name: KEY, exact: true }).waitFor();
   await dash.go("queues", "orders");
   await page.getByText("closed: backlog cap 0").waitFor();
@@ -80,8 +80,8 @@ test("a partition and a named key link to the key", async () => {
 test("it shows the key's backlog, limits, errors and dead letters, and those of no other key", async () => {
   await shows("Partitions", 3);
   await shows("Cap", 100);
-  assert.equal(await cell(page, "Limits", "each group", "This key"), "700 per second, 5 in flight, backlog cap 100, weight 3");
-  assert.equal(await cell(page, "Limits", "each group", "All keys together"), "backlog cap 9,000");
+  assert.equal(await cell(page, "Limits", "each group", "This customer key"), "700 per second, 5 in flight, backlog cap 100, weight 3");
+  assert.equal(await cell(page, "Limits", "each group", "All customer keys together"), "backlog cap 9,000");
   await table("Lagging partitions").locator("tbody tr").first().getByText(ERROR).waitFor();
   await table("Dead letters").getByText("our letter").waitFor();
   assert.doesNotMatch(await page.locator("main").innerText(), /their|acme2/);
@@ -149,7 +149,7 @@ test("a message is cancelled on the key's page and where it is shown, and is the
   await dialog().getByLabel("Partition").fill(`${KEY}2`);
   await dialog().getByLabel("Transaction ID").fill("t2");
   await press("Cancel message", dialog());
-  await dialog().getByText("This partition belongs to another key.").waitFor();
+  await dialog().getByText("This partition belongs to another customer key.").waitFor();
   await dialog().getByLabel("Partition").fill(KEY);
   await press("Cancel message", dialog());
   await page.getByText("Cancelled t2.").waitFor();
@@ -164,7 +164,7 @@ test("a message is cancelled on the key's page and where it is shown, and is the
   assert.equal(await table("Messages").getByText("cancelled").count(), 2);
   await press("t3");
   await dialog().getByText("This message is cancelled.").waitFor();
-  await dialog().getByRole("link", { name: "View key" }).click();
+  await dialog().getByRole("link", { name: "View customer key" }).click();
 });
 
 test("a purge counts first, and spares a key with a longer name", async () => {
@@ -180,10 +180,10 @@ test("a purge counts first, and spares a key with a longer name", async () => {
 test("an erasure needs the key's name, and its status survives a reload", async () => {
   await press("Erase");
   await dialog().getByText(/in 3 partitions, 1 dead letter and 0 timers will be erased/).waitFor();
-  await dialog().getByLabel("Type the key to confirm").fill("acme");
+  await dialog().getByLabel("Type the customer key to confirm").fill("acme");
   await press("Erase", dialog());
   await dialog().getByText("The name does not match.").waitFor();
-  await dialog().getByLabel("Type the key to confirm").fill(KEY);
+  await dialog().getByLabel("Type the customer key to confirm").fill(KEY);
   await press("Erase", dialog());
   await dialog().waitFor({ state: "detached" });
   await shows("Partitions", 0);
@@ -243,7 +243,7 @@ test("a key's error is found behind more than 1,000 older backlogs", async () =>
 
 test("the editor sets and removes the sharing of time", async () => {
   await dash.go("queues", "wide");
-  for (const [share, text] of [["time", "Keys share the workers' time."], [undefined, "Keys share the messages."]]) {
+  for (const [share, text] of [["time", "Customer keys share the workers' time."], [undefined, "Customer keys share the messages."]]) {
     await press("Edit", table("Limits"));
     await dialog().getByLabel("Limits as JSON").fill(JSON.stringify({ perKey: { separator: "/", share } }));
     await press("Save", dialog());
@@ -259,10 +259,10 @@ test("the list shows who uses the workers, and warns of spread jobs without a ke
   await page.getByText("Queue shared has spread jobs without a key.").waitFor();
   await page.getByLabel("Sort by").selectOption("share");
   await press("Search");
-  await table("Keys").locator("tbody tr").first().getByText("100.0%", { exact: true }).waitFor();
-  assert.match(await cell(page, "Keys", "working", "Job time"), /^\d.*s$/);
-  assert.equal(await cell(page, "Keys", "idle", "Job time"), "–");
-  await table("Keys").getByRole("link", { name: "working" }).click();
+  await table("Customer keys").locator("tbody tr").first().getByText("100.0%", { exact: true }).waitFor();
+  assert.match(await cell(page, "Customer keys", "working", "Job time"), /^\d.*s$/);
+  assert.equal(await cell(page, "Customer keys", "idle", "Job time"), "–");
+  await table("Customer keys").getByRole("link", { name: "working" }).click();
   await shows("Share of workers", "100.0%");
 });
 
@@ -274,10 +274,10 @@ test("the list puts the key whose jobs all fail first, with each key's failure r
   for (const status of [...Array(9).fill("completed"), "failed"]) await attempt("healthy/1", status);
   for (let count = 0; count < 5; count += 1) await attempt("wrecked/1", "failed");
   await dash.go("queue-keys", "mixed");
-  await table("Keys").getByRole("link", { name: "wrecked" }).waitFor();
-  assert.match(await cell(page, "Keys", "wrecked", "Failure rate"), /^100\.0%\s+of last 5$/);
-  assert.match(await cell(page, "Keys", "healthy", "Failure rate"), /^10\.0%\s+of last 10$/);
-  const [first, second] = await table("Keys").locator("tbody tr").allInnerTexts();
+  await table("Customer keys").getByRole("link", { name: "wrecked" }).waitFor();
+  assert.match(await cell(page, "Customer keys", "wrecked", "Failure rate"), /^100\.0%\s+of last 5$/);
+  assert.match(await cell(page, "Customer keys", "healthy", "Failure rate"), /^10\.0%\s+of last 10$/);
+  const [first, second] = await table("Customer keys").locator("tbody tr").allInnerTexts();
   assert.match(first, /^wrecked.*Needs attention/s);
   assert.doesNotMatch(second, /Needs attention/);
 });
@@ -287,7 +287,7 @@ test("the list has the held partitions of a queue without a separator", async ()
   await fill("keyless", ["acme"]);
   await ack("g", await take("w", "keyless", "g", "acme"), "failed", "down");
   await dash.go("queue-keys", "keyless");
-  assert.equal(await table("Keys").getByRole("link", { name: "acme" }).getAttribute("href"), "#/partitions/keyless/acme");
+  assert.equal(await table("Customer keys").getByRole("link", { name: "acme" }).getAttribute("href"), "#/partitions/keyless/acme");
 });
 
 test("a key of a missing queue has no actions", async () => {

@@ -146,7 +146,7 @@ for (const colorScheme of ["light", "dark"]) {
           await page.waitForLoadState("networkidle");
           await settled();
           if (name === "keys") await page.getByRole("button", { name: "stock" }).click();
-          if (name === "keys") await page.getByRole("table", { name: "Keys" }).waitFor();
+          if (name === "keys") await page.getByRole("table", { name: "KV keys" }).waitFor();
           await look(name);
         });
       }

@@ -82,7 +82,7 @@ event("a worker delays the key for an hour", {
   },
   async browser() {
     await dash.go("queues", "orders");
-    await page.getByLabel("Key or exact partition name").fill("acme");
+    await page.getByLabel("Customer key or exact partition name").fill("acme");
     await press("Filter");
     await page.getByRole("table", { name: "Lagging partitions" }).getByText("key delayed").first().waitFor();
     await follow('Key "acme" of group "billing" of queue "orders" is delayed');
@@ -105,8 +105,8 @@ event("eight partitions are held", {
   },
   async browser() {
     await dash.go("queue-keys");
-    await page.getByRole("table", { name: "Keys" }).locator("tbody tr").first().getByText(ERROR).waitFor();
-    assert.equal(await cell(page, "Keys", "globex", "Limit"), "0.001 per second");
+    await page.getByRole("table", { name: "Customer keys" }).locator("tbody tr").first().getByText(ERROR).waitFor();
+    assert.equal(await cell(page, "Customer keys", "globex", "Limit"), "0.001 per second");
     await follow(/^Partition "acme\/order-\d" of group "billing" of queue "orders" is held/);
     await page.getByText(ERROR).first().waitFor();
     await confirm("Retry all");
@@ -129,7 +129,7 @@ event("the key is paused", {
   begin() {},
   async browser() {
     await dash.go("queue-keys");
-    await page.getByLabel("Key contains").fill("ACME");
+    await page.getByLabel("Customer key contains").fill("ACME");
     await press("Search");
     await page.getByRole("link", { name: "globex" }).waitFor({ state: "detached" });
     await page.getByRole("link", { name: "acme", exact: true }).click();

@@ -403,7 +403,7 @@ test("workers: a busy one is listed with its job, and its group is not called ab
   await rows("Workers").waitFor();
   assert.equal(await cell(page, "Workers", "<b>render-1</b>", "State"), "busy");
   assert.match(await cell(page, "Workers", "render-1", "Last contact"), /^now$| ago$/);
-  assert.match(await cell(page, "Workers", "render-1", "Running jobs"), /^Key acme, acme\/1, started (now|.* ago)$/);
+  assert.match(await cell(page, "Workers", "render-1", "Running jobs"), /^Customer key acme, acme\/1, started (now|.* ago)$/);
   // A group counts as polling for 30 seconds after its last pop.
   await new Promise((done) => setTimeout(done, 31_000));
   await until(dash, async () => (await cell(page, "Consumer groups", "rendering", "State")) === "busy", "a busy group");
@@ -426,7 +426,7 @@ test("workers: one of 2,000 is found", async () => {
   await press("Show more workers");
   assert.equal(await rows("Workers").count(), 120);
   await dash.go("consumers");
-  await page.getByLabel("Worker or key").fill("WORKER-1999");
+  await page.getByLabel("Worker or customer key").fill("WORKER-1999");
   await rows("Workers").getByText("worker-1999").waitFor();
   assert.equal(await rows("Workers").count(), 1);
 });

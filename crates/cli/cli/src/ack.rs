@@ -53,7 +53,7 @@ pub struct Args {
     /// Delay before the redelivery, for the statuses failed and retry.
     #[arg(long, value_name = "DURATION", value_parser = time::millis)]
     delay: Option<u64>,
-    /// Apply the delay to every partition of the same key.
+    /// Apply the delay to every partition of the same customer key.
     #[arg(long, requires = "delay")]
     delay_key: bool,
     #[command(flatten)]

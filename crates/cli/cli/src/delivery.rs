@@ -24,7 +24,7 @@ const QUEUE_MODE: &str = "__QUEUE_MODE__";
 /// Commands that stop and restart deliveries.
 #[derive(Debug, clap::Subcommand)]
 pub enum DeliveryCommand {
-    /// Stop deliveries from a queue, to a group, or from a key or a partition. Pushes continue.
+    /// Stop deliveries from a queue, to a group, or from a customer key or a partition. Pushes continue.
     #[command(after_help = "Examples:
   queen pause orders
   queen pause orders --key acme
@@ -36,7 +36,7 @@ pub enum DeliveryCommand {
     Resume(Scope),
     /// List what is paused.
     Pauses(Listing),
-    /// Retry or dead-letter the message that blocks a partition, or all that fail in a key.
+    /// Retry or dead-letter the message that blocks a partition, or all that fail in a customer key.
     Unblock(Unblock),
 }
 
@@ -97,7 +97,7 @@ pub struct Unblock {
     /// Every partition that is held for the group, up to 10,000.
     #[arg(long, group = "partitions")]
     all: bool,
-    /// With dlq: give up every job of the key, prefix or partition that is failing now. It shows their count, and asks.
+    /// With dlq: give up every job of the customer key, prefix or partition that is failing now. It shows their count, and asks.
     #[arg(long, conflicts_with_all = ["offset", "all"])]
     failing: bool,
     #[command(flatten)]

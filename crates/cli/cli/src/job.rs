@@ -32,7 +32,7 @@ pub struct Args {
     /// Queue name.
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     queue: String,
-    /// The job's transactionId, or the txn or key of its pending timer.
+    /// The job's transactionId, or the txn or timer key of its pending timer.
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     id: String,
     #[command(flatten)]

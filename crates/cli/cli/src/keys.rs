@@ -37,7 +37,7 @@ pub struct Args {
     group: Option<String>,
     #[command(flatten)]
     partitions: ScopeArgs,
-    /// Only keys that contain this text, in any case.
+    /// Only customer keys that contain this text, in any case.
     #[arg(long, value_name = "TEXT", value_parser = NonEmptyStringValueParser::new())]
     search: Option<String>,
     /// The order of the rows.

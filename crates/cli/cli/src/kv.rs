@@ -37,7 +37,7 @@ pub struct Args {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Print the value of a key.
+    /// Print the value of a KV key.
     Get {
         #[command(flatten)]
         key: Key,
@@ -45,19 +45,19 @@ enum Action {
         #[arg(long)]
         json: bool,
     },
-    /// Set the value of a key.
+    /// Set the value of a KV key.
     Put(Put),
-    /// Delete a key.
+    /// Delete a KV key.
     Delete {
         #[command(flatten)]
         key: Key,
-        /// Delete the key only if it has this version.
+        /// Delete the KV key only if it has this version.
         #[arg(long, value_name = "VERSION")]
         if_version: Option<u64>,
         #[command(flatten)]
         confirmation: Confirmation,
     },
-    /// Add to a number atomically, and print the result. A missing key counts as 0.
+    /// Add to a number atomically, and print the result. A missing KV key counts as 0.
     Incr {
         #[command(flatten)]
         key: Key,
@@ -67,7 +67,7 @@ enum Action {
         #[command(flatten)]
         expiry: Expiry,
     },
-    /// List the namespaces, or the keys of one namespace.
+    /// List the namespaces, or the KV keys of one namespace.
     List(List),
 }
 
@@ -76,7 +76,7 @@ struct Key {
     /// Namespace.
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     namespace: String,
-    /// Key.
+    /// KV key.
     #[arg(value_name = "KEY", value_parser = NonEmptyStringValueParser::new())]
     name: String,
 }
@@ -84,10 +84,10 @@ struct Key {
 #[derive(Debug, clap::Args)]
 #[group(required = true, multiple = false)]
 struct Expiry {
-    /// Expire the key after this time, for example 1h.
+    /// Expire the KV key after this time, for example 1h.
     #[arg(long, value_name = "DURATION", value_parser = time::positive_seconds)]
     ttl: Option<u64>,
-    /// Keep the key until it is deleted.
+    /// Keep the KV key until it is deleted.
     #[arg(long)]
     forever: bool,
 }
@@ -104,26 +104,26 @@ struct Put {
     text: bool,
     #[command(flatten)]
     expiry: Expiry,
-    /// Write only if the key does not exist.
+    /// Write only if the KV key does not exist.
     #[arg(long, conflicts_with = "if_version")]
     if_absent: bool,
-    /// Write only if the key has this version.
+    /// Write only if the KV key has this version.
     #[arg(long, value_name = "VERSION")]
     if_version: Option<u64>,
 }
 
 #[derive(Debug, clap::Args)]
 struct List {
-    /// List the keys of this namespace.
+    /// List the KV keys of this namespace.
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     namespace: Option<String>,
-    /// Only keys that start with this text.
+    /// Only KV keys that start with this text.
     #[arg(long, requires = "namespace")]
     prefix: Option<String>,
-    /// Only keys that sort after this one.
+    /// Only KV keys that sort after this one.
     #[arg(long, value_name = "KEY", requires = "namespace")]
     after: Option<String>,
-    /// Maximum number of keys.
+    /// Maximum number of KV keys.
     #[arg(long, value_name = "N", default_value_t = 100, requires = "namespace",
         value_parser = clap::value_parser!(u32).range(1..))]
     limit: u32,

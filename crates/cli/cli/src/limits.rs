@@ -20,12 +20,12 @@ use crate::{ended, note};
 /// Commands about keys and their limits.
 #[derive(Debug, clap::Subcommand)]
 pub enum LimitsCommand {
-    /// Limit the rate and the concurrency of deliveries, share them between keys, and cap backlogs.
+    /// Limit the rate and the concurrency of deliveries, share them between customer keys, and cap backlogs.
     #[command(subcommand)]
     Limits(Action),
     /// Print how many workers of a group would have work: the partitions that can be delivered now.
     Demand(DemandArgs),
-    /// List keys with their backlogs, limits and errors, starting with those that need a person.
+    /// List customer keys with their backlogs, limits and errors, starting with those that need a person.
     Keys(crate::keys::Args),
     /// Set queues, limits, filtered groups and recurring timers from a file.
     Apply(crate::apply::Args),
@@ -40,7 +40,7 @@ pub enum Action {
     Get(Scope),
     /// List all limits.
     List(Listing),
-    /// Remove the limits of a queue, of a group or of one key.
+    /// Remove the limits of a queue, of a group or of one customer key.
     Delete(Selection),
 }
 
@@ -72,7 +72,7 @@ pub struct DemandArgs {
 pub struct Selection {
     #[command(flatten)]
     scope: Scope,
-    /// Only this key.
+    /// Only this customer key.
     #[arg(long, value_name = "NAME")]
     key: Option<String>,
     /// Do not ask before a deletion. Only a terminal is asked.
@@ -108,13 +108,13 @@ A group that gets limits of its own starts with a copy of the queue's.")]
 pub struct Set {
     #[command(flatten)]
     scope: Scope,
-    /// Only this key.
+    /// Only this customer key.
     #[arg(long, value_name = "NAME")]
     key: Option<String>,
     /// Remove these fields. A rate is removed with its burst.
     #[arg(long, value_name = "FIELD,...", group = "value", value_delimiter = ',')]
     unset: Vec<Field>,
-    /// Set the limits of each key, instead of those of all keys together.
+    /// Set the limits of each customer key, instead of those of all together.
     #[arg(long, conflicts_with = "key")]
     per_key: bool,
     /// Delivered messages per second; may be a fraction.
@@ -129,13 +129,13 @@ pub struct Set {
     /// Unconsumed messages beyond which pushes are refused.
     #[arg(long, value_name = "N", group = "value", conflicts_with = "group")]
     max_backlog: Option<u64>,
-    /// A partition's key is its name up to this text.
+    /// A partition's customer key is its name up to this text.
     #[arg(long, value_name = "TEXT", group = "value")]
     separator: Option<String>,
-    /// What keys share by weight: the workers' time, or by default the messages.
+    /// What customer keys share by weight: the workers' time, or by default the messages.
     #[arg(long, group = "value", value_parser = ["time", "messages"], conflicts_with = "key")]
     share: Option<String>,
-    /// The key's share among keys of its priority.
+    /// The customer key's share among those of its priority.
     #[arg(long, value_name = "N", group = "value", requires = "key")]
     weight: Option<NonZeroU32>,
     /// A higher one goes first.

@@ -80,7 +80,7 @@ pub struct Purge {
 
 #[derive(Debug, clap::Args)]
 struct Removal {
-    /// Only print the counts and the keys.
+    /// Only print the counts and the customer keys.
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]

@@ -13,7 +13,7 @@ use crate::{names, note};
 /// At most one is given. They form the argument group `partitions`.
 #[derive(Debug, Default, clap::Args, Deserialize)]
 pub(crate) struct ScopeArgs {
-    /// The partitions of this key: KEY, and those that start with KEY and the queue's separator.
+    /// The partitions of this customer key: KEY, and those that start with KEY and the queue's separator.
     #[arg(long, group = "partitions", value_parser = NonEmptyStringValueParser::new())]
     pub(crate) key: Option<String>,
     /// The partition with exactly this name.

@@ -42,7 +42,7 @@ pub struct Args {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Schedule a message, once or repeatedly. This replaces a pending timer with the same key. It asks before it ends a schedule.
+    /// Schedule a message, once or repeatedly. This replaces a pending timer with the same timer key. It asks before it ends a schedule.
     Set(Set),
     /// Show a pending timer with its payload.
     Get {
@@ -52,7 +52,7 @@ enum Action {
         #[arg(long)]
         json: bool,
     },
-    /// List the pending timers of a queue, ordered by key.
+    /// List the pending timers of a queue, ordered by timer key.
     List(List),
     /// Fire a pending timer now. A one-time timer ends with that, and a recurring one keeps its schedule.
     Run(Name),
@@ -70,7 +70,7 @@ struct Name {
     /// The queue that receives the message.
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     queue: String,
-    /// The timer's key, unique within the queue.
+    /// The timer key, which is unique within the queue.
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     key: String,
 }
@@ -96,7 +96,7 @@ struct Set {
     /// Partition name; defaults to `Default`.
     #[arg(long, value_parser = NonEmptyStringValueParser::new())]
     partition: Option<String>,
-    /// The message's transactionId; defaults to a new UUID. With --cron it is a prefix, and defaults to the key.
+    /// The message's transactionId; defaults to a new UUID. With --cron it is a prefix, and defaults to the timer key.
     #[arg(long, value_name = "TRANSACTION_ID", value_parser = NonEmptyStringValueParser::new())]
     id: Option<String>,
     /// Send the payload as a JSON string.
@@ -125,7 +125,7 @@ struct List {
     /// Queue name.
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     queue: String,
-    /// Only keys that sort after this one.
+    /// Only timer keys that sort after this one.
     #[arg(long, value_name = "KEY")]
     after: Option<String>,
     /// Maximum number of timers.

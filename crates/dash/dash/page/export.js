@@ -90,7 +90,7 @@ export function exportKey(key) {
     try {
       const file = await pagesOf(scope, closed.signal, received);
       if (file.messages + file.deadLetters > 0) return save(file, closed.signal);
-      return h("p", { class: "empty" }, "The key has no messages or dead letters.");
+      return h("p", { class: "empty" }, "The customer key has no messages or dead letters.");
     } catch (failure) {
       if (closed.signal.aborted) return undefined;
       throw failure;
@@ -108,6 +108,6 @@ export function exportKey(key) {
     h("p", null, `For more than ${bytes(BYTES_MAX)}, use the command line:`),
     h("pre", { tabindex: "0" }, command(scope)),
   ];
-  open(`Export key ${key.name}`, (/** @type {() => void} */ close) => form({ fields, note: status, action: "Export", cancel: close, send }));
+  open(`Export customer key ${key.name}`, (/** @type {() => void} */ close) => form({ fields, note: status, action: "Export", cancel: close, send }));
   status.closest("dialog").addEventListener("close", () => closed.abort());
 }

@@ -24,7 +24,7 @@ export const covers = ({ name, separator }, partition) => keyOf(partition, separ
  */
 export function scopeOf(key) {
   const { queue, name, separator } = key;
-  // With the separator "::", the partitions that start with "a:::" belong to the key "a", and not to "a:".
+  // With the separator "::", the partitions that start with "a:::" belong to the customer key "a", and not to "a:".
   if (!separator || !covers(key, name + separator)) return name === "" ? undefined : { queue, partition: name };
   return name === "" ? { queue, partitionPrefix: separator } : { queue, key: name };
 }

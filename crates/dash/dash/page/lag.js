@@ -65,7 +65,7 @@ const REASONS = {
  */
 export function lagging(life, scope, title = "Lagging partitions") {
   const isNarrow = Boolean(scope.key ?? scope.partition ?? scope.partitionPrefix);
-  const hint = scope.queue === undefined ? "Exact partition name" : "Key or exact partition name";
+  const hint = scope.queue === undefined ? "Exact partition name" : "Customer key or exact partition name";
   let limit = ROWS_FIRST;
   let partition = scope.partition ?? "";
   const list = h("div");

@@ -53,9 +53,9 @@ function perKey({ perKey = {}, keys = {} }, shown) {
   return [
     described(perKey),
     perKey.separator && h("small", null, `A key ends at "${perKey.separator}".`),
-    (perKey.share || perKey.separator) && h("small", null, perKey.share === "time" ? "Keys share the workers' time." : "Keys share the messages."),
+    (perKey.share || perKey.separator) && h("small", null, perKey.share === "time" ? "Customer keys share the workers' time." : "Customer keys share the messages."),
     named.slice(0, KEYS_MAX).map(([name, limit]) => h("small", null, shown(name), `: ${described(limit)}`)),
-    named.length > KEYS_MAX && h("small", null, `and ${count(named.length - KEYS_MAX)} more keys`),
+    named.length > KEYS_MAX && h("small", null, `and ${count(named.length - KEYS_MAX)} more customer keys`),
   ];
 }
 
@@ -117,7 +117,7 @@ export async function editLimits(queue, row, changed) {
     title: `Limits of ${queue}${scope}`,
     about: [
       "Saving changes only the fields that you edit. A group with limits of its own ignores those of the queue.",
-      'Set perKey.share to "time", so that a key with slow jobs cannot take most of the workers. The default is "messages".',
+      'Set perKey.share to "time", so that a customer key with slow jobs cannot take most of the workers. The default is "messages".',
       "maxBacklog refuses pushes, so it applies to all groups. A group's own limits cannot have it.",
     ],
     action: "Save",
@@ -146,7 +146,7 @@ export function capKey({ queue, name }, limits, changed) {
   const inherited = limits.perKey?.maxBacklog;
   const range = { type: "number", min: "0", max: String(Number.MAX_SAFE_INTEGER) };
   const input = text("cap", String(ownLimit(limits, name).maxBacklog ?? ""), range);
-  const otherwise = inherited === undefined ? "no cap" : `the cap of each key, ${count(inherited)}`;
+  const otherwise = inherited === undefined ? "no cap" : `the cap of each customer key, ${count(inherited)}`;
   confirm({
     title: `Backlog cap of ${name}`,
     about: "A push that would take the key's unconsumed messages beyond the cap is refused. Stored messages stay.",
@@ -173,12 +173,12 @@ export function keyLimits({ name, separator }, limits, all) {
   const ofKey = (row) =>
     row.limits.perKey?.separator === separator || !(row.limits.perKey || row.limits.keys)
       ? described(limitOfKey(row.limits, name))
-      : "Not shown: this group has another separator, and so other keys.";
+      : "Not shown: this group has another separator, and so other customer keys.";
   /** @type {{ title: string, cell: (row: Row) => unknown }[]} */
   const columns = [
     { title: "Group", cell: (row) => (row.consumerGroup ? group(row.consumerGroup) : "each group") },
-    { title: "This key", cell: ofKey },
-    { title: "All keys together", cell: (row) => described(row.limits) },
+    { title: "This customer key", cell: ofKey },
+    { title: "All customer keys together", cell: (row) => described(row.limits) },
   ];
   const key = (/** @type {Row} */ row) => row.consumerGroup ?? "";
   return [
@@ -228,8 +228,8 @@ export function limits(life, queue, changed) {
   /** @type {{ title: unknown, cell: (row: Row) => unknown }[]} */
   const columns = [
     { title: "Group", cell: (row) => (row.consumerGroup ? group(row.consumerGroup) : "each group") },
-    { title: "All keys", cell: (row) => described(row.limits) },
-    { title: "Each key", cell: (row) => perKey(row.limits, named(row)) },
+    { title: "All customer keys", cell: (row) => described(row.limits) },
+    { title: "Each customer key", cell: (row) => perKey(row.limits, named(row)) },
     { title: h("span", { class: "unseen" }, "Actions"), cell: actions },
   ];
   const key = (/** @type {Row} */ row) => row.consumerGroup ?? "";

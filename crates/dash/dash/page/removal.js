@@ -82,7 +82,7 @@ export function cancelInKey(key, changed) {
     action: "Cancel message",
     fields,
     send: (/** @type {{ partition: string, transactionId: string }} */ values) => {
-      if (!covers(key, values.partition)) throw new Failure(0, "This partition belongs to another key.");
+      if (!covers(key, values.partition)) throw new Failure(0, "This partition belongs to another customer key.");
       return sendCancel({ ...values, queue: key.queue }, changed);
     },
   });
@@ -125,9 +125,9 @@ function afterDryRun(title, route, key, ask) {
 export function purge(key, changed) {
   // With it, a second attempt finishes the first and spares newer messages. `randomUUID` is missing over plain HTTP.
   const attempt = crypto.getRandomValues(new Uint32Array(4)).join("-");
-  afterDryRun(`Purge key ${key.name}?`, "purge", key, (counts, close) => {
+  afterDryRun(`Purge customer key ${key.name}?`, "purge", key, (counts, close) => {
     const left = counts.timersLeft ? ` ${of(counts.timersLeft, "recurring timer")} will still fire.` : "";
-    if (counts.messages + counts.timers === 0) return h("p", { class: "empty" }, `The key has no messages.${left}`);
+    if (counts.messages + counts.timers === 0) return h("p", { class: "empty" }, `The customer key has no messages.${left}`);
     const withTimers = (/** @type {{ timers: number }} */ { timers }) => (timers ? ` and ${of(timers, "delayed job")}` : "");
     const send = async () => {
       const purged = await post("purge", { ...scopeOf(key), idempotencyKey: attempt, timers: true }).finally(changed);
@@ -148,7 +148,7 @@ export function purge(key, changed) {
  * @param {(id: string) => void} begun
  */
 export function erase(key, begun) {
-  afterDryRun(`Erase key ${key.name}?`, "erasures", key, (counts, close) => {
+  afterDryRun(`Erase customer key ${key.name}?`, "erasures", key, (counts, close) => {
     const send = async (/** @type {{ name: string }} */ { name }) => {
       if (!isTyped(name, key.name)) throw new Failure(0, "The name does not match.");
       begun((await post("erasures", { ...scopeOf(key) })).id);
@@ -158,14 +158,14 @@ export function erase(key, begun) {
     const isEmpty = counts.partitions + counts.deadLetters + counts.timers === 0;
     const fields = [
       h("p", null, h("b", null, `Dry run: ${counted(counts)}, ${others} will be erased.`)),
-      isEmpty && h("p", { class: "fair" }, "The key has no data. An erasure removes only the bytes of what was deleted before."),
+      isEmpty && h("p", { class: "fair" }, "The customer key has no data. An erasure removes only the bytes of what was deleted before."),
       h(
         "p",
         null,
         "The partitions are deleted with their traces, stream state, cursors, pauses and limits. Then every node rewrites its files. ",
         "Earlier backups and exports keep the data. Stop the key's producers first. It cannot be undone.",
       ),
-      field("Type the key to confirm", text("name", "", { required: key.name !== "" })),
+      field("Type the customer key to confirm", text("name", "", { required: key.name !== "" })),
     ];
     return form({ fields, note: null, action: "Erase", kind: "danger", cancel: close, send });
   });

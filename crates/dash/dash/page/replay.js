@@ -43,7 +43,7 @@ export const filterFacts = ({ queue, consumerGroup, key, partition, from, to, er
   facts([
     ["Queue", queue],
     ["Consumer group", consumerGroup ? group(consumerGroup) : "All"],
-    key ? ["Key", key] : ["Partition", partition || "All"],
+    key ? ["Customer key", key] : ["Partition", partition || "All"],
     from && ["Failed from", local(from)],
     to && ["Failed before", local(to)],
     error && ["Error contains", h("code", null, error)],

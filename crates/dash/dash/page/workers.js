@@ -50,7 +50,7 @@ export function workerSection(life, consumerGroup) {
   // The workers of all groups can be many, so they are loaded in full only on request.
   let limit = consumerGroup === undefined ? undefined : LIMIT_MAX;
   const list = h("div", { class: "workers" });
-  const hint = "Worker or key";
+  const hint = "Worker or customer key";
   const filter = h("input", { type: "search", placeholder: hint, "aria-label": hint, spellcheck: "false", oninput: drawAll });
   const filters = h("div", { class: "filters", hidden: true }, filter);
   const look = watch(
@@ -139,7 +139,7 @@ function runningJobs({ queue, jobs, runningJobs: total }) {
     h(
       "li",
       null,
-      key !== null && ["Key ", keyLink(key || "(empty key)", queue, key), ", "],
+      key !== null && ["Customer key ", keyLink(key || "(empty key)", queue, key), ", "],
       key !== partition && [link(partition, "partitions", queue, partition), ", "],
       messages > 1 && `${of(messages, "message")}, `,
       "started ",

@@ -446,19 +446,19 @@ settings! {
         Advanced kv_ops_max: u64 = ["QUEEN_KV_MAX_OPS_PER_CALL"], "256", (1, 4096), "operations",
             "Maximum operations in one key-value request";
         Advanced kv_keys_max: u64 = ["QUEEN_KV_MAX_KEYS_PER_CALL"], "1024", (1, 4096), "keys",
-            "Maximum keys in one request; a list operation counts as its page limit";
+            "Maximum KV keys in one request; a list operation counts as its page limit";
         Advanced kv_read_rate: u64 = ["QUEEN_KV_READ_RATE"], "200", (0, 1 << 30), "calls/s",
             "Rate limit for key-value reads, per tenant and node, when `QUEEN_TENANCY_HEADER` is on; excess requests get 429. 0 is unlimited";
         Advanced kv_read_burst: u64 = ["QUEEN_KV_READ_BURST"], "400", (1, 1 << 30), "calls",
             "Burst size for `QUEEN_KV_READ_RATE`";
         Advanced kv_write_rate: u64 = ["QUEEN_KV_WRITE_RATE"], "100", (0, 1 << 30), "calls/s",
-            "Like `QUEEN_KV_READ_RATE`, for requests that write keys, take locks or set timers";
+            "Like `QUEEN_KV_READ_RATE`, for requests that write KV keys, take locks or set timers";
         Advanced kv_write_burst: u64 = ["QUEEN_KV_WRITE_BURST"], "200", (1, 1 << 30), "calls",
             "Burst size for `QUEEN_KV_WRITE_RATE`";
         Advanced kv_sweep_ms: u64 = ["QUEEN_RAFT_KV_SWEEP_MS"], "1000", (1, 3_600_000), "ms",
-            "Minimum interval between sweeps of expired keys. A key counts as absent as soon as it expires";
+            "Minimum interval between sweeps of expired KV keys. A KV key counts as absent as soon as it expires";
         Advanced kv_sweep_limit: u64 = ["QUEEN_RAFT_KV_SWEEP_LIMIT"], "512", (1, 65_536), "keys",
-            "Maximum expired keys removed in one sweep";
+            "Maximum expired KV keys removed in one sweep";
     }
     "kafka" {
         Basic kafka_embedded: bool = ["QUEEN_KAFKA_EMBEDDED"], "false", ANY, "",

@@ -27,7 +27,7 @@ pub struct Cancel {
     /// The job's partition.
     #[arg(long, value_parser = NonEmptyStringValueParser::new())]
     partition: Option<String>,
-    /// Search only the partitions of this key.
+    /// Search only the partitions of this customer key.
     #[arg(long, conflicts_with = "partition", value_parser = NonEmptyStringValueParser::new())]
     key: Option<String>,
     /// The job's transactionId.

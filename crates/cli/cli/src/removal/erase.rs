@@ -22,7 +22,7 @@ pub struct Erase {
     /// Every partition.
     #[arg(long, group = "partitions")]
     all: bool,
-    /// Erase the key in every queue that has a separator.
+    /// Erase the customer key in every queue that has a separator.
     #[arg(long, requires = "key", conflicts_with_all = ["queue", "partition", "prefix", "all"])]
     all_queues: bool,
     #[command(flatten)]

@@ -37,7 +37,7 @@ const PARTITIONS_SHOWN = 25;
 const LETTERS_SHOWN = 50;
 
 /** @param {string[]} names */
-export const title = ([queue, name]) => `Key ${name} of ${queue}`;
+export const title = ([queue, name]) => `Customer key ${name} of ${queue}`;
 
 /**
  * @param {HTMLElement} root
@@ -77,7 +77,7 @@ export function open(root, [queue, name], life, given) {
   const [extent, numbers, limits, places, dead] = [h("span"), h("div"), h("div"), h("div"), h("div")];
   const errors = h("div", { class: "sections" });
   const sections = [section("Limits", limits), errors, section("Partitions", places), section("Dead letters", dead)];
-  const about = h("span", null, "Key of ", link(queue, "queues", queue), extent);
+  const about = h("span", null, "Customer key of ", link(queue, "queues", queue), extent);
   root.append(head(name || "(empty key)", about, ...actions), numbers, erasing.element, ...sections);
 
   /** These depend on which partitions the key has, so another separator replaces them. */
@@ -137,7 +137,7 @@ async function load(queue, name, signal) {
   const separator = limits.perKey?.separator;
   const key = { queue, name: keyOf(name, separator), separator };
   const scope = scopeOf(key);
-  if (!scope) throw new Failure(404, "No partition can have this key.");
+  if (!scope) throw new Failure(404, "No partition can have this customer key.");
   const sums = separator && (await get(`api/v1/resources/keys${query(scope)}`, { signal })).keys[0];
   /** @type {Depth[]} */
   const all = depth.partitions;

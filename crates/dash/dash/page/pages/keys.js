@@ -16,12 +16,12 @@ const LIMIT = 100;
 export function open(root, _, life) {
   const spaces = h("div");
   const namespace = known("namespace", "", { required: true });
-  const prefix = text("prefix", "", { placeholder: "All keys" });
+  const prefix = text("prefix", "", { placeholder: "All KV keys" });
   const filters = h(
     "form",
     { class: "filters" },
     label("Namespace", namespace.input, namespace.list),
-    label("Key prefix", prefix),
+    label("KV key prefix", prefix),
     h("button", { class: "main" }, "Search"),
   );
   // A refresh must not use what is still being typed.
@@ -32,7 +32,7 @@ export function open(root, _, life) {
     return { rows: answer.rows, next: answer.nextAfter ?? undefined };
   };
   const list = pages(life, load, (rows) => keys(rows, asked.namespace));
-  const keysPart = section("Keys", filters, list.element);
+  const keysPart = section("KV keys", filters, list.element);
   list.element.hidden = true;
   const choose = () => {
     asked = { namespace: namespace.input.value, prefix: prefix.value };
@@ -70,27 +70,27 @@ function spacesOf(rows, pick) {
     label: "Namespaces",
     rows,
     key: (row) => row.namespace,
-    empty: "No keys yet.",
+    empty: "No KV keys yet.",
     columns: [
       {
         title: "Namespace",
         cell: (row) =>
           h("button", { type: "button", class: "link", onclick: () => pick(row.namespace) }, row.namespace),
       },
-      { title: "Keys", number: true, cell: (row) => bar(count(row.keys), row.keys / most) },
+      { title: "KV keys", number: true, cell: (row) => bar(count(row.keys), row.keys / most) },
     ],
   });
 }
 
 const keys = (rows, namespace) =>
   table({
-    label: "Keys",
+    label: "KV keys",
     rows,
     key: (row) => row.key,
-    empty: "No keys found.",
+    empty: "No KV keys found.",
     columns: [
       {
-        title: "Key",
+        title: "KV key",
         cell: (row) => h("button", { type: "button", class: "link", onclick: () => inspect(row, namespace) }, row.key),
       },
       { title: "Value", cell: (row) => h("code", { class: "glimpse" }, JSON.stringify(row.value).slice(0, 200)) },

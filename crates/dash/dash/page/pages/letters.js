@@ -35,7 +35,7 @@ export function open(root, [queue = ""], life, given) {
     { class: "filters wide" },
     label("Queue", queues.input, queues.list),
     label("Consumer group", text("consumerGroup", given.consumerGroup, { placeholder: "All groups" })),
-    label("Key", text("key", given.key, { placeholder: "All keys" })),
+    label("Customer key", text("key", given.key, { placeholder: "All" })),
     label("Partition", text("partition", given.partition, { placeholder: "All partitions" })),
     label("Failed from", text("from", localTime(given.from), { type: "datetime-local", max: "9999-12-31T23:59" })),
     label("Failed before", text("to", localTime(given.to), { type: "datetime-local", max: "9999-12-31T23:59" })),
@@ -196,7 +196,7 @@ function inspect(row, changed) {
           repair(row, changed);
         }),
         jobLink("View job", row),
-        keyLink("View key", row.queue, row.partition),
+        keyLink("View customer key", row.queue, row.partition),
       ),
       h("h3", null, "Error"),
       h("pre", { tabindex: "0" }, row.errorMessage || "No error message"),

@@ -33,7 +33,7 @@ export function open(root, [queue = "", partition = ""], life, given) {
   const status = choice("status", [["", "All states"], ...states], given.status ?? "");
   const fields = [
     label("Queue", queues.input, queues.list),
-    label("Key", text("key", given.key, { placeholder: "All keys" })),
+    label("Customer key", text("key", given.key, { placeholder: "All" })),
     label("Partition", text("partition", partition, { placeholder: "All partitions" })),
     label("State", status),
     label("Time range", choice("since", ranges(given.since), given.since === "all" ? "" : (given.since ?? (queue ? "" : "3600")))),
@@ -168,7 +168,7 @@ function inspect(row, changed) {
           ),
         jobLink("View job", row),
         link("View traces", "traces", row.partitionId, row.transactionId),
-        keyLink("View key", row.queue, row.partition),
+        keyLink("View customer key", row.queue, row.partition),
       ),
       payloadSection(row.payload),
       headersSection(row.headers),

@@ -26,7 +26,7 @@ export function open(root, [queue, partition], life) {
     "span",
     null,
     ["Partition of ", link(queue, "queues", queue), " · "],
-    [keyLink("View key", queue, partition), " · "],
+    [keyLink("View customer key", queue, partition), " · "],
     [link("Browse messages", "messages", queue, partition), " · "],
     h("a", { href: letters }, "Browse dead letters"),
   );

@@ -41,7 +41,7 @@ import { when, withTimes } from "../time.js";
  * @typedef {{ total: number, incomplete: boolean, statsAge: number, keylessSpreadQueues?: string[] }} Summary
  */
 
-export const title = () => "Keys";
+export const title = () => "Customer keys";
 
 const LIMIT = 50;
 const ORDERS = [
@@ -51,12 +51,12 @@ const ORDERS = [
   ["share", "Share of workers"],
   ["key", "Name"],
 ];
-const KEYLESS = "has spread jobs without a key. Each of their partitions counts as a key, so they crowd out the real keys. Push them with a key.";
-const EMPTY = "No keys found. A queue has keys once its limits have a perKey.separator. Without one, only its held and failing partitions are listed.";
+const KEYLESS = "has spread jobs without a customer key. Each of their partitions counts as one, so they crowd out the real customer keys. Push them with a customer key.";
+const EMPTY = "No customer keys found. A queue has them once its limits have a perKey.separator. Without one, only its held and failing partitions are listed.";
 
 /** @type {{ title: string, cell: (row: Row) => unknown, number?: boolean, more?: boolean, extra?: boolean }[]} */
 const COLUMNS = [
-  { title: "Key", cell: name },
+  { title: "Customer key", cell: name },
   { title: "Backlog", number: true, cell: (row) => count(row.backlog) },
   { title: "Oldest wait", number: true, more: true, cell: (row) => (row.backlog > 0 ? about(row.oldestWaitSeconds) : UNKNOWN) },
   { title: "Workers", number: true, more: true, cell: (row) => bar(percent(row.workerShare), row.workerShare) },
@@ -79,7 +79,7 @@ export function open(root, [queue = ""], life, given) {
     "form",
     { class: "filters wide" },
     label("Queue", queues.input, queues.list),
-    label("Key contains", text("search", given.search)),
+    label("Customer key contains", text("search", given.search)),
     label("Sort by", choice("sort", ORDERS, given.sort ?? "attention")),
     h("button", { class: "main" }, "Search"),
   );
@@ -97,7 +97,7 @@ export function open(root, [queue = ""], life, given) {
     share("queue-keys", [asked.queue], { search: asked.search, sort: asked.sort });
     list.again();
   };
-  root.append(head("Keys", "Each customer's backlog, failures and share of the workers. Keys that need attention come first."), filters, list.element);
+  root.append(head("Customer keys", "Each customer's backlog, failures and share of the workers. Keys that need attention come first."), filters, list.element);
   queueNames(life, queues.fill);
   list.again();
 }
@@ -106,10 +106,10 @@ export function open(root, [queue = ""], life, given) {
 function draw(rows, { total, incomplete, statsAge, keylessSpreadQueues = [] }) {
   const key = (/** @type {Row} */ row) => JSON.stringify([row.queue, row.key]);
   const age = statsAge > 0 ? `, counted ${span(statsAge)} ago` : "";
-  const more = incomplete ? " A queue has too many keys to list. All that are held or failing are included." : "";
+  const more = incomplete ? " A queue has too many customer keys to list. All that are held or failing are included." : "";
   return [
     keylessSpreadQueues.map((queue) => h("p", { class: "fair" }, `Queue ${queue} ${KEYLESS}`)),
-    h("div", { class: "lag keys" }, table({ label: "Keys", rows, key, empty: EMPTY, columns: COLUMNS })),
+    h("div", { class: "lag keys" }, table({ label: "Customer keys", rows, key, empty: EMPTY, columns: COLUMNS })),
     total > 0 && h("p", { class: "note" }, `${of(total, "key")}${age}.${more}`),
   ];
 }

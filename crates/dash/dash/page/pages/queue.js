@@ -245,7 +245,7 @@ function partitions({ row, partitions: rows, walked, truncated }, queue) {
         {
           title: h("span", { class: "unseen" }, "Actions"),
           more: true,
-          cell: (each) => h("div", { class: "row-actions" }, keyLink("View key", queue, each.name)),
+          cell: (each) => h("div", { class: "row-actions" }, keyLink("View customer key", queue, each.name)),
         },
       ].filter(Boolean),
     }),

@@ -26,7 +26,7 @@ export function open(root, [queue = ""], life, given) {
     "form",
     { class: "filters" },
     label("Queue", queues.input, queues.list),
-    label("Key prefix", text("prefix", given.prefix, { placeholder: "Optional" })),
+    label("Timer key prefix", text("prefix", given.prefix, { placeholder: "Optional" })),
     h("button", { class: "main" }, "Search"),
   );
   let wanted = values(filters);
@@ -136,7 +136,7 @@ const timers = (rows, queue, changed) =>
     empty: queue ? `No timers scheduled for ${queue}.` : "No timers found.",
     columns: [
       {
-        title: "Key",
+        title: "Timer key",
         cell: (row) => [
           h("button", { type: "button", class: "link", onclick: () => inspect(row) }, row.timerKey),
           h("small", { class: "less" }, timerJob("View job", row)),

@@ -81,7 +81,7 @@ const totals = ({ volume, logBytes, storeBytes, keyBytes, timerBytes, residentBy
     volume && figure("Volume", bytes(volume.usedBytes), `of ${bytes(volume.sizeBytes)}`),
     volume && outlook(volume),
     figure("Logs", bytes(logBytes)),
-    figure("Store", bytes(storeBytes), `keys ${bytes(keyBytes)}, timers ${bytes(timerBytes)}`),
+    figure("Store", bytes(storeBytes), `KV keys ${bytes(keyBytes)}, timers ${bytes(timerBytes)}`),
     figure("Memory", bytes(residentBytes)),
   );
 
