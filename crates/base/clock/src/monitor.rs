@@ -22,11 +22,6 @@ impl ClockMonitor {
     pub fn new(recorder: &dyn Recorder) -> Self {
         metrics::with_local_recorder(recorder, || {
             let (offset, steps) = ("queen_clock_offset_seconds", "queen_clock_steps_total");
-            metrics::describe_gauge!(
-                offset,
-                "System clock minus the timestamp assigned to new entries"
-            );
-            metrics::describe_counter!(steps, "Steps of the system clock");
             Self {
                 offset: metrics::gauge!(offset),
                 steps: ["forward", "backward"]

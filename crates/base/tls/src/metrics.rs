@@ -11,15 +11,12 @@ const HANDSHAKE_FAILURES: &str = "queen_tls_handshake_failures_total";
 const METADATA: Metadata<'static> = Metadata::new(module_path!(), Level::INFO, None);
 
 pub(crate) fn expiry(recorder: &dyn Recorder, certificate: &'static str) -> Gauge {
-    let help = "Earliest expiry of the certificates in the file, in seconds since the Unix epoch";
-    recorder.describe_gauge(EXPIRY.into(), None, help.into());
     let key = Key::from_parts(EXPIRY, vec![Label::new("certificate", certificate)]);
     recorder.register_gauge(&key, &METADATA)
 }
 
 pub(crate) fn reload_failures(recorder: &dyn Recorder) -> Counter {
-    let help = "Reloads that kept the previous certificates because a file was invalid";
-    counter(recorder, RELOAD_FAILURES, help)
+    counter(recorder, RELOAD_FAILURES)
 }
 
 /// Counts handshakes that fail or are cancelled.
@@ -28,7 +25,7 @@ pub(crate) struct HandshakeFailures(Counter);
 
 impl HandshakeFailures {
     pub(crate) fn new(recorder: &dyn Recorder) -> Self {
-        Self(counter(recorder, HANDSHAKE_FAILURES, "TLS handshakes that failed or timed out"))
+        Self(counter(recorder, HANDSHAKE_FAILURES))
     }
 
     /// Runs a handshake. A timeout drops this future, so the count is made on drop.
@@ -53,7 +50,6 @@ impl Drop for Unfinished<'_> {
     }
 }
 
-fn counter(recorder: &dyn Recorder, name: &'static str, help: &'static str) -> Counter {
-    recorder.describe_counter(name.into(), None, help.into());
+fn counter(recorder: &dyn Recorder, name: &'static str) -> Counter {
     recorder.register_counter(&Key::from_static_name(name), &METADATA)
 }

@@ -56,8 +56,6 @@ impl Guard {
         let slots = |max: u32| (max > 0).then(|| Semaphore::new(max as usize));
         metrics::with_local_recorder(recorder, || {
             let (limited, open) = ("queen_http_limited_total", "queen_http_connections");
-            metrics::describe_counter!(limited, "Requests or connections that reached a limit");
-            metrics::describe_gauge!(open, "Open HTTP connections and their limit");
             Self {
                 heavy_reads: slots(limits.heavy_reads_max),
                 parked_pops: slots(limits.parked_pops_max).map(Arc::new),

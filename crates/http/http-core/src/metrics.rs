@@ -2,10 +2,7 @@
 
 use std::time::Duration;
 
-use metrics::{
-    Counter, Histogram, Key, KeyName, Label, Level, Metadata, NoopRecorder, Recorder, SharedString,
-    Unit,
-};
+use metrics::{Counter, Histogram, Key, Label, Level, Metadata, NoopRecorder, Recorder};
 use queen_api::KvResult;
 
 use crate::route::rules::Refusals;
@@ -20,17 +17,6 @@ const LOCK_OPS: [&str; 4] = ["acquire", "renew", "release", "get"];
 const LOCK_OUTCOMES: [&str; 2] = ["ok", "refused"];
 /// Why a call was refused, by the class of its answer.
 const REASONS: [&str; 5] = ["bad_request", "forbidden", "too_large", "rate_limited", "unavailable"];
-
-const DESCRIPTIONS: [(&str, &str); 8] = [
-    ("queen_http_panics_total", "Requests that failed because their handler panicked"),
-    ("queen_kv_ops_total", "KV operations, by op and result (ok, lost)"),
-    ("queen_kv_op_duration_milliseconds", "Duration of KV requests, by op"),
-    ("queen_kv_bytes_total", "Bytes in KV requests and responses, by dir (in, out)"),
-    ("queen_kv_read_rejected_total", "Rejected KV requests, by reason"),
-    ("queen_timers_schedule_rejected_total", "Rejected timer requests, by reason"),
-    ("queen_locks_ops_total", "Lock operations, by op and outcome (ok, refused)"),
-    ("queen_locks_op_duration_milliseconds", "Duration of lock operations, by op"),
-];
 
 const HERE: Metadata<'static> = Metadata::new("queen", Level::INFO, None);
 
@@ -49,10 +35,6 @@ pub struct HttpMetrics {
 impl HttpMetrics {
     /// Registers every series with a recorder.
     pub fn new(recorder: &dyn Recorder) -> Self {
-        for (name, help) in DESCRIPTIONS {
-            let name = KeyName::from_const_str(name);
-            recorder.describe_gauge(name, None::<Unit>, SharedString::const_str(help));
-        }
         let counter = |name: &'static str, labels: &[(&'static str, &'static str)]| {
             let labels = labels.iter().map(|(name, value)| Label::new(*name, *value));
             let key = Key::from_parts(name, labels.collect::<Vec<_>>());

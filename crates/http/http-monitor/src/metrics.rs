@@ -2,6 +2,7 @@
 
 mod cluster;
 mod counters;
+mod help;
 mod lag;
 mod link;
 mod queues;
@@ -111,15 +112,10 @@ async fn prometheus(call: &Call<'_>) -> Handled {
             (*tenant, labels, value)
         })
     });
-    series.gauge(
-        "queen_queue_pop_lag_milliseconds",
-        "Time from push to delivery, over the last minute",
-        lags.collect(),
-    );
+    series.gauge("queen_queue_pop_lag_milliseconds", lags.collect());
     let conflated = served.iter().filter(|(.., row)| row.count(QueueCount::Conflated) > 0);
     series.gauge(
         "queen_queue_conflated_per_minute",
-        "Messages skipped by conflation in the last minute",
         conflated
             .map(|(tenant, queue, row)| {
                 let labels = vec![("queue", queue.clone())];
@@ -130,17 +126,15 @@ async fn prometheus(call: &Call<'_>) -> Handled {
     let fetched = call.options.stats.fetches.recent().into_iter();
     series.gauge(
         "queen_queue_fetch_age_seconds",
-        "Time since an application fetched from the queue on this node, for 25 hours",
         fetched
             .map(|(tenant, queue, age)| (tenant, vec![("queue", queue)], age.as_secs()))
             .collect(),
     );
     let health = call.gate.health();
-    series.single("queen_serving", "1 if /health returns 200", u8::from(health.serving));
+    series.single("queen_serving", u8::from(health.serving));
     let now = std::time::SystemTime::now();
     series.single(
         "queen_auth_expiring_tokens",
-        "Subjects that used a long-lived token in the last day, within a week of its end",
         call.options.auth.as_ref().map_or(0, |auth| auth.expiring_tokens(now).len()),
     );
     let uptime = call.options.stats.uptime();
@@ -154,7 +148,6 @@ async fn prometheus(call: &Call<'_>) -> Handled {
             series.set_group(Some(group));
             series.single(
                 "queen_raft_placement_pending",
-                "1 until the Raft group enforces exactly this node's tenant pins",
                 u8::from(!call.gate.state(group).is_some_and(|state| state.is_settled(placement))),
             );
         }
@@ -164,16 +157,15 @@ async fn prometheus(call: &Call<'_>) -> Handled {
     if let Some(last) = groups.iter().map(|api| api.backups.last_backup()).max() {
         series.single(
             "queen_backup_last_success_timestamp_seconds",
-            "When a backup was last recorded as verified, or 0",
             last.map_or(0, |time| time.0 / 1_000_000),
         );
         series.single(
             "queen_backup_foreign",
-            "Backups of another history that `queen backup --keep` found and did not delete",
             groups.iter().map(|api| api.backups.foreign_backups()).sum::<u64>(),
         );
     }
     text.push_str(&series.into_text());
+    let text = help::with_descriptions(&text);
     Ok(error::answer(StatusCode::OK, "text/plain; version=0.0.4", Bytes::from(text)))
 }
 
@@ -191,7 +183,6 @@ async fn add_group(series: &mut Series, api: &Api, uptime: Duration, names_parti
         let letters = api.dead_letters.dead_letter_counts().into_iter();
         series.gauge(
             "queen_dlq_depth_by_queue",
-            "Dead letters in the queue",
             letters.map(|(tenant, queue, count)| (tenant, vec![("queue", queue)], count)).collect(),
         );
         lag::add(series, api).await;

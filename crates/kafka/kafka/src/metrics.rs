@@ -16,35 +16,24 @@ pub(crate) struct Metrics {
 
 impl Metrics {
     pub(crate) fn new(recorder: &dyn Recorder) -> Self {
-        let counter = |name: &'static str, help: &'static str, labels: Vec<Label>| {
-            recorder.describe_counter(name.into(), None, help.into());
+        let counter = |name: &'static str, labels: Vec<Label>| {
             recorder.register_counter(&Key::from_parts(name, labels), &METADATA)
         };
         let requests = |api: &Api| {
             let labels = vec![Label::new("api", api.name)];
-            (api.key, counter("queen_kafka_requests_total", "Kafka requests, by type", labels))
+            (api.key, counter("queen_kafka_requests_total", labels))
         };
         let records = |direction: &'static str| {
             let labels = vec![Label::new("direction", direction)];
-            counter(
-                "queen_kafka_records_total",
-                "Records produced and fetched by Kafka clients",
-                labels,
-            )
+            counter("queen_kafka_records_total", labels)
         };
         let connections = "queen_kafka_connections";
-        recorder.describe_gauge(connections.into(), None, "Open Kafka connections".into());
-        let help = "Kafka connections closed for an invalid request, a failed login or a limit";
         Self {
             connections: recorder.register_gauge(&Key::from_static_name(connections), &METADATA),
-            rejected: counter("queen_kafka_connections_rejected_total", help, Vec::new()),
+            rejected: counter("queen_kafka_connections_rejected_total", Vec::new()),
             produced: records("produced"),
             fetched: records("fetched"),
-            skipped_headers: counter(
-                "queen_kafka_headers_skipped_total",
-                "Kafka headers that were not copied to message headers: invalid, repeated or beyond a limit",
-                Vec::new(),
-            ),
+            skipped_headers: counter("queen_kafka_headers_skipped_total", Vec::new()),
             requests: SERVED.iter().map(requests).collect(),
         }
     }

@@ -44,13 +44,8 @@ impl LetterLimits {
         options: &StorageOptions,
         recorder: &dyn Recorder,
     ) -> Option<Self> {
-        let deleted = metrics::with_local_recorder(recorder, || {
-            metrics::describe_counter!(
-                "queen_dlq_evicted_total",
-                "dead letters deleted by the configured limits"
-            );
-            metrics::counter!("queen_dlq_evicted_total")
-        });
+        let deleted =
+            metrics::with_local_recorder(recorder, || metrics::counter!("queen_dlq_evicted_total"));
         let limits = [options.dlq_max_rows, options.dlq_max_bytes, options.dlq_max_age_s];
         let [rows, bytes, age_s] = limits.map(|limit| if limit == 0 { u64::MAX } else { limit });
         (limits != [0; 3]).then(|| Self {

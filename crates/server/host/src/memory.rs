@@ -106,8 +106,6 @@ pub fn spawn_guard(
 ) -> std::io::Result<Sender<()>> {
     let gauge = metrics::with_local_recorder(recorder, || {
         let (limit, pressure) = ("queen_memory_limit_bytes", "queen_memory_pressure");
-        metrics::describe_gauge!(limit, "The memory limit; 0 if there is none");
-        metrics::describe_gauge!(pressure, "1: heavy reads are refused; 2: new data too");
         metrics::gauge!(limit).set(approximate(settings.memory_limit_bytes));
         metrics::gauge!(pressure)
     });

@@ -10,7 +10,7 @@ mod io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use metrics::{Counter, Gauge, Key, Label, Level, Metadata, Recorder, Unit};
+use metrics::{Counter, Gauge, Key, Label, Level, Metadata, Recorder};
 use metrics_exporter_prometheus::PrometheusHandle;
 use queen_host::usage::{anonymous_bytes, approximate, resident_bytes};
 use queen_traffic::HttpStats;
@@ -35,63 +35,43 @@ pub struct NodeMetrics {
     forwarded: [Counter; 2],
 }
 
-const SERVED: [(&str, &str); 7] = [
-    ("queen_process_push_requests_total", "Push requests served by this process"),
-    ("queen_process_push_messages_total", "Messages pushed through this process"),
-    ("queen_process_pop_requests_total", "Pop requests served by this process"),
-    ("queen_process_pop_messages_total", "Messages popped through this process"),
-    ("queen_process_ack_requests_total", "Ack requests served by this process"),
-    ("queen_process_ack_messages_total", "Acknowledgments served by this process"),
-    ("queen_ephemeral_forwarded_total", "Ephemeral queue requests forwarded to the leader"),
+const SERVED: [&str; 7] = [
+    "queen_process_push_requests_total",
+    "queen_process_push_messages_total",
+    "queen_process_pop_requests_total",
+    "queen_process_pop_messages_total",
+    "queen_process_ack_requests_total",
+    "queen_process_ack_messages_total",
+    "queen_ephemeral_forwarded_total",
 ];
 
 impl NodeMetrics {
     /// A recorder that shows `stats` and the process.
     pub fn new(stats: Arc<HttpStats>, server_id: &str) -> Self {
         let recorder = Arc::new(NodeRecorder::new());
-        let gauge = |name: &'static str, unit, text: &'static str| {
-            recorder.describe_gauge(name.into(), Some(unit), text.into());
-            recorder.register_gauge(&Key::from_static_name(name), &METADATA)
-        };
-        let uptime = gauge("queen_uptime_seconds", Unit::Seconds, "Time since the process started");
-        let resident = gauge(
-            "queen_process_resident_memory_bytes",
-            Unit::Bytes,
-            "Resident memory of the process",
-        );
-        let loop_lag = gauge(
-            "queen_event_loop_lag_avg_milliseconds",
-            Unit::Milliseconds,
-            "Average timer delay on the HTTP threads since startup",
-        );
+        let gauge =
+            |name: &'static str| recorder.register_gauge(&Key::from_static_name(name), &METADATA);
+        let uptime = gauge("queen_uptime_seconds");
+        let resident = gauge("queen_process_resident_memory_bytes");
+        let loop_lag = gauge("queen_event_loop_lag_avg_milliseconds");
         let name = "queen_malloc_bytes";
-        recorder.describe_gauge(name.into(), Some(Unit::Bytes), "Allocator memory by kind".into());
         let heap = ["in_use", "free", "mapped"].map(|kind| {
             let key = Key::from_parts(name, vec![Label::new("kind", kind)]);
             recorder.register_gauge(&key, &METADATA)
         });
         let forwarded = ["sent", "served"].map(|kind| {
             let name = "queen_raft_forward_total";
-            recorder.describe_counter(
-                name.into(),
-                None,
-                "Requests forwarded to the leader by kind".into(),
-            );
             let key = Key::from_parts(name, vec![Label::new("kind", kind)]);
             recorder.register_counter(&key, &METADATA)
         });
-        let served = SERVED.map(|(name, text)| {
-            recorder.describe_counter(name.into(), None, text.into());
-            recorder.register_counter(&Key::from_static_name(name), &METADATA)
-        });
+        let served =
+            SERVED.map(|name| recorder.register_counter(&Key::from_static_name(name), &METADATA));
         let labels = vec![
             Label::new("server", server_id.to_owned()),
             Label::new("version", env!("CARGO_PKG_VERSION")),
         ];
-        recorder.describe_gauge("queen_build_info".into(), None, "Always 1".into());
         recorder.register_gauge(&Key::from_parts("queen_build_info", labels), &METADATA).set(1.0);
         let name = "queen_log_dropped_lines_total";
-        recorder.describe_counter(name.into(), None, "Log lines that could not be written".into());
         let log_dropped = recorder.register_counter(&Key::from_static_name(name), &METADATA);
         let handle = recorder.handle();
         Self {

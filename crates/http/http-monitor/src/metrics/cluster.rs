@@ -15,13 +15,9 @@ const ROLES: [&str; 5] = ["leader", "follower", "candidate", "learner", "stopped
 /// Adds the series that exist from the start of the process.
 pub(super) fn add_health(series: &mut Series, health: &Health, uptime: Duration) {
     let roles = ROLES.map(|role| labelled("role", role, u8::from(role == health.role)));
-    series.gauge("queen_raft_role", "1 for the current role of the node", roles.into());
-    series.single("queen_raft_term", "Current election term", health.term);
-    series.single(
-        "queen_raft_lag_entries",
-        "Entries known to be committed but not yet applied on this node",
-        health.committed.saturating_sub(health.applied),
-    );
+    series.gauge("queen_raft_role", roles.into());
+    series.single("queen_raft_term", health.term);
+    series.single("queen_raft_lag_entries", health.committed.saturating_sub(health.applied));
     if health.is_clustered {
         quorum(series, health, uptime);
     }
@@ -39,34 +35,20 @@ fn quorum(series: &mut Series, health: &Health, uptime: Duration) {
     // A sole voter is its own majority. Any other node without a figure has had no majority since it started.
     let unheard = if health.has_leader { Duration::ZERO } else { uptime };
     let age = health.quorum_ack.unwrap_or(unheard).as_secs_f64();
-    series.gauge(
-        "queen_raft_quorum_ack_seconds",
-        "Time since the last contact with a majority of voters",
-        vec![(Tenant::DEFAULT, Vec::new(), age)],
-    );
-    series.single(
-        "queen_raft_has_leader",
-        "1 if the node is a leader with a quorum or is in contact with a leader",
-        u8::from(health.has_leader),
-    );
+    series.gauge("queen_raft_quorum_ack_seconds", vec![(Tenant::DEFAULT, Vec::new(), age)]);
+    series.single("queen_raft_has_leader", u8::from(health.has_leader));
 }
 
 fn replication(series: &mut Series, stats: &ClusterStats) {
     series.single(
         "queen_raft_commit_stall_seconds",
-        "Time for which this leader has been unable to commit",
         stats.commit_stall.unwrap_or_default().as_secs_f64(),
     );
     series.counter(
         "queen_raft_leader_changes_total",
-        "Leaders seen since startup, including the first",
         vec![(Tenant::DEFAULT, Vec::new(), stats.leader_changes)],
     );
-    series.counter(
-        "queen_raft_traffic_bytes_total",
-        "Bytes exchanged with other nodes over Raft connections",
-        traffic(None, &stats.traffic).collect(),
-    );
+    series.counter("queen_raft_traffic_bytes_total", traffic(None, &stats.traffic).collect());
 }
 
 /// An unknown figure is NaN, so that every node has the same series for every peer.
@@ -74,11 +56,7 @@ fn peers(series: &mut Series, peers: &[PeerStats], members: &Members) {
     let round_trip = |peer: &PeerStats| {
         labelled("peer", peer.node, peer.round_trip.map_or(f64::NAN, |time| time.as_secs_f64()))
     };
-    series.gauge(
-        "queen_raft_peer_round_trip_seconds",
-        "Recent round-trip time to the peer",
-        peers.iter().map(round_trip).collect(),
-    );
+    series.gauge("queen_raft_peer_round_trip_seconds", peers.iter().map(round_trip).collect());
     let others = members.members.iter().filter(|member| member.node != members.node);
     let lags = others.map(|member| {
         let lag = members.last.saturating_sub(member.matched.unwrap_or(0));
@@ -88,14 +66,9 @@ fn peers(series: &mut Series, peers: &[PeerStats], members: &Members) {
             if members.leads { lag.to_string() } else { "NaN".to_owned() },
         )
     });
-    series.gauge(
-        "queen_raft_peer_lag_entries",
-        "Entries in the leader's log that the peer has not confirmed",
-        lags.collect(),
-    );
+    series.gauge("queen_raft_peer_lag_entries", lags.collect());
     series.counter(
         "queen_raft_peer_traffic_bytes_total",
-        "Bytes exchanged with the peer over Raft connections",
         peers.iter().flat_map(|peer| traffic(Some(peer.node), &peer.traffic)).collect(),
     );
 }

@@ -15,26 +15,16 @@ pub(super) fn add(series: &mut Series, api: &Api) {
     let mut queues = api.monitoring.queue_counters();
     // If a family is cut, the busiest queues remain.
     queues.sort_by_key(|queue| Reverse(queue.pushed + queue.flow.delivered));
-    let mut family = |name: &str, help: &str, count: fn(&QueueCounters) -> u64| {
+    let mut family = |name: &str, count: fn(&QueueCounters) -> u64| {
         let rows =
             queues.iter().map(|it| (it.tenant, vec![("queue", it.queue.to_string())], count(it)));
-        series.counter(name, help, rows.collect());
+        series.counter(name, rows.collect());
     };
-    family("queen_queue_pushed_messages_total", "Messages stored in the queue", |it| it.pushed);
-    family(
-        "queen_queue_delivered_messages_total",
-        "Messages delivered, including redeliveries",
-        |it| it.flow.delivered,
-    );
-    family("queen_queue_completed_messages_total", "Messages completed by a group", |it| {
-        it.flow.completed
-    });
-    family("queen_queue_failed_messages_total", "Messages acknowledged with failed or dlq", |it| {
-        it.flow.failed
-    });
-    family("queen_queue_dead_lettered_messages_total", "Messages that became dead letters", |it| {
-        it.flow.dead_lettered
-    });
+    family("queen_queue_pushed_messages_total", |it| it.pushed);
+    family("queen_queue_delivered_messages_total", |it| it.flow.delivered);
+    family("queen_queue_completed_messages_total", |it| it.flow.completed);
+    family("queen_queue_failed_messages_total", |it| it.flow.failed);
+    family("queen_queue_dead_lettered_messages_total", |it| it.flow.dead_lettered);
     let refused = queues.iter().flat_map(|it| {
         let caps = CAPS.into_iter().map(|code| (code, 0));
         let counts: BTreeMap<&str, u64> = caps.chain(it.refused.iter().copied()).collect();
@@ -42,9 +32,5 @@ pub(super) fn add(series: &mut Series, api: &Api) {
             (it.tenant, vec![("queue", it.queue.to_string()), ("reason", code.to_owned())], count)
         })
     });
-    series.counter(
-        "queen_queue_refused_messages_total",
-        "Pushed messages that the leader refused, by the code of the refusal",
-        refused.collect(),
-    );
+    series.counter("queen_queue_refused_messages_total", refused.collect());
 }

@@ -26,18 +26,10 @@ pub(super) async fn add(series: &mut Series, api: &Api) {
         }
         queues(series, &report);
         groups(series, &report);
-        series.single(
-            "queen_backlog_stats_age_seconds",
-            "Age of the oldest backlog statistic",
-            report.age_seconds,
-        );
+        series.single("queen_backlog_stats_age_seconds", report.age_seconds);
         is_complete = !report.exceeds_cursor_limit && report.groups.len() <= SERIES_MAX;
     }
-    series.single(
-        "queen_consumer_group_lag_complete",
-        "1 if this scrape includes the lag of every consumer group",
-        u8::from(is_complete),
-    );
+    series.single("queen_consumer_group_lag_complete", u8::from(is_complete));
 }
 
 fn queues(series: &mut Series, report: &LagReport) {
@@ -48,21 +40,11 @@ fn queues(series: &mut Series, report: &LagReport) {
                 (queue.tenant, vec![("queue", queue.queue.to_string())], value(queue))
             }))
         };
-    series.gauge(
-        "queen_queue_waiting_messages",
-        "Pending messages in the queue, with or without a consumer group",
-        of(|queue| queue.pending),
-    );
-    series.gauge(
-        "queen_queue_oldest_wait_seconds",
-        "Age of the oldest pending message in the queue",
-        of(|queue| queue.lag_seconds),
-    );
+    series.gauge("queen_queue_waiting_messages", of(|queue| queue.pending));
+    series.gauge("queen_queue_oldest_wait_seconds", of(|queue| queue.lag_seconds));
 }
 
 fn groups(series: &mut Series, report: &LagReport) {
-    const MESSAGES: &str = "Messages that the group has not consumed";
-    const SECONDS: &str = "Age of the oldest message that the group has not consumed";
     let of = |lag_min: u64, value: fn(&GroupSummary) -> u64| {
         let shown = report.groups.iter().filter(|(_, group)| group.lag >= lag_min);
         largest_first(shown.map(|(tenant, group)| {
@@ -71,18 +53,14 @@ fn groups(series: &mut Series, report: &LagReport) {
             (*tenant, labels, value(group))
         }))
     };
-    series.gauge("queen_group_waiting_messages", MESSAGES, of(1, |group| group.lag));
-    series.gauge("queen_group_oldest_wait_seconds", SECONDS, of(1, |group| group.lag_seconds));
+    series.gauge("queen_group_waiting_messages", of(1, |group| group.lag));
+    series.gauge("queen_group_oldest_wait_seconds", of(1, |group| group.lag_seconds));
     if report.exceeds_cursor_limit {
         return;
     }
-    series.gauge("queen_consumer_group_lag_messages", MESSAGES, of(0, |group| group.lag));
-    series.gauge("queen_consumer_group_lag_seconds", SECONDS, of(0, |group| group.lag_seconds));
-    series.gauge(
-        "queen_consumer_group_partitions_behind",
-        "Partitions in which the group has pending messages",
-        of(0, |group| group.with_lag),
-    );
+    series.gauge("queen_consumer_group_lag_messages", of(0, |group| group.lag));
+    series.gauge("queen_consumer_group_lag_seconds", of(0, |group| group.lag_seconds));
+    series.gauge("queen_consumer_group_partitions_behind", of(0, |group| group.with_lag));
 }
 
 fn demand(series: &mut Series, groups: &[GroupDemand]) {
@@ -92,16 +70,8 @@ fn demand(series: &mut Series, groups: &[GroupDemand]) {
             (row.tenant, labels, value(&row.demand))
         }))
     };
-    series.gauge(
-        "queen_consumer_group_deliverable_partitions",
-        "Partitions that the group has leased or could lease now: the workers that it can use",
-        of(0, Demand::deliverable),
-    );
-    series.gauge(
-        "queen_consumer_group_limited_partitions",
-        "Partitions that delivery limits keep back, for each group that has any",
-        of(1, |demand| demand.limited),
-    );
+    series.gauge("queen_consumer_group_deliverable_partitions", of(0, Demand::deliverable));
+    series.gauge("queen_consumer_group_limited_partitions", of(1, |demand| demand.limited));
 }
 
 /// A group without a live consumer has no series, so nothing excuses its wait.
@@ -116,11 +86,7 @@ fn unexplained(series: &mut Series, api: &Api, groups: &[GroupDemand]) {
         let labels = vec![("queue", row.queue.to_string()), ("group", row.group.to_string())];
         Some((row.tenant, labels, row.unexplained_seconds?))
     });
-    series.gauge(
-        "queen_group_unexplained_wait_seconds",
-        "Age of the oldest pending message that no pause, limit, delay or requested retry holds back, for each group with a live consumer",
-        rows.collect(),
-    );
+    series.gauge("queen_group_unexplained_wait_seconds", rows.collect());
 }
 
 /// If a family is cut, the series that an alert would fire on remain.

@@ -17,112 +17,56 @@ fn add_status(series: &mut Series, status: &LinkStatus) {
     }
     let roles =
         ClusterRole::ALL.map(|role| labelled("role", role.name(), u8::from(role == status.role)));
-    series.gauge("queen_link_role", "1 for the current role of the cluster", roles.into());
-    series.single(
-        "queen_link_fenced",
-        "1 if the cluster refuses writes because another one has replaced it",
-        u8::from(status.fence.is_some()),
-    );
+    series.gauge("queen_link_role", roles.into());
+    series.single("queen_link_fenced", u8::from(status.fence.is_some()));
     let others = OtherCluster::ALL
         .map(|other| labelled("state", other.name(), u8::from(Some(other) == status.other)));
-    series.gauge(
-        "queen_link_other_cluster",
-        "1 if this cluster accepts writes, and the other one reports this state",
-        others.into(),
-    );
+    series.gauge("queen_link_other_cluster", others.into());
     if let Some(link) = &status.link {
-        series.single(
-            "queen_link_position_index",
-            "The last source entry applied here",
-            link.index,
-        );
+        series.single("queen_link_position_index", link.index);
     }
     if let Some(follower) = &status.follower {
         add_follower(series, follower);
     }
-    series.single(
-        "queen_link_readers",
-        "Standbys that read from this cluster",
-        status.readers.len(),
-    );
+    series.single("queen_link_readers", status.readers.len());
     if !status.readers.is_empty() {
         add_readers(series, &status.readers);
-        series.single(
-            "queen_link_holding",
-            "1 while this node keeps its log for standbys",
-            u8::from(status.is_holding),
-        );
+        series.single("queen_link_holding", u8::from(status.is_holding));
     }
 }
 
 fn add_follower(series: &mut Series, follower: &FollowerStatus) {
     let states = FollowerState::ALL
         .map(|state| labelled("state", state.name(), u8::from(state == follower.state)));
-    series.gauge("queen_link_follower_state", "1 for the current state of copying", states.into());
-    series.counter(
-        "queen_link_entries_total",
-        "Source entries that this node has copied",
-        vec![(Tenant::DEFAULT, Vec::new(), follower.entries)],
-    );
-    series.single(
-        "queen_link_missing_entries",
-        "Entries that this standby needs and the source has purged",
-        follower.missing.unwrap_or(0),
-    );
+    series.gauge("queen_link_follower_state", states.into());
+    series
+        .counter("queen_link_entries_total", vec![(Tenant::DEFAULT, Vec::new(), follower.entries)]);
+    series.single("queen_link_missing_entries", follower.missing.unwrap_or(0));
     // Only the leader knows the rest, and a lag of 0 would look healthy.
     if follower.state == FollowerState::Idle {
         return;
     }
     if let Some(age_ms) = follower.last_answer_ms {
-        series.single(
-            "queen_link_lag_entries",
-            "Source entries not yet applied",
-            follower.lag_entries,
-        );
-        series.single(
-            "queen_link_lag_seconds",
-            "Time between the source's last entry and the last one applied here",
-            seconds(follower.lag_ms),
-        );
-        series.single(
-            "queen_link_last_answer_seconds",
-            "Time since the source last responded",
-            seconds(age_ms),
-        );
+        series.single("queen_link_lag_entries", follower.lag_entries);
+        series.single("queen_link_lag_seconds", seconds(follower.lag_ms));
+        series.single("queen_link_last_answer_seconds", seconds(age_ms));
     }
     if let Some((_, is_equal)) = follower.digest {
-        series.single(
-            "queen_link_digest_equal",
-            "1 if both clusters had the same state at the last comparison",
-            u8::from(is_equal),
-        );
+        series.single("queen_link_digest_equal", u8::from(is_equal));
     }
 }
 
 fn add_readers(series: &mut Series, readers: &[ReaderStatus]) {
     series.gauge(
         "queen_link_reader_behind_entries",
-        "Entries that a standby has not committed",
         readers.iter().map(|reader| labelled("reader", &reader.name, reader.behind)).collect(),
     );
     let broken = |it: &ReaderStatus| labelled("reader", &it.name, u8::from(it.missing.is_some()));
-    series.gauge(
-        "queen_link_reader_broken",
-        "1 if a standby cannot continue from this node's log",
-        readers.iter().map(broken).collect(),
-    );
+    series.gauge("queen_link_reader_broken", readers.iter().map(broken).collect());
     let missing = |it: &ReaderStatus| labelled("reader", &it.name, it.missing.unwrap_or(0));
-    series.gauge(
-        "queen_link_reader_missing_entries",
-        "Entries that a standby needs and this node has purged",
-        readers.iter().map(missing).collect(),
-    );
+    series.gauge("queen_link_reader_missing_entries", readers.iter().map(missing).collect());
     let idle = |reader: &ReaderStatus| labelled("reader", &reader.name, seconds(reader.idle_ms));
-    series.gauge(
-        "queen_link_reader_idle_seconds",
-        "Time since a standby last reported",
-        readers.iter().map(idle).collect(),
-    );
+    series.gauge("queen_link_reader_idle_seconds", readers.iter().map(idle).collect());
 }
 
 fn labelled<V>(label: &'static str, text: &str, value: V) -> One<V> {

@@ -41,18 +41,18 @@ impl Series {
     }
 
     /// Adds a family; without a series it is left out.
-    pub(super) fn gauge<V: Display>(&mut self, name: &str, help: &str, series: Vec<One<V>>) {
-        self.family(name, "gauge", help, series);
+    pub(super) fn gauge<V: Display>(&mut self, name: &str, series: Vec<One<V>>) {
+        self.family(name, "gauge", series);
     }
 
     /// Adds a family of counters.
-    pub(super) fn counter(&mut self, name: &str, help: &str, series: Vec<One<u64>>) {
-        self.family(name, "counter", help, used_first(series, |count| *count > 0));
+    pub(super) fn counter(&mut self, name: &str, series: Vec<One<u64>>) {
+        self.family(name, "counter", used_first(series, |count| *count > 0));
     }
 
     /// Adds a gauge without labels.
-    pub(super) fn single(&mut self, name: &str, help: &str, value: impl Display) {
-        self.head(name, "gauge", help);
+    pub(super) fn single(&mut self, name: &str, value: impl Display) {
+        self.head(name, "gauge");
         match self.group {
             Some(group) => self.line(format_args!("{name}{{group=\"{group}\"}} {value}\n")),
             None => self.line(format_args!("{name} {value}\n")),
@@ -60,10 +60,10 @@ impl Series {
     }
 
     /// Adds a family of histograms in seconds.
-    pub(super) fn histogram(&mut self, name: &str, help: &str, series: Vec<One<Histogram>>) {
+    pub(super) fn histogram(&mut self, name: &str, series: Vec<One<Histogram>>) {
         let seconds = |us| Duration::from_micros(us).as_secs_f64();
         let series = used_first(series, |histogram| histogram.count > 0);
-        for (labels, histogram) in self.begin(name, "histogram", help, series) {
+        for (labels, histogram) in self.begin(name, "histogram", series) {
             let Histogram { buckets, count, sum_us } = histogram;
             let mut below = 0;
             for (bound_us, values) in buckets {
@@ -77,23 +77,17 @@ impl Series {
         }
     }
 
-    fn family<V: Display>(&mut self, name: &str, kind: &str, help: &str, series: Vec<One<V>>) {
-        for (labels, value) in self.begin(name, kind, help, series) {
+    fn family<V: Display>(&mut self, name: &str, kind: &str, series: Vec<One<V>>) {
+        for (labels, value) in self.begin(name, kind, series) {
             self.line(format_args!("{name}{{{labels}}} {value}\n"));
         }
     }
 
     /// Starts a family, and returns the series that it has room for, with their labels as text.
-    fn begin<V>(
-        &mut self,
-        name: &str,
-        kind: &str,
-        help: &str,
-        series: Vec<One<V>>,
-    ) -> Vec<(String, V)> {
+    fn begin<V>(&mut self, name: &str, kind: &str, series: Vec<One<V>>) -> Vec<(String, V)> {
         if !series.is_empty() {
             self.left_out += series.len().saturating_sub(SERIES_MAX);
-            self.head(name, kind, help);
+            self.head(name, kind);
         }
         let labelled = series.into_iter().take(SERIES_MAX).map(|(tenant, labels, value)| {
             let tenant = (tenant != Tenant::DEFAULT).then(|| ("tenant", tenant.to_string()));
@@ -109,19 +103,15 @@ impl Series {
 
     /// All of it.
     pub(super) fn into_text(mut self) -> String {
-        self.single(
-            LEFT_OUT,
-            "Per-queue series omitted because a metric family is limited to 1000",
-            self.left_out,
-        );
+        self.single(LEFT_OUT, self.left_out);
         self.families.into_iter().map(|(_, lines)| lines).collect()
     }
 
-    fn head(&mut self, name: &str, kind: &str, help: &str) {
+    fn head(&mut self, name: &str, kind: &str) {
         let known = self.families.iter().position(|(known, _)| known == name);
         self.current = known.unwrap_or(self.families.len());
         if known.is_none() {
-            let head = format!("# HELP {name} {help}\n# TYPE {name} {kind}\n");
+            let head = format!("# TYPE {name} {kind}\n");
             self.families.push((name.to_owned(), head));
         }
     }
@@ -158,7 +148,7 @@ mod tests {
     fn counters_at_zero_displace_no_other() {
         let mut series = Series::default();
         let row = |n: u64| (Tenant::DEFAULT, vec![("queue", format!("q{n}"))], n / 1500);
-        series.counter("c", "Counts.", (0..=1500).map(row).collect());
+        series.counter("c", (0..=1500).map(row).collect());
         let text = series.into_text();
         assert!(text.contains("\nc{queue=\"q1500\"} 1\nc{queue=\"q0\"} 0\n"), "{text}");
         assert_eq!(text.matches("\nc{").count(), SERIES_MAX);
@@ -168,18 +158,18 @@ mod tests {
     #[test]
     fn labels_are_escaped_and_counted() {
         let mut series = Series::default();
-        series.gauge("x", "Nothing.", Vec::<One<u64>>::new());
+        series.gauge("x", Vec::<One<u64>>::new());
         let other = Tenant(Uuid([0; 16]));
         let first = (Tenant::DEFAULT, vec![("queue", "a\"b\n".to_owned())], 5);
         let labels = vec![("queue", "c\\".to_owned()), ("stat", "avg".to_owned())];
-        series.gauge("depth", "How deep.", vec![first, (other, labels, 5)]);
+        series.gauge("depth", vec![first, (other, labels, 5)]);
         let many = (0..1001).map(|n| (Tenant::DEFAULT, vec![("queue", format!("q{n}"))], n));
-        series.gauge("many", "Many.", many.collect());
+        series.gauge("many", many.collect());
         let text = series.into_text();
-        let expected = "# HELP depth How deep.\n# TYPE depth gauge\n\
+        let expected = "# TYPE depth gauge\n\
                         depth{queue=\"a\\\"b\\n\"} 5\n\
                         depth{tenant=\"00000000-0000-0000-0000-000000000000\",queue=\"c\\\\\",stat=\"avg\"} 5\n\
-                        # HELP many";
+                        # TYPE many";
         assert!(text.starts_with(expected), "{text}");
         assert!(text.ends_with("\nqueen_queue_series_left_out 1\n"), "{text}");
         assert_eq!(text.matches("\nmany{").count(), 1000);

@@ -14,11 +14,7 @@ const PAUSES_MAX: usize = 100_000;
 /// A partition's name is often a customer's, so a page that needs no token may have to omit it.
 pub(super) fn add(series: &mut Series, api: &Api, names_partitions: bool) {
     let stuck = api.delivery.stuck_partitions(None, NAMED_MAX);
-    series.single(
-        "queen_stuck_partitions",
-        "Partitions whose leases keep expiring, counted once per group",
-        stuck.total,
-    );
+    series.single("queen_stuck_partitions", stuck.total);
     let mut worst = BTreeMap::new();
     for row in stuck.rows {
         let partition = names_partitions.then_some(row.partition);
@@ -30,31 +26,19 @@ pub(super) fn add(series: &mut Series, api: &Api, names_partitions: bool) {
         let labels = labels.into_iter().filter_map(|(name, value)| Some((name, value?)));
         (tenant, labels.collect(), expired_leases)
     });
-    series.gauge(
-        "queen_stuck_partition_expired_leases",
-        "Leases that expired without progress, for the first 100 stuck partitions",
-        rows.collect(),
-    );
+    series.gauge("queen_stuck_partition_expired_leases", rows.collect());
     let mut query = StopQuery::default();
     let held = api.delivery.held_partitions(&query).into_iter().map(|held| {
         let labels = vec![("queue", held.queue.to_string()), ("group", held.group.to_string())];
         (held.tenant, labels, held.count)
     });
-    series.gauge(
-        "queen_held_partitions",
-        "Partitions that have stopped at a message that ran out of retries, for each group that has any",
-        held.collect(),
-    );
+    series.gauge("queen_held_partitions", held.collect());
     let suspended = api
         .tenants
         .suspended_expiry()
         .into_iter()
         .map(|(tenant, queue)| (tenant, vec![("queue", queue)], 1));
-    series.gauge(
-        "queen_expiry_suspended",
-        "1 for each queue whose expiry by age is suspended after a restore",
-        suspended.collect(),
-    );
+    series.gauge("queen_expiry_suspended", suspended.collect());
     query.limit = PAUSES_MAX;
     let mut pauses: BTreeMap<_, usize> = BTreeMap::new();
     for pause in api.delivery.pauses(&query) {
@@ -63,5 +47,5 @@ pub(super) fn add(series: &mut Series, api: &Api, names_partitions: bool) {
     let pauses = pauses
         .into_iter()
         .map(|((tenant, queue), count)| (tenant, vec![("queue", queue.to_string())], count));
-    series.gauge("queen_pauses", "Paused scopes, for each queue that has any", pauses.collect());
+    series.gauge("queen_pauses", pauses.collect());
 }

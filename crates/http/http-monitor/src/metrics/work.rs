@@ -24,23 +24,17 @@ pub(super) fn add_results(series: &mut Series, api: &Api) {
     };
     series.counter(
         "queen_group_completed_messages_total",
-        "Messages that the group has completed",
         rows().map(|(tenant, labels, it)| (tenant, labels, it.total.completed)).collect(),
     );
     series.counter(
         "queen_group_failed_attempts_total",
-        "Messages that the group has acknowledged with failed or dlq, or with retry and an error",
         rows().map(|(tenant, labels, it)| (tenant, labels, it.total.failed)).collect(),
     );
     let times = rows().map(|(tenant, labels, it)| {
         let buckets = JOB_TIME_BOUNDS_US.into_iter().zip(it.job_times).collect();
         (tenant, labels, Histogram { buckets, count: it.total.timed, sum_us: it.total.time_us })
     });
-    series.histogram(
-        "queen_group_job_duration_seconds",
-        "Time from the start of a lease to the ack that ends it, divided among its messages",
-        times.collect(),
-    );
+    series.histogram("queen_group_job_duration_seconds", times.collect());
 }
 
 /// Kafka clients do not poll, so they are not among the workers.
@@ -68,7 +62,6 @@ pub(super) async fn add_state(series: &mut Series, api: &Api) {
     };
     series.gauge(
         "queen_group_workers",
-        "Workers that hold a lease or have polled in the last 30 seconds",
         of_groups(&|group| {
             let live = group.workers.live() as u64;
             let is_known = live > 0 || !has_kafka_members(api, &group.workers);
@@ -77,7 +70,6 @@ pub(super) async fn add_state(series: &mut Series, api: &Api) {
     );
     series.gauge(
         "queen_group_longest_job_seconds",
-        "Age of the oldest running job, for each group that has any",
         of_groups(&|group| {
             let started = group.workers.jobs().map(|(_, job)| job.started).min()?;
             Some((report.now.0 - started.0).max(0).unsigned_abs() / 1_000_000)
@@ -85,7 +77,6 @@ pub(super) async fn add_state(series: &mut Series, api: &Api) {
     );
     series.gauge(
         "queen_group_failing_keys",
-        "Keys that keep failing, for each group that has any",
         of_groups(&|group| {
             Some(group.troubled.iter().filter(|it| it.is_failing).count() as u64)
                 .filter(|it| *it > 0)
@@ -96,9 +87,5 @@ pub(super) async fn add_state(series: &mut Series, api: &Api) {
         let is_topic = Scoped::new(api, None).is_kafka_topic(queue.tenant, &queue.name);
         (!is_topic).then(|| (queue.tenant, vec![("queue", queue.name.to_string())], seconds))
     });
-    series.gauge(
-        "queen_queue_unread_wait_seconds",
-        "Age of the oldest message of a queue that has no consumer group and is no Kafka topic",
-        largest_first(unread),
-    );
+    series.gauge("queen_queue_unread_wait_seconds", largest_first(unread));
 }

@@ -47,17 +47,13 @@ pub(super) struct EventWriter {
 
 impl EventWriter {
     pub(super) fn new(shared: &Shared, recorder: &dyn Recorder) -> Self {
-        let counter = |name: &'static str, help: &'static str| {
-            metrics::with_local_recorder(recorder, || {
-                metrics::describe_counter!(name, help);
-                metrics::counter!(name)
-            })
-        };
+        let counter =
+            |name: &'static str| metrics::with_local_recorder(recorder, || metrics::counter!(name));
         Self {
             buffer: shared.events.clone(),
             service: shared.service.clone(),
-            stored: counter("queen_timeline_events_total", "job events stored"),
-            dropped: counter("queen_timeline_events_dropped_total", "job events not stored"),
+            stored: counter("queen_timeline_events_total"),
+            dropped: counter("queen_timeline_events_dropped_total"),
             due: None,
             write: None,
             node: shared.node.clone(),

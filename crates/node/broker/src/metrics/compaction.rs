@@ -8,15 +8,11 @@ use super::{counter, gauge, series};
 series! {
     /// Handles of the series of compaction.
     pub(crate) struct CompactionMetrics {
-        messages: Counter = counter("queen_compaction_messages_total"),
-            "messages removed by compaction";
-        bytes: Counter = counter("queen_compaction_bytes_total"),
-            "retained bytes of the messages removed by compaction";
+        messages: Counter = counter("queen_compaction_messages_total");
+        bytes: Counter = counter("queen_compaction_bytes_total");
         passes: [Counter; 3] =
-            counter("queen_compaction_passes_total", outcome: ["completed", "blocked", "failed"]),
-            "compaction passes by outcome: completed, blocked, failed";
-        backlog: Gauge = gauge("queen_compaction_backlog_max_messages"),
-            "largest number of messages in one partition that await compaction";
+            counter("queen_compaction_passes_total", outcome: ["completed", "blocked", "failed"]);
+        backlog: Gauge = gauge("queen_compaction_backlog_max_messages");
     }
 }
 

@@ -8,18 +8,13 @@ use super::{counter, gauge, series};
 series! {
     /// Handles of the series of ephemeral queues.
     pub(crate) struct EphemeralMetrics {
-        pub(crate) bytes: Gauge = gauge("queen_ephemeral_bytes"),
-            "memory used by ephemeral queues, including overhead";
-        pub(crate) queues: Gauge = gauge("queen_ephemeral_queues"),
-            "ephemeral queues, including declared ones";
+        pub(crate) bytes: Gauge = gauge("queen_ephemeral_bytes");
+        pub(crate) queues: Gauge = gauge("queen_ephemeral_queues");
         messages: [Counter; 3] =
-            counter("queen_ephemeral_messages_total", verb: ["pushed", "popped", "acked"]),
-            "messages by operation: pushed, popped, acked";
+            counter("queen_ephemeral_messages_total", verb: ["pushed", "popped", "acked"]);
         dropped: [Counter; 3] =
-            counter("queen_ephemeral_dropped_total", cause: ["bounds", "ttl", "retry"]),
-            "messages dropped before they were consumed, by cause: bounds, ttl, retry";
-        pub(crate) wipes: Counter = counter("queen_ephemeral_wipes_total"),
-            "times that messages were lost because this node lost leadership";
+            counter("queen_ephemeral_dropped_total", cause: ["bounds", "ttl", "retry"]);
+        pub(crate) wipes: Counter = counter("queen_ephemeral_wipes_total");
     }
 }
 

@@ -6,8 +6,7 @@ use super::METADATA;
 
 /// Updates the counters. A family is absent where the kernel does not provide its file.
 pub(super) fn update(recorder: &impl Recorder) {
-    let set = |name: &'static str, help: &'static str, values: [(&'static str, u64); 2]| {
-        recorder.describe_counter(name.into(), None, help.into());
+    let set = |name: &'static str, values: [(&'static str, u64); 2]| {
         for (direction, bytes) in values {
             let key = Key::from_parts(name, vec![Label::new("direction", direction)]);
             recorder.register_counter(&key, &METADATA).absolute(bytes);
@@ -15,12 +14,10 @@ pub(super) fn update(recorder: &impl Recorder) {
     };
     let read = |path| std::fs::read_to_string(path).ok();
     if let Some((received, sent)) = read("/proc/self/net/dev").as_deref().map(network) {
-        let help = "Bytes on the network interfaces of this host or container, except loopback";
-        set("queen_network_bytes_total", help, [("received", received), ("sent", sent)]);
+        set("queen_network_bytes_total", [("received", received), ("sent", sent)]);
     }
     if let Some((read, written)) = read("/proc/self/io").as_deref().and_then(disk) {
-        let help = "Bytes that this process read from and wrote to storage";
-        set("queen_process_disk_bytes_total", help, [("read", read), ("written", written)]);
+        set("queen_process_disk_bytes_total", [("read", read), ("written", written)]);
     }
 }
 
