@@ -206,6 +206,13 @@ async def test_a_delayed_job_is_awaited_or_cancelled(connect, proxy, queue, mail
         await client.job(mail, late.id).result("g")
 
 
+async def test_a_handle_tells_a_duplicate_from_a_repeated_request(connect, proxy, mail):
+    client = connect(proxy.url)
+    assert [(await client.enqueue(mail, Mail("acme", 1), id="same")).duplicate for _ in range(2)] == [False, True]
+    proxy.once("push", drop_response)
+    assert not (await client.enqueue(mail, Mail("acme", 2))).duplicate
+
+
 async def test_an_id_in_two_partitions_needs_its_key(connect, mail):
     client = connect()
     for tenant in "acme", "globex":

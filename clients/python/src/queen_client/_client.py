@@ -95,7 +95,7 @@ class AsyncClient(Calls):
         partition = await self._cores().separators.partition(draft)
         send = self.push_later if draft.later else self.push
         stored = await send(kind.queue, payload, **draft.arguments(partition))
-        return AsyncJobHandle(self, kind, draft.id, None, partition, stored)
+        return AsyncJobHandle(self, kind, draft.id, None, partition, stored, draft.is_duplicate(stored))
 
     def job(self, kind: JobKind[Any, R] | str, id: str, *, key: str | None = None) -> AsyncJobHandle[R]:
         """The job with this ID, of a kind or in the queue with that name. Its `key` narrows the search."""

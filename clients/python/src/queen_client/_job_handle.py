@@ -30,6 +30,8 @@ class AsyncJobHandle(Generic[R]):
     partition: str | None = None
     # What `enqueue` has stored. Anything but a `Pushed` is a timer.
     _stored: object = None
+    # Whether `enqueue` stored nothing, because the partition already had the job's ID.
+    duplicate: bool = False
 
     @property
     def queue(self) -> str:

@@ -10,6 +10,7 @@ from . import _payloads
 from ._encoding import count, name, present, seconds
 from ._errors import Invalid
 from ._message import KEY_PARTITIONS, Hooks, chosen_id, spread_partition
+from ._pushes import Pushed
 
 if TYPE_CHECKING:
     import typing_extensions
@@ -87,6 +88,7 @@ class Draft:
         payload, given = kind._read(json.loads(hooks.encode(data)) if kind.validator else data), options.get("id")
         self.queue = name("queue", kind.queue)
         self.id = spread_by = chosen_id(name("the job's ID", kind.id(payload)) if given is None and kind.id else given)
+        self._is_id_generated = given is None and kind.id is None
         self.key = name("the job's key", kind.key(payload)) if kind.key else None
         self.headers = {**(options.get("headers") or {}), "kind": kind.name}
         # The further arguments of `push_later`, if the job waits.
@@ -104,6 +106,10 @@ class Draft:
 
     def arguments(self, partition: str) -> dict[str, Any]:
         return {"partition": partition, "transaction_id": self.id, "headers": self.headers, **self.later}
+
+    def is_duplicate(self, stored: object) -> bool:
+        """Only a repetition of the same call can have stored a generated ID."""
+        return isinstance(stored, Pushed) and stored.duplicate and not self._is_id_generated
 
     def partition(self, separator: str | None) -> str:
         if self.key is None:

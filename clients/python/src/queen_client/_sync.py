@@ -73,7 +73,7 @@ class JobHandle(_Blocking[AsyncJobHandle[R]]):
 
     def __init__(self, cores: Processes, inner: AsyncJobHandle[R]) -> None:
         super().__init__(cores, inner)
-        self.queue, self.id = inner.queue, inner.id
+        self.queue, self.id, self.duplicate = inner.queue, inner.id, inner.duplicate
 
     @property
     def partition(self) -> str | None:
@@ -238,7 +238,8 @@ class Client(_Blocking[Calls]):
         draft, core = Draft(self._settings.hooks, kind, payload, options), self._cores.available()
         partition = core.runtime.run(core.separators.partition(draft))
         stored = (self.push_later if draft.later else self.push)(kind.queue, payload, **draft.arguments(partition))
-        return JobHandle(self._cores, AsyncJobHandle(self._inner, kind, draft.id, None, partition, stored))
+        handle = AsyncJobHandle(self._inner, kind, draft.id, None, partition, stored, draft.is_duplicate(stored))
+        return JobHandle(self._cores, handle)
 
     def job(self, kind: JobKind[Any, R] | str, id: str, *, key: str | None = None) -> JobHandle[R]:
         """The job with this ID, of a kind or in the queue with that name. Its `key` narrows the search."""
