@@ -1,18 +1,25 @@
 """The README's producer and worker."""
 
 import signal
+from dataclasses import dataclass
 
-from queen_client import Client, Job
+from queen_client import Client, Job, JobKind
 
 
-def bill(job: Job) -> None:  # An exception retries the job.
-    print(f"{job.partition}: order {job.data['id']}")
+@dataclass
+class Order:
+    customer: str
+    number: int
+
+bill_order = JobKind("order.bill", Order, queue="sales", partition=lambda order: order.customer)
+
+def bill(order: Order, job: Job) -> None:  # An exception retries the job.
+    print(f"{order.customer}: order {order.number}")
     job.push("receipts", job.data)  # Committed with the ack, exactly once.
     worker.stop()  # Without this, it runs until Ctrl-C.
 
 with Client.from_env() as client:
-    client.configure("sales", {"preset": "jobs"})  # Backoff, and a fair share for each customer.
-    client.push("sales", {"id": 1}, partition="acme")  # Returns when it is on disk.
-    worker = client.worker("sales", "billing", bill, concurrency=8)
+    client.enqueue(bill_order, Order("acme", 1))  # Returns when the job is on disk.
+    worker = client.worker_for("billing", [bill_order.handle(bill)], concurrency=8)
     signal.signal(signal.SIGTERM, lambda *_: worker.stop())  # Lets running jobs finish.
     worker.run()

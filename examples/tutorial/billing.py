@@ -5,35 +5,36 @@ import signal
 import time
 
 from queen_client import Client, Job
+from shop import Order, bill_order, send_receipt
 
 
-def report(job: Job, text: str) -> None:
+def report(order: Order, text: str) -> None:
     # One write for each line, because handlers run in threads.
-    line = f"{time.strftime('%H:%M:%S')} {job.partition} order {job.data['number']}: {text}\n"
+    line = f"{time.strftime('%H:%M:%S')} {order.customer} order {order.number}: {text}\n"
     print(line, end="", flush=True)
 
 
-def charge(job: Job) -> None:
+def charge(order: Order, attempt: int) -> None:
     """Stands for a call to a bank."""
     time.sleep(1)
-    if os.path.exists(f"{job.partition}.declined"):
+    if os.path.exists(f"{order.customer}.declined"):
         error = "card declined"
-    elif job.data["number"] == 13 and job.attempt == 1:
+    elif order.number == 13 and attempt == 1:
         error = "the bank timed out"
     else:
         return
-    report(job, error)
+    report(order, error)
     raise RuntimeError(error)
 
 
-def bill(job: Job) -> None:
-    job.push("receipts", job.data, partition=job.partition)
-    job.incr("revenue", job.partition, job.data["amount"], ttl=None)
-    charge(job)
-    report(job, "paid")
+def bill(order: Order, job: Job) -> None:
+    job.enqueue(send_receipt, order)
+    job.incr("revenue", order.customer, order.amount, ttl=None)
+    charge(order, job.attempt)
+    report(order, "paid")
 
 
 with Client.from_env() as client:
-    worker = client.worker("orders", "billing", bill, concurrency=4, lease=10)
+    worker = client.worker_for("billing", [bill_order.handle(bill)], concurrency=4, lease=10)
     signal.signal(signal.SIGTERM, lambda *_: worker.stop())  # Lets running jobs finish.
     worker.run()

@@ -3,11 +3,11 @@
 import sys
 
 from queen_client import Client
+from shop import Order, bill_order
 
 customer, *numbers = sys.argv[1:]
 with Client.from_env() as client:
     for number in numbers:
-        order = {"number": int(number), "amount": 10}
-        pushed = client.push("orders", order, partition=customer, transaction_id=number)
-        if pushed.duplicate:
+        job = client.enqueue(bill_order, Order(customer, int(number), amount=10))
+        if job.duplicate:
             print(f"{customer} has already placed order {number}")

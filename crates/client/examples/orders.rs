@@ -3,20 +3,20 @@
 
 use std::time::Duration;
 
-use queen_client::{Client, Error, Job, JobError, Push};
+use queen_client::{Client, Error, Job, JobError, JobKind};
 
 #[tokio::main]
 async fn main() -> Result<(), Error> {
     let client = Client::from_env()?;
-    // Without `spread()` or a partition, the jobs of a queue run one at a time.
-    client.push(Push::new("orders", &17).spread()).await?;
-    let charge = async |job: Job| {
+    let charge_order = JobKind::<u64>::new("order.charge", "orders");
+    client.enqueue_job(charge_order.job(&17)).await?;
+    let charge = charge_order.handle(async |job: Job, number: u64| {
         if job.attempt() == 1 {
             return Err(JobError::retry(Duration::from_millis(100)));
         }
-        println!("charged order {} on attempt {}", job.data::<u64>()?, job.attempt());
+        println!("charged order {number} on attempt {}", job.attempt());
         Ok(())
-    };
-    let worker = client.worker("orders", "billing", charge).concurrency(8);
+    });
+    let worker = client.worker_for("billing", [charge]).concurrency(8);
     worker.stop_timeout(Duration::from_secs(5)).drain().run().await
 }

@@ -17,7 +17,7 @@ const LIMIT: Duration = Duration::from_hours(1);
 const FIRST_EXAMPLE_LINES_MAX: usize = 15;
 /// Each example and its output. The README starts with the first.
 const EXAMPLES: [(&str, &str); 3] = [
-    ("orders.py", "customer-42: billed order 1 in attempt 2\n"),
+    ("orders.py", "billed order 1 in attempt 2\n"),
     ("tour.py", "the cart has changed\npayment-0: nothing to charge\nreports exists: True\n"),
     ("hooks.py", "acme: ['new', 'sale']\n"),
 ];
