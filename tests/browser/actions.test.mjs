@@ -54,6 +54,18 @@ test("the options cannot be edited before they are loaded", async () => {
   await page.keyboard.press("Escape");
 });
 
+test("a reset shows the default of the queue's preset", async () => {
+  await api("POST", "api/v1/configure", { queue: "patient", options: { preset: "recommended", retryLimit: 9 } });
+  await dash.go("queues");
+  await dash.go("queues", "patient");
+  await page.getByRole("button", { name: "Edit options" }).click();
+  await dialog().getByRole("button", { name: "Retry limit: reset to default" }).click();
+  assert.equal(await dialog().getByLabel("Retry limit", { exact: true }).inputValue(), "10");
+  await dialog().getByRole("button", { name: "Save" }).click();
+  await page.getByText("Saved the options for patient.").waitFor();
+  assert.equal((await queue("patient")).options.retryLimit, 10);
+});
+
 test("only changed options are sent, and null for a default", async () => {
   await api("POST", "api/v1/configure", { queue: "made.here", options: { retryLimit: 9, leaseTime: 77 } });
   await dash.go("queues");

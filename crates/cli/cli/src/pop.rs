@@ -31,8 +31,8 @@ const PARTITIONS_MAX: u32 = 64;
   queen pop orders --keep --json
 
 Prints one tab-separated line per message: partition, offset, transactionId, payload. Printed messages are acknowledged
-for the group. To read without consuming, use `queen tail` or --keep. A new consumer group receives only messages pushed
-after its first pop; with --from start or the queue's recommended preset, it begins at the oldest message.")]
+for the group. To read without consuming, use `queen tail` or --keep. A new consumer group starts at the oldest message,
+or after the newest if the queue has the preset none. --from names another start.")]
 pub struct Args {
     /// Queue name.
     #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]

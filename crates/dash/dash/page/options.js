@@ -9,7 +9,7 @@ import { button, say } from "./parts.js";
 const [SECONDS, NUMBER, FACTOR, SWITCH, TEXT] = ["seconds", "number", "factor", "switch", "text"];
 const KINDS = { integer: NUMBER, number: FACTOR, boolean: SWITCH, string: TEXT };
 
-/** The options of the form, in order. `usual` is the default, or null if that depends on the queue or the node. */
+/** The options of the form, in order. `usual` is the default of the preset `none`, or null if that depends on the queue or the node. */
 let all = [];
 
 /** Reads the table of options from the node's OpenAPI document, once. Wait for it before calling the other functions. */
@@ -25,6 +25,7 @@ export async function loadOptions(signal) {
       section: schema["x-section"],
       kind: schema["x-unit"] === SECONDS ? SECONDS : KINDS[schema.type[0]],
       usual: schema["x-default"] ?? null,
+      recommended: schema["x-recommended"],
       names: schema.enum?.filter(Boolean),
       hint: [
         schema.description.replaceAll("`", ""),
@@ -93,7 +94,7 @@ export function edit(queue, current, changed) {
 }
 
 /** One option: `wanted()` is its new value, null for the default, undefined when it is as it was. */
-function control({ name, label, section, kind, usual, names, hint }, current) {
+function control({ name, label, section, kind, usual, recommended, names, hint }, current) {
   const before = current[name] ?? "";
   const is = { [SWITCH]: { type: "checkbox", checked: before === true }, [TEXT]: {} }[kind] ?? {
     type: "number",
@@ -115,7 +116,7 @@ function control({ name, label, section, kind, usual, names, hint }, current) {
     () => {
       isReset = true;
       if (kind === SWITCH) input.checked = usual;
-      else input.value = usual ?? "";
+      else input.value = (current.preset === "recommended" ? recommended : undefined) ?? usual ?? "";
       own.onchange();
     },
     "quiet",

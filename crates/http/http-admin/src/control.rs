@@ -38,7 +38,7 @@ routes! {
 ///
 /// Pops get nothing from the paused scope until it is resumed, and neither do Kafka fetches unless it names a group. Pushes, retention
 /// and other reads continue, and open leases can be extended and acknowledged.
-/// A pause also covers groups and partitions that are created later, including those of a key or a prefix. A queue can have 10,000 pauses.
+/// A pause also covers groups and partitions that are created later, including those of a customer key or a prefix. A queue can have 10,000 pauses.
 /// A pause of the whole queue, or of an existing group, is exempt from that limit.
 #[utoipa::path(
     post, path = "/api/v1/pause", tag = "consumer groups", operation_id = "Pause",

@@ -221,7 +221,7 @@ pub(crate) struct LimitsDeleted {
 #[utoipa::path(
     get, path = "/api/v1/limits", tag = "consumer groups", operation_id = "ListLimits",
     params(("queue" = Option<String>, Query, description = "Filter by queue")),
-    responses((status = 200, body = LimitsResponse, description = "The list ends after 20,000 scopes and named keys")),
+    responses((status = 200, body = LimitsResponse, description = "The list ends after 20,000 scopes and named customer keys")),
 )]
 async fn list(call: &Call<'_>) -> Handled {
     let mut found = call.api()?.stored_limits(call.tenant, call.query.filled("queue")?.as_deref());

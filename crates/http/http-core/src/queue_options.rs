@@ -1,7 +1,8 @@
 //! A queue's options in responses, and their schemas. Both come from [`QUEUE_OPTIONS`].
 
 use queen_model::{
-    OptionKind, OptionRange, OptionUnit, OptionValue, QUEUE_OPTIONS, QueueOption, QueueOptions,
+    OptionKind, OptionRange, OptionUnit, OptionValue, Preset, QUEUE_OPTIONS, QueueOption,
+    QueueOptions,
 };
 use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
@@ -118,6 +119,7 @@ fn described(option: &QueueOption, position: usize) -> ObjectBuilder {
         ("x-position", json!(position)),
         ("x-section", json!(option.section)),
         ("x-unit", json!(unit(option))),
+        ("x-recommended", json!(recommended(option))),
     ];
     let schema = typed(option, true)
         .title(option.section.map(|_| option.title))
@@ -132,8 +134,24 @@ fn described(option: &QueueOption, position: usize) -> ObjectBuilder {
     schema.minimum(number(min)).maximum(number(max))
 }
 
+/// The default under the preset `none`.
 fn default(option: &QueueOption) -> Option<Value> {
     (!option.is_unset_by_default).then(|| to_json(option, option.default_value()))
+}
+
+/// The default under the preset `recommended`, if that is another.
+fn recommended(option: &QueueOption) -> Option<Value> {
+    let value = to_json(option, option.value(&Preset::Recommended.defaults()));
+    default(option).is_some_and(|other| other != value).then_some(value)
+}
+
+fn default_text(option: &QueueOption) -> String {
+    match (recommended(option), default(option)) {
+        (Some(value), _) if option.name == "preset" => format!("`{value}`"),
+        (Some(value), Some(other)) => format!("`{value}` (`{other}` with the preset `none`)"),
+        (_, Some(value)) => format!("`{value}`"),
+        (_, None) => "not set".to_owned(),
+    }
 }
 
 fn unit(option: &QueueOption) -> Option<&'static str> {
@@ -164,7 +182,7 @@ fn markdown() -> String {
         format!(
             "\n| `{}` | {} | {} | {} |",
             option.names().collect::<Vec<_>>().join("`, `"),
-            default(option).map_or_else(|| "not set".to_owned(), |value| format!("`{value}`")),
+            default_text(option),
             values.join(", "),
             option.description()
         )

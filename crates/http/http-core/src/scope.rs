@@ -15,7 +15,7 @@ use crate::error::ApiError;
 use crate::warning::{quoted, warn};
 
 crate::parameters!(pub ScopeParameters {
-    "key": String = "Only the partitions of this [key](keys.md#scopes). Needs a queue with a separator",
+    "key": String = "Only the partitions of this [customer key](keys.md#scopes). Needs a queue with a separator",
     "partition": String = "Only the partition with this name",
     "partitionPrefix": String = "Only the partitions whose name starts with this",
 });
@@ -143,7 +143,7 @@ fn warn_of_mistakes(
     Ok(())
 }
 
-/// The keys that a dry run covers. Other responses do not have these fields.
+/// The customer keys that a dry run covers. Other responses do not have these fields.
 #[derive(Default, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct CoveredKeys {

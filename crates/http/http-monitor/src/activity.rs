@@ -81,14 +81,14 @@ pub(crate) struct ActivityRow<'a> {
 ///
 /// - `leased`: a consumer holds the partition until `until`.
 /// - `held`: it has run out of retries, and waits to be unblocked.
-/// - `paused`: an operator has paused the queue, the group, the key, a prefix or the partition.
+/// - `paused`: an operator has paused the queue, the group, the customer key, a prefix or the partition.
 /// - `open_transaction`: the message is in or behind an open Kafka transaction, which times out at `until`.
 /// - `waiting_for_room`: its consumer postponed it to `until`, usually because a cap or quota refused its writes, or to avoid a deadlock.
 /// - `backoff`: the message failed and is retried at `until`.
 /// - `delayed`: `delayedProcessing` or `windowBuffer` holds it until `until`.
-/// - `key_delayed`: a consumer has delayed its key until `until`.
-/// - `max_in_flight`: its key or its group has as many leased partitions as its limits allow.
-/// - `rate_limited`: its key or its group has used up its rate until `until`.
+/// - `key_delayed`: a consumer has delayed its customer key until `until`.
+/// - `max_in_flight`: its customer key or its group has as many leased partitions as its limits allow.
+/// - `rate_limited`: its customer key or its group has used up its rate until `until`.
 /// - `stopped`: its unordered partition holds new jobs back, and `unordered.stopped` says why. Or it is a [trial](unordered.md#outages) that has failed.
 /// - `no_consumer`: no pop that could take it is waiting or ended in the last 30 seconds, and the group has no live Kafka members.
 /// - `redelivered`: it can be delivered, and has already been delivered more than once.
@@ -400,7 +400,7 @@ fn limited(throttle: Throttle) -> (Reason, Option<Micros>, String) {
         Throttle::KeyDelay(at) => (
             Reason::KeyDelayed,
             Some(at),
-            format!("A consumer has delayed its key until {}.", time(at)),
+            format!("A consumer has delayed its customer key until {}.", time(at)),
         ),
         Throttle::Rate(at) => (
             Reason::RateLimited,

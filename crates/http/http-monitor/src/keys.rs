@@ -29,9 +29,9 @@ routes! {
     }
 }
 
-/// List keys with their backlogs.
+/// List customer keys with their backlogs.
 ///
-/// Lists the [keys](keys.md) of the queues whose limits have a separator. `reason`, `explanation` and `until` are those that
+/// Lists the [customer keys](keys.md) of the queues whose limits have a separator. `reason`, `explanation` and `until` are those that
 /// `partition-lag` gives for the key's most urgent backlog, which `partition` and `consumerGroup` name. A token with grants sees
 /// only the partitions and groups that it may read or consume.
 #[utoipa::path(
@@ -41,13 +41,13 @@ routes! {
         ("consumerGroup" = Option<String>, Query, description = "Count only this group's backlogs"),
         ScopeParameters,
         ("partitions" = Option<bool>, Query, description = "Also list the partitions that need attention in queues without a separator. Their `separator` is empty. Default: false"),
-        ("search" = Option<String>, Query, description = "Text that the key contains, in any case"),
+        ("search" = Option<String>, Query, description = "Text that the customer key contains, in any case"),
         ("sort" = Option<String>, Query, description = "`attention` (the default), `backlog`, `wait`, `share` or `key`"),
         ("limit" = Option<i64>, Query, description = "Page size, 1 to 1000. Default: 100"),
         ("offset" = Option<i64>, Query, description = "Number of rows to skip"),
     ),
     responses(
-        (status = 200, body = QueueKeys<'static>, description = "One page of keys"),
+        (status = 200, body = QueueKeys<'static>, description = "One page of customer keys"),
         (status = 400, body = ErrorResponse, description = "Invalid parameter, or the queue has no separator"),
         (status = 404, body = ErrorResponse, description = "The queue does not exist"),
     ),

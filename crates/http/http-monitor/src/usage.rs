@@ -29,7 +29,7 @@ routes! {
 
 /// Get disk and memory usage by queue.
 ///
-/// Describes the node that receives the request, also under memory pressure. [Retention](retention.md#find-what-holds-the-space)
+/// Describes the node that receives the request, also under memory pressure. [The reference](retention-reference.md#what-holds-space)
 /// explains each value of `heldBy`. Only the leader knows of an offline member. A token with grants or a tenant is refused.
 #[utoipa::path(
     get, path = "/api/v1/resources/usage", tag = "monitoring", operation_id = "Usage",

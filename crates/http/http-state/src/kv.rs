@@ -48,9 +48,9 @@ routes! {
 ///
 /// Runs a list of reads and conditional writes atomically.
 ///
-/// - Every `put`, `putIfAbsent` and `incr` must set `ttlSeconds` or `forever: true`, so that no key is kept forever by accident.
+/// - Every `put`, `putIfAbsent` and `incr` must set `ttlSeconds` or `forever: true`, so that no KV key is kept forever by accident.
 ///   Otherwise the request fails with `kv_expiry_not_specified`.
-/// - `expect` is the version that the key must have, or 0 if the key must not exist. On a mismatch the operation is skipped and
+/// - `expect` is the version that the KV key must have, or 0 if it must not exist. On a mismatch the operation is skipped and
 ///   returns the current value. With `required: true`, a mismatch cancels the whole request.
 /// - `incr` uses exact arithmetic for both integers and decimals.
 #[utoipa::path(
@@ -108,13 +108,13 @@ pub(crate) struct KvResults<'a> {
     results: Vec<KvIndexedResult<'a>>,
 }
 
-/// Get a key.
+/// Get a KV key.
 ///
 /// A namespace must match `[a-z0-9][a-z0-9._-]{0,63}`.
 #[utoipa::path(
     get, path = "/api/v1/kv/{namespace}/{*key}", tag = "kv", operation_id = "KvGet",
     responses(
-        (status = 200, body = KeyResponse<'static>, description = "The value. `found` is false if the key does not exist"),
+        (status = 200, body = KeyResponse<'static>, description = "The value. `found` is false if the KV key does not exist"),
         (status = 400, body = ErrorResponse, description = "The request is invalid or has a query string. `reason` identifies the problem"),
     ),
 )]
@@ -130,7 +130,7 @@ async fn get(call: &Call<'_>, namespace: String, key: String) -> Handled {
     Ok(answer)
 }
 
-/// Set a key.
+/// Set a KV key.
 ///
 /// The body must set `ttlSeconds` or `forever: true`.
 #[utoipa::path(
@@ -147,7 +147,7 @@ async fn put(call: &Call<'_>, namespace: String, key: String, body: &[u8]) -> Ha
     Ok(one(call, op, "put").await?.1)
 }
 
-/// Delete a key.
+/// Delete a KV key.
 #[utoipa::path(
     delete, path = "/api/v1/kv/{namespace}/{*key}", tag = "kv", operation_id = "KvDelete",
     request_body = Option<KvCondition>,

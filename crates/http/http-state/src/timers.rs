@@ -49,12 +49,12 @@ routes! {
 /// - Give one of `delayMs`, `deliverAt` and `cron`. They refer to the broker's clock. The message cannot be popped earlier, and a time in the past fires at once.
 /// - `payload` is the message's JSON. A string is read as base64, unless `payloadEncoding` is `json`. Decoded data that is not JSON is delivered as `{"_raw_b64": …}`.
 /// - `txn` becomes the message's `transactionId`. With `cron` it defaults to `timerKey`, and `@` and the time of the occurrence are appended.
-/// - `timerKey` identifies a timer within its queue. Scheduling the same key again replaces the timer, but an unchanged schedule keeps its next occurrence.
+/// - `timerKey` identifies a timer within its queue. Scheduling the same timer key again replaces the timer, but an unchanged schedule keeps its next occurrence.
 /// - `maxWaitMs` ends a debounce: the timer fires no later than that long after the creation of the pending one that it replaces.
 /// - `run` fires a timer now, with the status `due`. A one-time timer ends with that. A recurring one keeps its schedule, and the extra run has the ID in `txn`, or else its own with `@run-` and the time.
 /// - The status `absent` means that no such timer is pending. It may have fired already.
 /// - A timer that fires creates its queue if necessary. Deleting a queue cancels its timers.
-/// - A one-time timer pushes nothing if another has pushed its `txn` to that partition within the deduplication window. That does not apply if the last part of its key, after any slash, starts with `debounce:`.
+/// - A one-time timer pushes nothing if another has pushed its `txn` to that partition within the deduplication window. That does not apply if the last part of its timer key, after any slash, starts with `debounce:`.
 /// - Timers fire in order of due time. When hundreds are due at once, they fire in the order in which they were scheduled.
 /// - Timers do not fire while the disk is full.
 /// - The timers in one request are limited to `QUEEN_RAFT_ENTRY_MAX_BYTES` in total.
@@ -178,13 +178,13 @@ fn raw_of<'a>(row: &TimerRow, payload: &'a [u8]) -> Option<&'a str> {
 #[utoipa::path(
     get, path = "/api/v1/timers/{queue}", tag = "timers", operation_id = "TimerPage",
     params(
-        ("after" = Option<String>, Query, description = "Return only keys after this one"),
+        ("after" = Option<String>, Query, description = "Return only timer keys after this one"),
         ("limit" = Option<i64>, Query, description = "Page size, 1 to 1000. Default: 100"),
         ("mode" = Option<String>, Query, description = "Set to `count` to count timers instead of listing them"),
-        ("prefix" = Option<String>, Query, description = "Key prefix of the timers to count, up to 128 bytes"),
+        ("prefix" = Option<String>, Query, description = "Prefix of the timer keys to count, up to 128 bytes"),
     ),
     responses(
-        (status = 200, body = TimerListResponse<'static>, description = "One page of timers in key order, or the count"),
+        (status = 200, body = TimerListResponse<'static>, description = "One page of timers in the order of their timer keys, or the count"),
         (status = 400, body = ErrorResponse, description = "Invalid parameter"),
     ),
 )]

@@ -82,16 +82,16 @@ macro_rules! queue_options {
 }
 
 queue_options! {
-    /// `recommended` replaces the defaults of the other options with safer ones, starts new groups at the oldest message, replays
-    /// dead letters to the failed group only, and refuses unknown ack words. `jobs` is stored as `recommended` with
+    /// `recommended` retries with backoff, starts new groups at the oldest message, replays dead letters to the failed group
+    /// only, and refuses unknown ack words. `none` has Queen MQ's defaults. `jobs` is stored as `recommended` with
     /// `unorderedSpread`, and gives a queue without limits the separator `/` and a share of time.
     /// If it is not set, the node's default applies.
     preset: Text as Preset = Preset::None => preset {
         name: "preset", title: "Preset", section: Some(DELIVERY),
         flag: Some("preset"), range: OneOf(Preset::REQUEST_NAMES), is_extended: true,
     }
-    /// How long a consumer has to ack a message before it is redelivered. A queue that is created by its first use starts with
-    /// one minute.
+    /// How long a consumer has to ack a message before it is redelivered. With the preset `none`, a queue that is created
+    /// by its first use starts with one minute.
     lease_time: Integer = LEASE_TIME_DEFAULT => lease_time {
         name: "leaseTime", title: "Lease time", section: Some(DELIVERY),
         flag: Some("lease-time"), unit: Some(Seconds), range: Floor(1),
@@ -243,7 +243,7 @@ queue_options! {
         name: "task", title: "Task", section: Some(LABELS),
         range: Label(LABEL_BYTES_MAX), is_unset_by_default: true,
     }
-    /// Encrypt payloads and error texts at rest. The node needs a key. Once it is on, it stays on until
+    /// Encrypt payloads and error texts at rest. The node needs an encryption key. Once it is on, it stays on until
     /// [its own route](encryption.md#ending-encryption) ends it.
     encryption_enabled: Boolean = false => encryption_enabled {
         name: "encryptionEnabled", title: "Encrypt payloads at rest", section: Some(LABELS),

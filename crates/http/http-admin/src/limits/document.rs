@@ -56,7 +56,7 @@ enum ShareName {
     Time,
 }
 
-/// The limits of each key.
+/// The limits of each customer key.
 #[derive(Serialize, ToSchema)]
 pub(crate) struct PerKeyLimits {
     /// A partition's key is its name up to the first separator. Default: the whole name.
@@ -70,7 +70,7 @@ pub(crate) struct PerKeyLimits {
     limit: RateAndConcurrency,
 }
 
-/// The limits of one key. They replace those of `perKey`, field by field.
+/// The limits of one customer key. They replace those of `perKey`, field by field.
 #[derive(Serialize, ToSchema)]
 pub(crate) struct NamedKeyLimits {
     /// Its share among keys of the same priority, 1 to 10,000. Default: 1.
@@ -83,7 +83,7 @@ pub(crate) struct NamedKeyLimits {
     limit: RateAndConcurrency,
 }
 
-/// The limits of a consumer group. Those at the top are for all keys together.
+/// The limits of a consumer group. Those at the top are for all customer keys together.
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct LimitsDocument {

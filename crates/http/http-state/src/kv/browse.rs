@@ -24,7 +24,7 @@ routes! {
 
 /// List namespaces.
 ///
-/// Key counts include expired keys that have not been removed yet.
+/// The counts include expired KV keys that have not been removed yet.
 #[utoipa::path(
     get, path = "/api/v1/resources/kv/namespaces", tag = "kv", operation_id = "KvNamespaces",
     responses(
@@ -58,12 +58,12 @@ pub(crate) struct KvNamespaceRow<'a> {
     keys: u64,
 }
 
-/// List the keys in a namespace.
+/// List the KV keys in a namespace.
 #[utoipa::path(
     post, path = "/api/v1/resources/kv/list", tag = "kv", operation_id = "KvList",
     request_body = KvListRequest<'static>,
     responses(
-        (status = 200, body = KvListResponse<'static>, description = "One page of keys, in byte order"),
+        (status = 200, body = KvListResponse<'static>, description = "One page of KV keys, in byte order"),
         (status = 400, body = ErrorResponse, description = "The namespace is invalid, or the request has a query string"),
     ),
 )]

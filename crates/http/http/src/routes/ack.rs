@@ -45,7 +45,7 @@ routes! {
 /// - **Without `leaseId` the lease is not checked**, and the ack applies to whichever lease is current.
 /// - An ack that reports no success, for example with an unknown status or with `"success": false`, is
 ///   [treated as failed](input.md#ack-status). A queue with the recommended preset refuses an unknown status with 400.
-/// - `delayMs` sets the [retry delay](retries.md) of a `failed` or `retry` ack. With `delayKey`, it [delays the whole key](limits.md#delay-a-key-after-a-429).
+/// - `delayMs` sets the [retry delay](retries.md) of a `failed` or `retry` ack. With `delayKey`, it [delays the whole customer key](limits.md#delay-a-key-after-a-429).
 /// - With `withBackoff`, the message waits for `delayMs` or the queue's backoff, whichever is longer.
 /// - `waitingForRoom` marks a `retry` with `delayMs` whose job [waits for room](removing.md#jobs-that-wait-for-room).
 /// - `unknownKind` marks a `retry` with `delayMs` whose worker has [no handler for that kind](job-kinds.md#unknown-kinds).

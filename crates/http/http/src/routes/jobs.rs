@@ -39,7 +39,7 @@ routes! {
 
 /// Prepare a queue for jobs.
 ///
-/// Creates the queue with the [preset `jobs`](presets.md#jobs), and returns the separator of its keys. A queue that only a waiting
+/// Creates the queue with the [preset `jobs`](presets.md#jobs), and returns the separator of its customer keys. A queue that only a waiting
 /// worker has created gets the preset too, and so does one that a push has created again after such a queue was deleted. Any other queue
 /// stays as it is.
 ///
@@ -81,7 +81,7 @@ pub(crate) struct PrepareJobsResponse {
     params(
         ("queue" = String, Query, description = "Queue name"),
         ("transactionId" = String, Query, description = "The job's ID"),
-        ("key" = Option<String>, Query, description = "Only the partitions of this [key](keys.md#scopes)"),
+        ("key" = Option<String>, Query, description = "Only the partitions of this [customer key](keys.md#scopes)"),
         ("partition" = Option<String>, Query, description = "Only the partition with this name"),
         ("consumerGroup" = Option<String>, Query, description = "Leave out the replays that only other groups receive"),
     ),

@@ -153,7 +153,7 @@ pub(super) async fn ack_then_pop(call: &Call<'_>, body: &[u8], request: PopReque
         (status = 200, body = CommittedAndPopped<'static>, description = "The result of the transaction, and the next batch"),
         (status = 400, body = ErrorResponse, description = "Invalid operation or parameter"),
         (status = 403, body = ErrorResponse, description = "`kv_disabled` or `timers_disabled`: the feature is disabled"),
-        (status = 409, body = ErrorResponse, description = "`idempotency_key_reused`: the key was used with a different body"),
+        (status = 409, body = ErrorResponse, description = "`idempotency_key_reused`: the idempotency key was used with a different body"),
     ),
 )]
 async fn transaction_and_pop(call: &Call<'_>, queue: String, body: &Bytes) -> Handled {

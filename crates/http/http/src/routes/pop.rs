@@ -71,8 +71,8 @@ routes! {
 ///
 /// - If the queue does not exist, it is created, so that a group can subscribe and wait before the first push.
 /// - A group's first pop stores its start position (`subscriptionMode`, `subscriptionFrom`) and its `conflation` setting. Later pops do
-///   not change them. **By default, a new group receives only messages pushed after its first pop**, unless the queue has
-///   `preset: "recommended"`.
+///   not change them. By default, a new group starts at the oldest message. In a queue with the
+///   [preset `none`](retry-reference.md#the-preset-none), it receives only messages that are pushed after its first pop.
 /// - A pop that starts a group on messages which another group has completed gets a
 ///   [warning](workers.md#a-misspelt-group). With `declaredGroupsOnly`, a pop creates no group.
 /// - The header `x-queen-consumer` names the consumer, which operators then see among the workers, and as the holder of the lease.
@@ -102,7 +102,7 @@ routes! {
         (status = 200, content((Popped = "application/json"), ("application/x-queen-pop")), description = "The messages, all under one lease. The list can be empty if the group has a filter, or if the response reports its conflation policy"),
         (status = 204, description = "No messages are available"),
         (status = 400, body = ErrorResponse, description = "Invalid parameter, `group_not_declared` or `group_misspelt`. With `where`: `bad_where`, `where_mismatch`, `queue_not_found` or `too_many_readers`"),
-        (status = 409, body = ErrorResponse, description = "`pop_outcome_unknown`: the `Queen-Pop-Key` may have a lease. Release it, and pop with a new key"),
+        (status = 409, body = ErrorResponse, description = "`pop_outcome_unknown`: the `Queen-Pop-Key` may have a lease. Release it, and pop with a new pop key"),
     ),
 )]
 async fn pop_queue(call: &Call<'_>, queue: String, partition: Option<String>) -> Handled {

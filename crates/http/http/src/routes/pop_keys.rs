@@ -42,14 +42,14 @@ pub(crate) struct ReleasePopRequest {
 
 /// Release a lost pop.
 ///
-/// Gives back what the pop with this key has leased, without counting an attempt. If that pop still
+/// Gives back what the pop with this pop key has leased, without counting an attempt. If that pop still
 /// waits or arrives later, it takes nothing. Never process its messages after this request.
 /// It needs the pop's tenant and grants. See [Lost responses](worker-reference.md#lost-responses).
 #[utoipa::path(
     post, path = "/api/v1/pops/release", tag = "messages", operation_id = "ReleasePop",
     request_body = ReleasePopRequest,
     responses(
-        (status = 200, body = ReleaseResponse, description = "`released` is 0 if the key has no lease"),
+        (status = 200, body = ReleaseResponse, description = "`released` is 0 if the pop key has no lease"),
         (status = 400, body = ErrorResponse, description = "Invalid request"),
     ),
 )]

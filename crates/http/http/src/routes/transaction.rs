@@ -65,7 +65,7 @@ routes! {
 ///   lease on that partition. Its `metadata` is limited to 4,096 bytes.
 /// - A `link` [copies a stored message](transactions.md#links) with its IDs and headers. A duplicate link is skipped, and the rest commits.
 /// - `kv` and `timers` take the same operations as the [KV](api/kv.md) and [timer](api/timers.md) routes, and their results include the same fields.
-///   A transaction can write each key and timer once, and has up to `QUEEN_KV_MAX_OPS_PER_CALL` (256) key operations.
+///   A transaction can write each KV key and timer once, and has up to `QUEEN_KV_MAX_OPS_PER_CALL` (256) KV operations.
 /// - `job` stores the [progress or the checkpoint](job-kinds.md#progress-and-checkpoints) of a running job, and needs no other
 ///   operation. The transaction then fails with `rejected_ack` unless `leaseId` still holds the job, and with `job_cancelled` after its cancellation.
 /// - A transaction is limited to 131,072 acks and pushes, 16,384 positions and a 64 MiB response. A larger one is rejected with 413
@@ -78,7 +78,7 @@ routes! {
         (status = 200, body = TransactionResponse<'static>, description = "The result. Check `success`: a rolled-back transaction also returns 200"),
         (status = 400, body = ErrorResponse, description = "Invalid operation"),
         (status = 403, body = ErrorResponse, description = "`kv_disabled` or `timers_disabled`: the feature is disabled"),
-        (status = 409, body = ErrorResponse, description = "`idempotency_key_reused`: the key was used with a different body"),
+        (status = 409, body = ErrorResponse, description = "`idempotency_key_reused`: the idempotency key was used with a different body"),
     ),
 )]
 async fn transaction(call: &Call<'_>, body: &Bytes) -> Handled {
