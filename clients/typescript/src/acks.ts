@@ -1,30 +1,27 @@
 // Sends a worker's acks and commits. Concurrent ones share a request, which also pops for the slots that they free.
 
 import { randomUUID } from "node:crypto";
+import type { AckParts, Part, PartReply } from "./ack-parts.js";
+import type { AckPool } from "./ack-pool.js";
 import type { Plan, Router } from "./consumer.js";
 import { describe, InvalidError, type QueenError, refusal, rejection, UnauthorizedError, UnavailableError } from "./errors.js";
 import type { Outcome } from "./handler.js";
-import type { Message } from "./job.js";
+import { type Message, Payloads } from "./job.js";
 import { keyWrite } from "./kv.js";
 import type { Lane } from "./lease.js";
+import { Line, POP_PARTITIONS_MAX, REPEATED_ERROR_LENGTH_MAX } from "./line.js";
 import { Lock } from "./locks.js";
 import type { LostPops } from "./lost-pops.js";
-import type { Pop } from "./pop.js";
+import type { Pop, Source } from "./pop.js";
 import { requestsMax } from "./producer.js";
 import { resultKey, RESULTS } from "./results.js";
-import { coalesced, now } from "./time.js";
+import { now } from "./time.js";
 import { batchCall, bodyOf, commitAlone, type Decision, loneCall, type TransactionResult, TRANSACTIONS_MAX } from "./transaction.js";
 import { type Call, isObject, listOf, type Transport } from "./transport.js";
 import { encodeWrites, type Writes } from "./writes.js";
 
-export const POP_PARTITIONS_MAX = 64;
 /** A longer transaction has a request of its own. */
 const SHARED_LENGTH_MAX = 64 << 10;
-const REQUEST_LENGTH_MAX = 1 << 20;
-/** Of an error that is repeated for each job of a batch. */
-const REPEATED_ERROR_LENGTH_MAX = 256;
-/** An estimate for one such item of a request. */
-const REPEAT_LENGTH = 256 + REPEATED_ERROR_LENGTH_MAX;
 
 export interface Popped {
   leaseId: string;
@@ -77,10 +74,10 @@ export interface Owner {
   readonly signal: AbortSignal | undefined;
 }
 
-/** The response to a pop, with its text. */
+/** The response to a pop. */
 export interface Next {
   popped: Popped;
-  text: string;
+  source: Source;
   requestedAt: number;
   /** The lanes whose acks have popped it. */
   replaced: Lane[];
@@ -96,56 +93,26 @@ interface Commit extends Ack {
   body: string;
 }
 
-/** Acks or commits that wait for room in a request. One request frees no more slots than it can pop for. */
-class Line<T extends Ack> {
-  readonly #waiting: T[] = [];
-  readonly #dispatchSoon = coalesced(() => this.#dispatch());
-  #requests = 0;
-
-  constructor(
-    readonly batchSize: number,
-    readonly requestsMax: number,
-    readonly send: (batch: T[]) => Promise<void>,
-  ) {}
-
-  add(item: T): void {
-    this.#waiting.push(item);
-    this.#dispatchSoon();
-  }
-
-  #dispatch(): void {
-    while (this.#waiting.length > 0 && this.#requests < this.requestsMax) {
-      let [count, slots, length] = [0, 0, 0];
-      while (count < Math.min(this.#waiting.length, this.batchSize) && slots < POP_PARTITIONS_MAX && length < REQUEST_LENGTH_MAX) {
-        const item: Ack & { body?: string } = this.#waiting[count++]!;
-        slots += Number(item.freesSlot);
-        length += (item.body?.length ?? 0) + (item.repeats?.length ?? 0) * REPEAT_LENGTH;
-      }
-      this.#requests += 1;
-      void this.send(this.#waiting.splice(0, count)).then(() => {
-        this.#requests -= 1;
-        if (this.#waiting.length > 0) this.#dispatchSoon();
-      });
-    }
-  }
-}
+type ResultAndNext<T> = { result: T; next?: Popped | null; nextError?: unknown };
 
 export class Acks {
   readonly #transport: Transport;
+  readonly #queue: string;
   readonly #group: string;
   readonly #router: Router;
   readonly #owner: Owner;
   readonly #acks: Line<Ack>;
   readonly #commits: Line<Commit>;
 
-  constructor(transport: Transport, { group, concurrency, router }: Plan, owner: Owner) {
+  constructor(transport: Transport, pool: AckPool, { queue, group, concurrency, router }: Plan, owner: Owner) {
     this.#transport = transport;
+    this.#queue = queue;
     this.#group = group;
     this.#router = router;
     this.#owner = owner;
     const { batchSize } = transport.settings;
     const requests = Math.max(requestsMax(batchSize), Math.ceil(concurrency / POP_PARTITIONS_MAX));
-    this.#acks = new Line(batchSize, requests, (acks) => this.#settle(acks));
+    this.#acks = new Line(batchSize, requests, (acks, shared) => this.#settle(acks, shared), pool);
     this.#commits = new Line(Math.min(batchSize, TRANSACTIONS_MAX), requests, (commits) => this.#commitTogether(commits));
   }
 
@@ -225,13 +192,13 @@ export class Acks {
     return ack.repeats.map((message) => this.#fields({ ...ack, message, outcome }));
   }
 
-  async #settle(acks: Ack[]): Promise<void> {
+  async #settle(acks: Ack[], shared?: AckParts): Promise<void> {
     // The repeats go last, and their results are not read: they share the lease of their ack.
     const acknowledgments = [...acks.map((ack) => this.#fields(ack)), ...acks.flatMap((ack) => this.#repeats(ack))];
     const body = JSON.stringify({ consumerGroup: this.#group, acknowledgments });
     let answer: Answer<AckResult[]>;
     try {
-      answer = await this.#sendAndPop("ack", { path: "/api/v1/ack/batch", body, accepts: listOf(acknowledgments.length, "success") }, acks);
+      answer = await this.#sendAndPop("ack", { path: "/api/v1/ack/batch", body, accepts: listOf(acknowledgments.length, "success") }, acks, shared);
     } catch (error) {
       if (error instanceof InvalidError && acks.length > 1) {
         await this.#settle(acks.slice(0, acks.length >> 1));
@@ -259,34 +226,41 @@ export class Acks {
     }
   }
 
-  /** Only the first attempt pops, because each repetition could lease more. */
-  async #sendAndPop<T>(route: "ack" | "transaction" | "transaction/batch", plain: Call, acks: Ack[]): Promise<Answer<T>> {
+  /** Only the first attempt pops, because each repetition could lease more. Only that one is a part of `shared`. */
+  async #sendAndPop<T>(route: "ack" | "transaction" | "transaction/batch", plain: Call, acks: Ack[], shared?: AckParts): Promise<Answer<T>> {
     const end = now() + this.#transport.settings.timeoutMs;
     const deadline = () => acks.reduce((latest, ack) => Math.max(latest, ack.lane.lease.expiry), end);
     const { attemptFailed: onFailure, lostPops, signal } = this.#owner;
     const pop = this.#owner.beginPop(acks);
     let isRepeated = false;
-    if (pop) {
+    if (pop || shared) {
       const accepts = (body: unknown) => isObject(body) && plain.accepts(body.result) && (!body.next || isPopped(body.next));
       let key = "";
-      const popKeys = { next: () => pop.attempt((key = randomUUID())), lost: () => lostPops.add(key) };
-      const path = `/api/v1/${route}/pop/${pop.target}`;
-      const first: Call = { ...plain, path, headers: pop.headers, accepts, repeat: "never", deadline, onFailure, popKeys, signal, onWrite: pop.sent };
+      const popKeys = pop && { next: () => pop.attempt((key = randomUUID())), lost: () => lostPops.add(key) };
+      const call = { ...plain, accepts, deadline, onFailure, popKeys, signal, onWrite: pop?.sent };
       try {
-        const { body, text, sentAt } = await this.#transport.send<{ result: T; next: Popped | null; nextError?: unknown }>(first);
+        const { body, source, sentAt } = await (shared
+          ? shared.add<ResultAndNext<T>>({ queue: this.#queue, ackCount: acks.length, pop, call })
+          : this.#popAlone<ResultAndNext<T>>(route, pop!, call));
+        if (!pop) return { result: body.result, isRepeated };
         if (!pop.end(body.next) || body.nextError) {
           // The next long poll reports an error that persists.
-          popKeys.lost();
+          lostPops.add(key);
           return { result: body.result, isRepeated };
         }
-        return { result: body.result, isRepeated, next: body.next ? { popped: body.next, text, requestedAt: sentAt, replaced: pop.replaced } : undefined };
+        return { result: body.result, isRepeated, next: body.next ? { popped: body.next, source, requestedAt: sentAt, replaced: pop.replaced } : undefined };
       } catch (error) {
-        pop.end(undefined);
+        pop?.end(undefined);
         // A refusal can be about the pop alone. If it is not, the plain request is refused too.
         isRepeated = (error as QueenError).mayHaveTakenEffect;
       }
     }
     const reply = await this.#transport.send<T>({ ...plain, deadline, onFailure, signal });
     return { result: reply.body, isRepeated: isRepeated || reply.isRepeated };
+  }
+
+  async #popAlone<T>(route: string, { target, headers }: Pop, call: Part["call"]): Promise<PartReply<T>> {
+    const { body, text, sentAt } = await this.#transport.send<T>({ ...call, path: `/api/v1/${route}/pop/${target}`, headers, repeat: "never" });
+    return { body, source: { payloads: new Payloads(text), index: 0 }, sentAt };
   }
 }

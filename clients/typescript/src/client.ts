@@ -1,5 +1,6 @@
 // The entry point of the library.
 
+import { AckPool } from "./ack-pool.js";
 import { CancelWatch } from "./cancel-watch.js";
 import { Commits } from "./commits.js";
 import { Consumer, type Shared } from "./consumer.js";
@@ -78,7 +79,8 @@ export class Client {
     this.#producer = new Producer(this.#transport);
     this.#commits = new Commits(this.#transport);
     this.#results = new Results(this.#transport);
-    this.#shared = { transport: this.#transport, preflight: new Preflight(this.#transport), cancelWatch: new CancelWatch(this.#transport) };
+    const transport = this.#transport;
+    this.#shared = { transport, preflight: new Preflight(transport), cancelWatch: new CancelWatch(transport), ackPool: new AckPool(transport) };
     this.kv = new Kv(this.#transport, this.#commits);
     this.locks = new Locks(this.#transport);
     this.timers = new Timers(this.#transport, this.#commits);

@@ -2,12 +2,14 @@
 
 import { AsyncResource } from "node:async_hooks";
 import { isDeepStrictEqual } from "node:util";
-import { type Ack, type AckResult, Acks, isPopped, type Next, type Owner, POP_PARTITIONS_MAX, type Popped } from "./acks.js";
+import type { AckPool } from "./ack-pool.js";
+import { type Ack, type AckResult, Acks, isPopped, type Next, type Owner, type Popped } from "./acks.js";
 import type { CancelWatch } from "./cancel-watch.js";
 import { ConflictError, describe, ForbiddenError, FullError, type QueenError, UnavailableError } from "./errors.js";
 import { type BatchHandler, COMPLETED, failure, type Handler, invoke, type Outcome } from "./handler.js";
 import { Delivery, type Message, Payloads, type Workplace } from "./job.js";
 import { Lane, Lease } from "./lease.js";
+import { POP_PARTITIONS_MAX } from "./line.js";
 import { LostPops } from "./lost-pops.js";
 import { Poll } from "./poll.js";
 import { Pop } from "./pop.js";
@@ -44,7 +46,7 @@ export interface Router {
 }
 
 /** What the workers of one client share. */
-export type Shared = { transport: Transport; preflight: Preflight; cancelWatch: CancelWatch };
+export type Shared = { transport: Transport; preflight: Preflight; cancelWatch: CancelWatch; ackPool: AckPool };
 
 export interface Plan {
   queue: string;
@@ -73,6 +75,7 @@ function overTime(limitMs: number, cause?: string): string {
 export class Consumer<T> implements Owner {
   readonly #transport: Transport;
   readonly #cancelWatch: CancelWatch;
+  readonly #ackPool: AckPool;
   readonly #workplace: Workplace;
   readonly #plan: Plan;
   readonly #handler: Handler<T> | BatchHandler<T>;
@@ -105,16 +108,17 @@ export class Consumer<T> implements Owner {
   #error: Error | undefined;
   #outageLoggedAt = -Infinity;
 
-  constructor({ transport, preflight, cancelWatch }: Shared, plan: Plan, handler: Handler<T> | BatchHandler<T>) {
+  constructor({ transport, preflight, cancelWatch, ackPool }: Shared, plan: Plan, handler: Handler<T> | BatchHandler<T>) {
     this.#transport = transport;
     this.#cancelWatch = cancelWatch;
+    this.#ackPool = ackPool;
     this.#workplace = { queue: plan.queue, group: plan.group, settings: transport.settings, preflight };
     this.#plan = plan;
     this.#handler = handler;
     this.#expectsFilter = plan.isFiltered;
     this.signal = plan.stopTimeoutMs === undefined ? undefined : this.#ended.signal;
     this.lostPops = new LostPops(transport, plan, this.attemptFailed);
-    this.#acks = new Acks(transport, plan, this);
+    this.#acks = new Acks(transport, ackPool, plan, this);
     this.#slots = new Slots(plan.concurrency, { start: (lanes) => this.#startSpares(lanes), release: (lanes) => this.#releaseSpares(lanes) });
   }
 
@@ -130,10 +134,12 @@ export class Consumer<T> implements Owner {
     }
     const sweeps = setInterval(() => this.#sweep(), Math.min(leaseMs / 20, timeLimitMs / 10, 250));
     const unwatch = this.#cancelWatch.add(() => [...this.#lanes.values()].flat());
+    this.#ackPool.workers += 1;
     while (this.#stoppedAt === undefined || (this.#laneCount + this.#releases > 0 && !this.#ended.signal.aborted)) {
       if (this.#mayPoll()) await this.#poll();
       else await new Promise<void>((resolve) => (this.#wake = resolve));
     }
+    this.#ackPool.workers -= 1;
     clearInterval(sweeps);
     unwatch();
     this.#reserve?.close();
@@ -273,7 +279,8 @@ export class Consumer<T> implements Owner {
       poll.close(true);
       const isKept = pop.end(body);
       if (!isKept) poll.lost(key);
-      this.receive(body && isKept ? { popped: body, text, requestedAt: sentAt, replaced: [] } : undefined);
+      const source = { payloads: new Payloads(text), index: 0 };
+      this.receive(body && isKept ? { popped: body, source, requestedAt: sentAt, replaced: [] } : undefined);
       if (!body?.messages.length) await sleepUntil(sentAt + POLL_INTERVAL_MIN_MS);
     } catch (error) {
       this.#polling = undefined;
@@ -292,12 +299,12 @@ export class Consumer<T> implements Owner {
     this.#changed();
   }
 
-  #accept({ popped: { leaseId, messages, filtered, suspect, spareLeases = false }, text, requestedAt, replaced }: Next): void {
+  #accept({ popped: { leaseId, messages, filtered, suspect, spareLeases = false }, source, requestedAt, replaced }: Next): void {
     if (this.#expectsFilter && !filtered) {
       const advice = "stop its consumers before you create it again with its filter, which can repeat or skip messages";
       this.#fail(new ConflictError(`the group has no filter, because it was deleted: ${advice}`));
     }
-    const [lease, payloads, lanes] = [new Lease(leaseId, this.#plan.leaseMs, requestedAt), new Payloads(text), new Map<string, Lane>()];
+    const [lease, lanes] = [new Lease(leaseId, this.#plan.leaseMs, requestedAt), new Map<string, Lane>()];
     for (let index = 0; index < messages.length; index++) {
       const message = messages[index]!;
       let lane = lanes.get(message.partition);
@@ -307,7 +314,7 @@ export class Consumer<T> implements Owner {
       }
       // It could have started only after the ack of the one before it (rule W22).
       if (lane.messages.length > 0 && !this.#plan.isBatch && !this.#plan.pipelineAcks) message.deliveryAttempt = 1;
-      message.source = { payloads, index };
+      message.source = { payloads: source.payloads, index: source.index + index };
       lane.messages.push(message);
     }
     this.#leases.add(lease);

@@ -1,8 +1,8 @@
 // Finds the exact text of the payloads in a response, which `JSON.parse` does not keep.
 
-/** Where a message is in the response to a pop, and to an ack that pops. An array has the empty key. */
-const PATHS = ['"messages"/', '"next"/"messages"/'];
-const DEPTH_MAX = 4;
+/** Where a message is in the response to a pop, to an ack that pops, and to several such parts. An array has the empty key. */
+const PATHS = ['"messages"/', '"next"/"messages"/', '/"body"/"next"/"messages"/'];
+const DEPTH_MAX = 6;
 
 /** The `data` of each message, in order. */
 export function payloadTexts(response: string): string[] {

@@ -1,13 +1,17 @@
 // A request in flight that can lease messages: a long poll, or an ack that pops.
 
 import type { Popped } from "./acks.js";
+import type { Message } from "./job.js";
 import type { Lane } from "./lease.js";
 import type { Slots } from "./slots.js";
 
 /** Lets a pop take an unordered partition that other leases hold (rule W23). */
-const PLAIN = { "x-queen-unordered": "true" };
-const WITH_SPARES = { ...PLAIN, "queen-spare-leases": "true" };
+export const POP_HEADERS = { "x-queen-unordered": "true" };
+const WITH_SPARES = { ...POP_HEADERS, "queen-spare-leases": "true" };
 const MAY_WAIT = { ...WITH_SPARES, "queen-ack-may-wait": "true" };
+
+/** Where the payload of a pop's first message is in the response. */
+export type Source = Message["source"];
 
 export class Pop {
   /** Its queue and query. */
@@ -25,7 +29,7 @@ export class Pop {
   /** With `mayWait`, the broker can hold the request until another one needs a sync. */
   constructor(slots: Slots, target: string, partitions: number, replaced: Lane[], mayWait: boolean) {
     this.target = target;
-    this.headers = mayWait ? MAY_WAIT : slots.offers ? WITH_SPARES : PLAIN;
+    this.headers = mayWait ? MAY_WAIT : slots.offers ? WITH_SPARES : POP_HEADERS;
     this.replaced = replaced;
     this.#slots = slots;
     this.#partitions = partitions;
@@ -34,6 +38,12 @@ export class Pop {
     this.#hasSpares = slots.hasSpares || this.#isUnsent;
     slots.asked += this.#growth;
     if (this.#isUnsent) slots.addUnsent(1);
+  }
+
+  /** Its query and headers, as the fields of a part of a shared request. */
+  get partFields(): { query: string; spareLeases: boolean; mayWait: boolean } {
+    const { target, headers } = this;
+    return { query: target.slice(target.indexOf("?") + 1), spareLeases: headers !== POP_HEADERS, mayWait: headers === MAY_WAIT };
   }
 
   readonly sent = (): void => {

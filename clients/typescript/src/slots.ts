@@ -1,8 +1,8 @@
 // Bounds the running handlers, and decides how many partitions each pop asks for (rules W27 and W28).
 
 import { setImmediate } from "node:timers";
-import { POP_PARTITIONS_MAX } from "./acks.js";
 import type { Lane } from "./lease.js";
+import { POP_PARTITIONS_MAX } from "./line.js";
 import { type Offers, SPARE_WINDOW_MS } from "./offers.js";
 import { now } from "./time.js";
 

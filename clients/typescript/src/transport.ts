@@ -162,6 +162,8 @@ export class Transport {
   route: Route | undefined;
   /** Whether the response to the latest poll said so. */
   canEndPolls = false;
+  /** The highest that a node has shown. */
+  clusterVersion = 0;
   #current = 0;
   /** How often a failure has moved the client since its last success. */
   #failures = 0;
@@ -387,9 +389,20 @@ export class Transport {
     const version = versionOf(endpoint.url, parse(response.text));
     if (version?.refusal) return { reason: version.refusal, isUnknown: false, isFinal: true, code: "cluster_version" };
     if (version) endpoint.passedCheck = VersionCheck.strict;
+    this.#noteVersion(version?.clusterVersion);
     if (version || !isStrict) return undefined;
     if (response.status === 401) return { ...(this.#read(call, endpoint, response) as Failure), isUnknown: false };
     return { reason: `this call needs the broker's version, but ${endpoint.url}/health (${response.status}) shows none`, isUnknown: false };
+  }
+
+  /** Notices an upgrade of the cluster. It never rejects, and its failure does not move the client. */
+  async rereadVersion(): Promise<void> {
+    const status = await this.#probe.read(this.#endpoints[this.#current]!, new AbortController().signal);
+    this.#noteVersion(status?.clusterVersion);
+  }
+
+  #noteVersion(version = 0): void {
+    if (version > this.clusterVersion) this.clusterVersion = version;
   }
 
   #leave(from: Endpoint, to: Endpoint): void {

@@ -14,9 +14,9 @@ export const VersionCheck = {
 export type VersionCheck = (typeof VersionCheck)[keyof typeof VersionCheck];
 
 /** Judges the JSON of a response to /health. The result is `undefined` if that shows no version. */
-export function versionOf(url: string, health: unknown): { refusal: string | undefined } | undefined {
-  const { version = "unknown", raft } = Object(health) as { version?: string; raft?: { kinds?: unknown } | null };
+export function versionOf(url: string, health: unknown): { refusal: string | undefined; clusterVersion: number } | undefined {
+  const { version = "unknown", raft } = Object(health) as { version?: string; raft?: { kinds?: unknown; clusterVersion?: number } | null };
   if (typeof raft?.kinds !== "number") return undefined;
   const refusal = `${url} runs release ${version} (cluster version ${raft.kinds}): upgrade the broker to 0.7.0 or later`;
-  return { refusal: raft.kinds < KINDS_MIN ? refusal : undefined };
+  return { refusal: raft.kinds < KINDS_MIN ? refusal : undefined, clusterVersion: raft.clusterVersion ?? 0 };
 }

@@ -233,15 +233,16 @@ const commands = {
   },
 };
 
-let worker;
+const workers = [];
 if (given.concurrency > 0) {
   const { concurrency, prefetch, leaseSeconds, where, timeLimitMs, resultTtlSeconds, style } = given;
   const options = { concurrency, prefetch, leaseSeconds, where, timeLimitMs, resultTtlSeconds, pipelineAcks: style === "pipelined" };
   Object.assign(options, { pollTimeoutMs: given.pollMs, stopTimeoutMs: given.stopTimeoutMs, from: given.namesStart ? "earliest" : undefined });
   const handlers = given.kinds?.map((name) => define(name).handle(handle));
-  if (handlers?.length) worker = client.workerFor(group, handlers, { ...options, resultTtlSeconds: undefined, skip: given.skipKinds });
-  else worker = style === "batch" ? client.batchWorker(queue, group, handle, options) : client.worker(queue, group, handle, options);
-  worker.run().catch((error) => {
+  const on = (name) => (style === "batch" ? client.batchWorker(name, group, handle, options) : client.worker(name, group, handle, options));
+  workers.push(handlers?.length ? client.workerFor(group, handlers, { ...options, resultTtlSeconds: undefined, skip: given.skipKinds }) : on(queue));
+  workers.push(...(given.moreQueues ?? []).map(on));
+  Promise.all(workers.map((worker) => worker.run())).catch((error) => {
     emit("workerError", describe(error));
     process.stdout.write("", () => process.exit(1));
   });
@@ -262,10 +263,10 @@ for await (const line of createInterface({ input: process.stdin })) {
   if (op !== "push") calls.push(ended);
 }
 await Promise.all(calls);
-worker?.stop();
+for (const worker of workers) worker.stop();
 emit("closing");
 // A failure is reported above.
-await Promise.allSettled([worker?.run()]);
+await Promise.allSettled(workers.map((worker) => worker.run()));
 emit("stopped");
 await client.close();
 setImmediate(() => process.stdout.write("", () => process.exit(0)));

@@ -354,14 +354,23 @@ fn lost_lease(stage: &Stage<'_>) -> Result<()> {
     node.stop()
 }
 
+/// Runs the libraries that share acks in turn, because each needs a leader kill at its own time.
+fn shared_acks(stage: &Stage<'_>) -> Result<()> {
+    const SHARING: [&str; 2] = ["go", "typescript"];
+    for library in stage.libraries.iter().filter(|it| SHARING.contains(&it.name)) {
+        let base = stage.base.join(library.name);
+        fs::create_dir_all(&base)?;
+        shared_acks_of(library, &base, stage.binary).context(library.name)?;
+    }
+    Ok(())
+}
+
 /// One client works on several queues through a follower. Some responses to its shared acks are
 /// lost, and then the leader is killed. No lease expires, so each lost pop must be released.
-fn shared_acks(stage: &Stage<'_>) -> Result<()> {
+fn shared_acks_of(library: &Library, base: &Path, binary: &Path) -> Result<()> {
     const ROUTE: &str = "/ack/parts";
     const JOBS: usize = 6 * 200;
-    // Only this library shares acks.
-    let Some(library) = stage.libraries.iter().find(|it| it.name == "go") else { return Ok(()) };
-    let mut cluster = Cluster::new(stage.base, stage.binary)?;
+    let mut cluster = Cluster::new(base, binary)?;
     cluster.start_all()?;
     let (at, mut broker) = (cluster.leader()?, leader(&mut cluster)?);
     let queues: Vec<_> = (0..6).map(|n| format!("q{n}")).collect();
@@ -375,7 +384,7 @@ fn shared_acks(stage: &Stage<'_>) -> Result<()> {
     relay.on(ROUTE, 1..=1, Action::Drop);
     let options = json!({"urls": [relay.url()], "queue": queues.first(), "moreQueues": queues.get(1..),
         "concurrency": 4, "leaseSeconds": 600});
-    let mut driver = Driver::start(library, &options, &stage.base.join("driver"))?;
+    let mut driver = Driver::start(library, &options, &base.join("driver"))?;
     // After the loss, the workers use their own routes for a second.
     relay.wait_for(ROUTE, 3)?;
     cluster.kill(at);
