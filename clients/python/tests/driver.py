@@ -250,7 +250,7 @@ def kind(name, **functions):
     return queen.JobKind(name, object, queue=QUEUE, result_ttl=OPTIONS.get("resultTtlSeconds"), **functions)
 
 
-def make_worker(client):
+def make_workers(client):
     options = given(OPTIONS, concurrency="concurrency", prefetch="prefetch", lease="leaseSeconds", where="where")
     options |= given(OPTIONS, time_limit="timeLimitMs", result_ttl="resultTtlSeconds")
     options |= given(OPTIONS, poll_timeout="pollMs", stop_timeout="stopTimeoutMs")
@@ -261,8 +261,8 @@ def make_worker(client):
     if OPTIONS.get("kinds"):
         handlers = [kind(name).handle(lambda _, job: handler(job)) for name in OPTIONS["kinds"]]
         options.pop("result_ttl", None)
-        return client.worker_for(GROUP, handlers, skip=OPTIONS.get("skipKinds") or (), **options)
-    return make(QUEUE, GROUP, handler, **options)
+        return [client.worker_for(GROUP, handlers, skip=OPTIONS.get("skipKinds") or (), **options)]
+    return [make(queue, GROUP, handler, **options) for queue in (QUEUE, *(OPTIONS.get("moreQueues") or ()))]
 
 
 def worker_ended(task):
@@ -419,8 +419,10 @@ async def bench(client, command):
 
 async def main():
     client, lines, calls, pushes = connect(), asyncio.Queue(), [], []
-    if worker := OPTIONS["concurrency"] and make_worker(client):
-        (running := asyncio.create_task(use(worker.run))).add_done_callback(worker_ended)
+    workers = make_workers(client) if OPTIONS["concurrency"] else []
+    running = [asyncio.create_task(use(worker.run)) for worker in workers]
+    for task in running:
+        task.add_done_callback(worker_ended)
 
     def read(add):
         for line in sys.stdin:
@@ -441,11 +443,11 @@ async def main():
         else:
             calls.append(asyncio.create_task(report(command, call(client, command), is_buffered)))
     await asyncio.gather(*calls)
-    if worker:
+    for worker in workers:
         worker.stop()
     emit("closing")
-    if worker:
-        await asyncio.wait([running])
+    if running:
+        await asyncio.wait(running)
     emit("stopped")
     try:
         await use(client.close)

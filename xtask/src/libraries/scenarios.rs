@@ -356,7 +356,7 @@ fn lost_lease(stage: &Stage<'_>) -> Result<()> {
 
 /// Runs the libraries that share acks in turn, because each needs a leader kill at its own time.
 fn shared_acks(stage: &Stage<'_>) -> Result<()> {
-    const SHARING: [&str; 2] = ["go", "typescript"];
+    const SHARING: [&str; 4] = ["go", "typescript", "python-async", "python-sync"];
     for library in stage.libraries.iter().filter(|it| SHARING.contains(&it.name)) {
         let base = stage.base.join(library.name);
         fs::create_dir_all(&base)?;

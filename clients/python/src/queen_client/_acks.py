@@ -4,10 +4,12 @@ import traceback
 from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from functools import partial
 from time import monotonic
 from typing import Any, Protocol, TypeVar
 
 from . import _permits, _results, _transaction
+from ._ack_parts import Part
 from ._commits import commit_alone
 from ._core import Core
 from ._encoding import array, encode, milliseconds, present, route
@@ -51,6 +53,10 @@ class Ack:
     repeats: Sequence[dict[str, object]] = ()
 
 
+# Takes the next batch of a line, with at most so many acks.
+_Take = Callable[[int], list[Ack]]
+
+
 class Owner(Protocol):
     """The worker's side."""
 
@@ -74,10 +80,10 @@ class Owner(Protocol):
 class _Line:
     """Acks or commits that wait for room in a request. One request frees no more slots than it can pop for."""
 
-    def __init__(self, tasks: Tasks, batch_size: int, concurrency: int, send: Callable[[list[Ack]], Work]) -> None:
+    def __init__(self, tasks: Tasks, batch_size: int, concurrency: int, send: Callable[[_Take], Work]) -> None:
         self._tasks = tasks
         self._batch_size = batch_size
-        self._requests_max = max(_REQUESTS_MIN, -(-concurrency // PARTITIONS_MAX))
+        self.requests_max = max(_REQUESTS_MIN, -(-concurrency // PARTITIONS_MAX))
         self._send = send
         self._waiting: deque[tuple[Ack, int]] = deque()
         self._requests = 0
@@ -88,27 +94,32 @@ class _Line:
         self._add_sender()
 
     def _add_sender(self, *, is_beside: bool = False) -> None:
-        if self._batch_size == 1 or (self._requests < self._requests_max and not self._is_sender_due):
+        if self._batch_size == 1 or (self._requests < self.requests_max and not self._is_sender_due):
             self._requests += 1
             self._is_sender_due = True
             (self._tasks.spawn if is_beside else self._tasks.queue)(self._send_next())
 
     async def _send_next(self) -> None:
+        try:
+            await self._send(self._take)
+        finally:
+            self._requests -= 1
+        if self._waiting and self._batch_size > 1:
+            self._add_sender()
+
+    def _take(self, count_max: int) -> list[Ack]:
+        """Each sender calls it once."""
         self._is_sender_due = False
         batch: list[Ack] = []
         total = slots = 0
-        while self._waiting and len(batch) < self._batch_size and total < _REQUEST_BYTES and slots < PARTITIONS_MAX:
+        count_max = min(count_max, self._batch_size)
+        while self._waiting and len(batch) < count_max and total < _REQUEST_BYTES and slots < PARTITIONS_MAX:
             ack, size = self._waiting.popleft()
             batch.append(ack)
             total, slots = total + size, slots + ack.frees_slot
         if self._waiting and self._batch_size > 1:
             self._add_sender(is_beside=True)
-        try:
-            await self._send(batch)
-        finally:
-            self._requests -= 1
-        if self._waiting and self._batch_size > 1:
-            self._add_sender()
+        return batch
 
 
 class Acks:
@@ -167,7 +178,27 @@ class Acks:
             "status": "completed",
         }
 
-    async def _send(self, batch: list[Ack]) -> None:
+    async def _send(self, take: _Take) -> None:
+        pool, batch_size = self._core.ack_pool, self._core.settings.batch_size
+        if not pool.is_open():
+            await self._acknowledge(take(batch_size))
+            return
+        batch: list[Ack] = []
+
+        def begin(count_max: int) -> Part:
+            batch.extend(take(count_max))
+            return self._part(batch)
+
+        async with pool.turn(begin, self._acks.requests_max) as part:
+            await self._acknowledge(batch or take(batch_size), part)
+
+    def _part(self, batch: list[Ack]) -> Part:
+        request, slots = self._request(batch), self._slots(batch)
+        query, parse = self._pops.query(slots) if slots else None, partial(self._parse_both, request)
+        timeout = self._timeout(request)
+        return Part(self._settings.queue, query, request.body or b"", len(batch), timeout, parse, self._lost.release)
+
+    def _request(self, batch: list[Ack]) -> Request[list[tuple[bool, bool]]]:
         # The repeats go last, and their results are not read: they share the lease of their ack.
         items = [ack.fields for ack in batch] + [fields for ack in batch for fields in ack.repeats]
 
@@ -175,10 +206,14 @@ class Acks:
             parsed = [(bool(it["success"]), bool(it.get("dlq"))) for _, it in zip(items, results, strict=True)]
             return parsed[: len(batch)]
 
-        response = None
+        body = encode({"consumerGroup": self._settings.group, "acknowledgments": items})
+        return Request("POST", _ACK_PATH, body, parse)
+
+    async def _acknowledge(self, batch: list[Ack], part: Part | None = None) -> None:
+        """With a part, the first attempt has been made in a shared request."""
+        response = part.response if part else None
         try:
-            body = encode({"consumerGroup": self._settings.group, "acknowledgments": items})
-            response = await self._send_and_pop(Request("POST", _ACK_PATH, body, parse), "ack", batch)
+            response = response or await self._send_and_pop(self._request(batch), "ack", batch, is_first=not part)
             if response and (self._settings.result_ttl or self._settings.result_ttls):
                 dead = [ack for ack, (_, is_dead) in zip(batch, response.value[0], strict=True) if is_dead]
                 await self._store_failures(dead)
@@ -189,7 +224,9 @@ class Acks:
             (self._owner.flushed if ack.is_flush else self._owner.settled)(ack, is_accepted)
         self._pass_on(response)
 
-    async def _commit_together(self, batch: list[Ack]) -> None:
+    async def _commit_together(self, take: _Take) -> None:
+        batch = take(TRANSACTIONS_MAX)
+
         def parse(outcomes: Any) -> list[object]:
             return [_outcome(it["status"], it["body"]) for _, it in zip(batch, outcomes, strict=True)]
 
@@ -261,24 +298,33 @@ class Acks:
             except QueenError as error:
                 warn(self._core.runtime, "cannot store the failure of %r as its result: %s", job, error)
 
+    def _slots(self, acks: list[Ack]) -> int:
+        """The slots for which a request with these acks pops."""
+        return min(sum(ack.frees_slot for ack in acks), PARTITIONS_MAX) if self._owner.may_pop() else 0
+
+    def _timeout(self, request: Request[T]) -> float:
+        return min(max(self._settings.lease / 3, 1.0), request.timeout or self._core.transport.timeout)
+
+    def _parse_both(self, request: Request[T], body: Any, pop_key: str) -> tuple[T, Popped | None]:
+        # It is not logged: the long poll reports an error that persists.
+        if "nextError" in body and body["nextError"] is not None:
+            self._lost.release(pop_key)
+            return request.parse(body["result"]), None
+        return request.parse(body["result"]), self._pops.parse(body["next"])
+
     async def _send_and_pop(
-        self, request: Request[T], kind: str, acks: list[Ack]
+        self, request: Request[T], kind: str, acks: list[Ack], *, is_first: bool = True
     ) -> Response[tuple[T, Popped | None]] | None:
         """Returns None if the leases ended without a response."""
         transport, lease = self._core.transport, self._settings.lease
-        slots = min(sum(ack.frees_slot for ack in acks), PARTITIONS_MAX) if self._owner.may_pop() else 0
-        timeout = min(max(lease / 3, 1.0), request.timeout or transport.timeout)
+        slots, timeout = self._slots(acks) if is_first else 0, self._timeout(request)
         parse: Callable[[Any], tuple[T, Popped | None]] = lambda body: (request.parse(body), None)  # noqa: E731
         attempt = plain = Request("POST", request.path, request.body, parse, timeout)
         progress = Progress()
         if slots:
 
             def parse_both(body: Any) -> tuple[T, Popped | None]:
-                # It is not logged: the long poll reports an error that persists.
-                if "nextError" in body and body["nextError"] is not None:
-                    self._lost.release(progress.pop_key)
-                    return request.parse(body["result"]), None
-                return request.parse(body["result"]), self._pops.parse(body["next"])
+                return self._parse_both(request, body, progress.pop_key)
 
             path = self._pops.path(kind, slots)
             # Only the first attempt pops, because each repetition could lease more.

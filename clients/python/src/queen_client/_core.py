@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 
+from ._ack_pool import AckPool
 from ._commits import Commits
 from ._lost_locks import LostLocks
 from ._options import ClientSettings
@@ -25,12 +26,14 @@ class Core:
         self.separators = Separators(self.transport)
         self.commits = Commits(self.transport, self.separators, settings.batch_size)
         self.running = Running(self.transport)
+        self.ack_pool = AckPool(self.transport, settings.batch_size, self.running.workers)
 
     async def close(self) -> None:
         await self.pushes.close()
         await self.commits.close()
         await self.lost_locks.close()
         self.running.tasks.close()
+        self.ack_pool.tasks.close()
         self.transport.close()
 
 

@@ -37,6 +37,9 @@ class Pops:
         """`kind` is "pop", or the request that also pops."""
         return f"{self._paths[kind]}&partitions={slots}&batch={min(slots * self._settings.prefetch, MESSAGES_MAX)}"
 
+    def query(self, slots: int) -> str:
+        return self.path("ack", slots).partition("?")[2]
+
     def parse(self, body: Any) -> Popped | None:
         if body is None:
             return None

@@ -114,6 +114,7 @@ class Transport:
         # Whether the response to the latest poll said so.
         self.can_end_polls = False
         self._nodes = [Node(endpoint) for endpoint in endpoints]
+        self.node_count = len(self._nodes)
         self._current = 0
         # How often a failure has moved the client since its last success.
         self._failures = 0
@@ -346,6 +347,13 @@ class Transport:
             raise Unavailable(f"this call needs the broker's version, but {url}/health ({response.status}) shows none")
         return None
 
+    async def reread_version(self) -> None:
+        """Notices an upgrade of the cluster. Its failure does not move the client."""
+        node = self._nodes[self._current]
+        with suppress(QueenError):
+            passed = passed_check(node.endpoint.url, (await self._health(node)).body())
+            node.passed_check = max(node.passed_check, passed)
+
     def check_soon(self, progress: Progress) -> None:
         """After a caller has given up on a request: leaves its node if that does not serve."""
         if progress.node:
@@ -369,8 +377,7 @@ class Transport:
 
     async def _status(self, node: Node) -> Status | None:
         """None for a node that does not serve. Raises `Unavailable` if it does not respond."""
-        data = node.endpoint.request("GET", "/health", self._consumer, None)
-        response = await self._exchange(node, data, _SEARCH_TIMEOUT, Progress(lambda: not self._is_closed), Attempt())
+        response = await self._health(node)
         try:
             raft = decode(response.body().decode())["raft"]
             link_role = raft.get("link", {}).get("role", "primary")
@@ -379,6 +386,10 @@ class Transport:
             return None
         node.last_status, node.is_leader = status, status.is_leader
         return status if response.status == 200 else None
+
+    async def _health(self, node: Node) -> HttpResponse:
+        data = node.endpoint.request("GET", "/health", self._consumer, None)
+        return await self._exchange(node, data, _SEARCH_TIMEOUT, Progress(lambda: not self._is_closed), Attempt())
 
     def _search_ended(self, error: BaseException | None) -> None:
         if isinstance(error, Exception):
