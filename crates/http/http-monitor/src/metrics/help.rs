@@ -1,12 +1,12 @@
 //! The `HELP` lines of the Prometheus page. They come from the manual, which is the only place
 //! that describes a metric. `cargo xtask tidy` checks that the manual has every metric.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 const MANUAL: &str = include_str!("../../../../../docs/metrics.md");
 
-static DESCRIPTIONS: LazyLock<HashMap<&str, String>> =
+static DESCRIPTIONS: LazyLock<BTreeMap<&str, String>> =
     LazyLock::new(|| MANUAL.lines().filter_map(table_row).collect());
 
 /// Returns `page` with a `HELP` line before the `TYPE` line of each metric in the manual.
