@@ -18,6 +18,11 @@ const EXIT_DELAY_MS = 2000;
 /** The calls of `run` and `serve` in this process that have not ended. */
 let activeCalls = 0;
 
+type Signal = keyof typeof EXIT_CODES;
+/** The workers that serve share one listener for each signal, because Node.js warns of more than ten. */
+const signalled = new Set<(name: Signal) => void>();
+const signalAll = (name: Signal): void => signalled.forEach((onSignal) => onSignal(name));
+
 export interface WorkerOptions {
   /** How many jobs run at once. An ordered partition runs one. Default: 1. */
   concurrency?: number;
@@ -118,18 +123,20 @@ export class Worker<T = unknown> {
   /** Runs until SIGTERM or SIGINT, stops gracefully, and waits for the buffered pushes. A second signal exits the process. */
   async serve(): Promise<void> {
     let exitCode: number | undefined;
-    const onSignal = (name: keyof typeof EXIT_CODES) => {
+    const onSignal = (name: Signal) => {
       if (exitCode) process.exit(EXIT_CODES[name]);
       exitCode = EXIT_CODES[name];
       this.stop();
     };
     activeCalls += 1;
-    for (const name of Object.keys(EXIT_CODES)) process.on(name, onSignal);
+    if (signalled.size === 0) for (const name of Object.keys(EXIT_CODES)) process.on(name, signalAll);
+    signalled.add(onSignal);
     try {
       await this.run();
     } finally {
       await this.#host.drained();
-      for (const name of Object.keys(EXIT_CODES)) process.off(name, onSignal);
+      signalled.delete(onSignal);
+      if (signalled.size === 0) for (const name of Object.keys(EXIT_CODES)) process.off(name, signalAll);
       activeCalls -= 1;
       // A handler must not outlive its lease, which is no longer renewed.
       if (exitCode && this.#consumers.some((consumer) => consumer.hasLeftWork)) setInterval(() => activeCalls === 0 && process.exit(exitCode), EXIT_DELAY_MS).unref();

@@ -93,3 +93,16 @@ describe("a job that kills its process", limits, () => {
     assert.equal(runs.flatMap((run) => run.lines()).findLast((line) => line.startsWith("3 ")), "3 starts beside 0");
   });
 });
+
+describe("many workers that serve", limits, () => {
+  it("share one listener for each signal, and leave none", async (t) => {
+    const { client, queue } = direct(t);
+    const before = process.listenerCount("SIGTERM");
+    const workers = range(11).map((n) => client.worker(`${queue}-${n}`, "g", async () => {}));
+    const serving = workers.map((worker) => worker.serve());
+    const during = process.listenerCount("SIGTERM");
+    workers.forEach((worker) => worker.stop());
+    await Promise.all(serving);
+    assert.deepEqual([during, process.listenerCount("SIGTERM")], [before + 1, before]);
+  });
+});
