@@ -55,9 +55,20 @@ impl Document {
         let document: Self = toml::from_str(text).map_err(|error| {
             let before = error.span().and_then(|span| text.get(..span.start));
             let line = before.map(|it| format!("line {}: ", it.matches('\n').count() + 1));
-            let reason = match error.message().trim() {
-                "" => "TOML does not allow this character, such as a CR without an LF".to_owned(),
-                message => message.replace('\n', ": "),
+            let rest = before.map_or("", |before| &text[before.len()..]);
+            let reason = match (rest.chars().next(), error.message().trim()) {
+                (Some('\u{a0}'), _) => "this is a no-break space: use a plain one".to_owned(),
+                (Some('\u{201c}' | '\u{2018}'), _) => {
+                    "this is a typographic quote: use a plain one".to_owned()
+                }
+                (Some('`'), _) if rest.starts_with("```") => "remove the Markdown fence".to_owned(),
+                (Some('\r'), _) if !rest.starts_with("\r\n") => {
+                    "TOML does not allow a CR without an LF".to_owned()
+                }
+                (_, "") => {
+                    "TOML does not allow this character, such as a CR without an LF".to_owned()
+                }
+                (_, message) => message.replace('\n', ": "),
             };
             format!("{}{reason}", line.unwrap_or_default())
         })?;
@@ -248,7 +259,11 @@ mod tests {
     fn a_mistake_is_named_before_anything_is_sent() {
         assert!(plan("").unwrap_err().contains("missing field `queues`"));
         assert!(plan("# a\r[queues.q]\r").unwrap_err().contains("CR without an LF"));
+        assert!(plan("[queues.q]\r[queues.r]\r").unwrap_err().contains("CR without an LF"));
         for (line, error) in [
+            ("options.leaseTime =\u{a0}1", "line 2: this is a no-break space"),
+            ("options.preset = \u{201c}jobs\u{201d}", "line 2: this is a typographic quote"),
+            ("```", "line 2: remove the Markdown fence"),
             ("option.leaseTime = 1", "line 2: unknown field `option`"),
             ("options.leaseTim = 1", "did you mean leaseTime?"),
             ("options.leaseTime = '30s'", "leaseTime must be a number"),
