@@ -256,7 +256,7 @@ test("the list shows who uses the workers, and warns of spread jobs without a ke
   await fill("shared", ["idle/1", "spread-7", "working/1"]);
   await fail("shared", "working/1", "completed");
   await dash.go("queue-keys", "shared");
-  await page.getByText("Queue shared has spread jobs without a key.").waitFor();
+  await page.getByText("Queue shared has spread jobs without a customer key.").waitFor();
   await page.getByLabel("Sort by").selectOption("share");
   await press("Search");
   await table("Customer keys").locator("tbody tr").first().getByText("100.0%", { exact: true }).waitFor();

@@ -31,7 +31,7 @@ class Threaded:
 
     def __getattr__(self, name):
         found = getattr(self.inner, name)
-        if found is None or isinstance(found, str):
+        if found is None or isinstance(found, str | bool):
             return found
         if not inspect.ismethod(found):
             return Threaded(found)
