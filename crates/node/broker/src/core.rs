@@ -3,6 +3,8 @@
 //! On a single node it also writes and syncs a round of small requests, or of one request: waking another thread would cost more
 //! than it saves. Larger rounds go to the log thread, and the next ones are planned meanwhile.
 
+mod producers;
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -16,9 +18,11 @@ use tokio::time::Instant;
 
 use crate::clock::ClockCheck;
 use crate::cluster::standing;
+use crate::inbox::is_push;
 use crate::log_spread::LogSpread;
 use crate::machine::{Machine, MachineError, Round};
 use crate::shared::Shared;
+use producers::Producers;
 
 /// What is under way when the node stops has this long to end; then its callers get no answer.
 const FINISH_MAX: Duration = Duration::from_secs(20);
@@ -116,6 +120,8 @@ pub(crate) enum Work {
 /// What a round did.
 pub(crate) struct Turn {
     answered: usize,
+    /// The time from the proposal to the commit of the last entry that it has applied.
+    commit: Option<Duration>,
     pub(crate) role_changed: bool,
     /// Whether its inputs still wait, because no entry may be planned yet.
     pub(crate) is_held: bool,
@@ -125,7 +131,7 @@ impl Core {
     /// Runs until the node stops or fails.
     pub(crate) fn run(mut self) {
         self.shared.node.inbox.receive_here();
-        let mut inputs = Inputs::default();
+        let (mut inputs, mut producers) = (Inputs::default(), Producers::default());
         loop {
             match self.next_work(&mut inputs) {
                 Work::End => return,
@@ -139,9 +145,18 @@ impl Core {
                 }
                 Work::Round => {
                     let started = Instant::now();
+                    let pushes = inputs.commands.iter().filter(|input| is_push(input)).count();
                     let Some(turn) = self.round(&mut inputs) else { return };
-                    if turn.answered > 1 && !inputs.is_limited && !self.is_syncing() {
-                        self.shared.node.inbox.gather(started.elapsed());
+                    let planned = if turn.is_held { 0 } else { pushes as u64 };
+                    let leads_cluster = self.overlap.is_none() && self.machine.is_leading();
+                    let commit = turn.commit.filter(|_| leads_cluster && !inputs.is_limited);
+                    let inbox = &self.shared.node.inbox;
+                    if let Some(wait) =
+                        producers.after_round(planned, commit, self.machine.in_flight() > 0)
+                    {
+                        producers.after_wait(inbox.await_pushes(wait.pushes, wait.limit));
+                    } else if turn.answered > 1 && !inputs.is_limited && !self.is_syncing() {
+                        inbox.gather(started.elapsed());
                     }
                 }
             }
@@ -337,7 +352,8 @@ impl Core {
             self.report();
         }
         let Round { answered, role_changed, is_held, .. } = round;
-        Ok(Turn { answered, role_changed, is_held })
+        let commit = (round.applied > 0).then_some(round.took.sync);
+        Ok(Turn { answered, commit, role_changed, is_held })
     }
 
     fn ask_for_checkpoint(&mut self) {

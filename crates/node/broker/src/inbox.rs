@@ -55,6 +55,8 @@ pub(crate) struct Inbox {
     is_notified: AtomicBool,
     /// How often a serving thread ran out of ready work; 0 for ever when none reports it.
     idles: AtomicU64,
+    /// How many push requests have arrived.
+    pushes: AtomicU64,
 }
 
 struct Queue {
@@ -117,6 +119,10 @@ fn now() -> Instant {
     tokio::time::Instant::now().into_std()
 }
 
+pub(crate) fn is_push(input: &Command) -> bool {
+    matches!(input, Command::Push(..) | Command::PushBatches(..))
+}
+
 impl Inbox {
     pub(crate) fn new(max: usize, size: RoundSize) -> Self {
         Self {
@@ -138,6 +144,7 @@ impl Inbox {
             awaits_urgent: AtomicBool::new(false),
             is_notified: AtomicBool::new(false),
             idles: AtomicU64::new(0),
+            pushes: AtomicU64::new(0),
         }
     }
 
@@ -195,6 +202,9 @@ impl Inbox {
         for (input, load) in inputs {
             is_large |= load.unwrap_or_else(|| Load::of_event(&input)).is_large();
             has_event |= load.is_none();
+            if is_push(&input) {
+                self.pushes.fetch_add(1, Ordering::SeqCst);
+            }
             match load {
                 Some(load) => queue.requests.push(input, load, now),
                 None => queue.events.push(input),
@@ -323,6 +333,22 @@ impl Inbox {
             std::thread::park_timeout(left);
         }
         self.sleeping.store(false, Ordering::SeqCst);
+    }
+
+    /// Sleeps until `count` more push requests have arrived or much work waits. Returns false if `limit` ends first.
+    pub(crate) fn await_pushes(&self, count: u64, limit: Duration) -> bool {
+        let (wanted, until) = (self.pushes.load(Ordering::SeqCst) + count, Instant::now() + limit);
+        loop {
+            self.sleeping.store(true, Ordering::SeqCst);
+            let have_arrived =
+                self.pushes.load(Ordering::SeqCst) >= wanted || self.depth() >= GATHER_COUNT;
+            let left = until.saturating_duration_since(Instant::now());
+            if have_arrived || left.is_zero() {
+                self.sleeping.store(false, Ordering::SeqCst);
+                return have_arrived;
+            }
+            std::thread::park_timeout(left);
+        }
     }
 
     /// Refuses requests from now on; what is under way can still be finished.
