@@ -225,7 +225,7 @@ test("a search without a match names its queue, and the limit of a timer's key",
   await payload("found");
   await page.getByLabel("Transaction ID").fill("acme/id-8");
   await page.keyboard.press("Enter");
-  await page.getByText(`stored in queue "scoped". A timer's key finds a job only until the timer fires.`).waitFor();
+  await page.getByText(`stored in queue "scoped". A timer key finds a job only until the timer fires.`).waitFor();
 });
 
 test("payloads that are large, binary, damaged or only in a dead letter", async () => {

@@ -84,9 +84,9 @@ event("a worker delays the key for an hour", {
     await dash.go("queues", "orders");
     await page.getByLabel("Customer key or exact partition name").fill("acme");
     await press("Filter");
-    await page.getByRole("table", { name: "Lagging partitions" }).getByText("key delayed").first().waitFor();
-    await follow('Key "acme" of group "billing" of queue "orders" is delayed');
-    await page.getByText("key delayed").first().waitFor();
+    await page.getByRole("table", { name: "Lagging partitions" }).getByText("customer delayed").first().waitFor();
+    await follow('Customer key "acme" of group "billing" of queue "orders" is delayed');
+    await page.getByText("customer delayed").first().waitFor();
     await confirm("Retry all");
   },
   commands() {
@@ -135,9 +135,9 @@ event("the key is paused", {
     await page.getByRole("link", { name: "acme", exact: true }).click();
     await confirm("Pause");
     await isStopped("browser");
-    await follow('Key "acme" of queue "orders" is paused');
+    await follow('Customer key "acme" of queue "orders" is paused');
     await page.locator(".head").getByRole("button", { name: "Resume" }).click();
-    await page.getByText("Ended the pause of key acme of orders.").waitFor();
+    await page.getByText("Ended the pause of customer key acme of orders.").waitFor();
   },
   async commands() {
     queen("pause", "orders", "--key", "acme");
@@ -156,7 +156,7 @@ event("a cap refuses 100 pushes", {
     assert.equal(await refused(orders("acme", 100, 10)), "backlog_full");
   },
   async browser() {
-    await follow('Key "acme" of queue "orders" is at a cap');
+    await follow('Customer key "acme" of queue "orders" is at a cap');
     await figure(page, "Cap").getByText("full").waitFor();
     await press("Set cap");
     await dialog().getByLabel("maxBacklog").fill("500");

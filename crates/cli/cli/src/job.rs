@@ -141,7 +141,7 @@ fn run(args: &Args) -> Result<(), Failure> {
     let place = args.partitions.describe(&args.queue, None);
     let hidden = if names::is_limited(&node) { ", or this token may not see it" } else { "" };
     let hint = if args.id.contains('/') {
-        ". A timer's key finds a job only until the timer fires"
+        ". A timer key finds a job only until the timer fires"
     } else {
         ""
     };

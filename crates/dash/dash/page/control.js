@@ -125,7 +125,7 @@ export function retryAll(scope, groups, changed) {
 
 /** @param {Scope} scope */
 function scopeName({ queue, consumerGroup, key, partition, partitionPrefix: prefix }) {
-  const [kind, name] = Object.entries({ key, partition, prefix }).find(([, value]) => value) ?? [];
+  const [kind, name] = Object.entries({ "customer key": key, partition, prefix }).find(([, value]) => value) ?? [];
   return `${kind ? `${kind} ${name} of ` : ""}${queue}${consumerGroup ? ` for ${group(consumerGroup)}` : ""}`;
 }
 

@@ -104,7 +104,7 @@ function retry({ queue, partition, transactionId, offset }, { name, state }) {
         lag?.unordered
           ? `Every other held or waiting job of the unordered partition ${partition} is retried too.`
           : `The other unfinished jobs of ${partition} keep their order, and may be delivered in the same batch.`,
-        "If a worker has delayed the job's key, for example after a 429, that delay ends for all jobs of the key.",
+        "If a worker has delayed the job's customer key, for example after a 429, that delay ends for all jobs of that customer.",
         `Its failures still count${state === "held" ? ", so it is held again if it fails" : " towards the retry limit"}.`,
         Boolean(lag?.paused) && "The partition is paused. Nothing is delivered until it is resumed.",
       ];

@@ -46,7 +46,7 @@ const REASONS = {
   waiting_for_room: ["waiting for room", "fair"],
   backoff: ["in backoff", "fair"],
   delayed: ["delayed", ""],
-  key_delayed: ["key delayed", "fair"],
+  key_delayed: ["customer delayed", "fair"],
   max_in_flight: ["at maxInFlight", "fair"],
   rate_limited: ["rate limited", "fair"],
   stopped: ["starts no jobs", "bad"],

@@ -52,7 +52,7 @@ function perKey({ perKey = {}, keys = {} }, shown) {
   const named = Object.entries(keys);
   return [
     described(perKey),
-    perKey.separator && h("small", null, `A key ends at "${perKey.separator}".`),
+    perKey.separator && h("small", null, `A customer key ends at "${perKey.separator}".`),
     (perKey.share || perKey.separator) && h("small", null, perKey.share === "time" ? "Customer keys share the workers' time." : "Customer keys share the messages."),
     named.slice(0, KEYS_MAX).map(([name, limit]) => h("small", null, shown(name), `: ${described(limit)}`)),
     named.length > KEYS_MAX && h("small", null, `and ${count(named.length - KEYS_MAX)} more customer keys`),

@@ -46,7 +46,7 @@ pub(crate) fn error_sentence(error: Option<&str>) -> String {
     format!(" The last error was {shown:?}{}.", if shown.len() < line.len() { "..." } else { "" })
 }
 
-/// The keys with the most running jobs, such as `keys "acme", "globex" and 2 more`.
+/// The keys with the most running jobs, such as `customer keys "acme", "globex" and 2 more`.
 pub fn busy_keys(group: &GroupWorkers) -> Option<String> {
     let (_, first) = group.jobs().next()?;
     let mut counts = BTreeMap::<&str, usize>::new();
@@ -56,7 +56,7 @@ pub fn busy_keys(group: &GroupWorkers) -> Option<String> {
     let mut keys: Vec<_> = counts.into_iter().collect();
     keys.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
     let named: Vec<_> = keys.iter().take(NAMED_MAX).map(|(key, _)| quoted(key)).collect();
-    let noun = if first.key.is_some() { "key" } else { "partition" };
+    let noun = if first.key.is_some() { "customer key" } else { "partition" };
     let plural = if keys.len() > 1 { "s" } else { "" };
     let more = keys.len().checked_sub(NAMED_MAX).filter(|more| *more > 0);
     let more = more.map(|more| format!(" and {more} more")).unwrap_or_default();

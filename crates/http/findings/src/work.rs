@@ -81,9 +81,9 @@ fn key_of<'a>(queue: &QueueWork, partition: &'a str) -> &'a str {
     separator.and_then(|it| partition.split_once(it)).map_or(partition, |(key, _)| key)
 }
 
-/// The name of the option that selects a key of this queue, which is also its noun.
+/// What the findings call a customer of this queue.
 fn key_noun(queue: &QueueWork) -> &'static str {
-    if queue.separator.is_some() { "key" } else { "partition" }
+    if queue.separator.is_some() { "customer key" } else { "partition" }
 }
 
 /// Sets the partition of a finding, and its key if the queue has keys.
@@ -99,7 +99,9 @@ fn paused(pause: &Pause, now: Micros) -> Finding {
         None => format!("queue {}", quoted(queue)),
     };
     let (subject, key) = match (&scope.partition, &scope.prefix) {
-        (Some(key), Some(_)) => (format!("key {} of {whole}", quoted(key)), Some(key.clone())),
+        (Some(key), Some(_)) => {
+            (format!("customer key {} of {whole}", quoted(key)), Some(key.clone()))
+        }
         (Some(name), None) => (format!("partition {} of {whole}", quoted(name)), None),
         (None, Some(prefix)) => (format!("prefix {} of {whole}", quoted(prefix)), None),
         (None, None) => (whole, None),
@@ -151,10 +153,10 @@ fn add_caps(queue: &QueueWork, evidence: &Evidence<'_>, found: &mut Vec<Finding>
     let mut caps = Vec::new();
     if queue.whole.is_some_and(|it| it.is_full) {
         let key = evidence.filled_by.as_deref();
-        let effect = "The backlog fills the queue's cap, so pushes of all keys are refused.";
+        let effect = "The backlog fills the queue's cap, so pushes of all customers are refused.";
         if !blame(key, &with_timers(effect, !held.is_empty())) {
             let cause = match key {
-                Some(key) => format!("Key {} fills the cap of queue {name}.", quoted(key)),
+                Some(key) => format!("Customer key {} fills the cap of queue {name}.", quoted(key)),
                 None => format!("Queue {name} is at its cap."),
             };
             let effect = with_timers("Pushes are refused.", !held.is_empty());

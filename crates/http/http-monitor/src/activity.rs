@@ -297,7 +297,7 @@ pub(crate) fn delays(count: u32, last: Option<&Failure>) -> String {
         Some(failure) if is_celery_retry(failure) => "Retried",
         Some(failure) if failure.waits_for_room => "Postponed",
         Some(failure) if failure.error.is_empty() => "Postponed",
-        _ => "Its key was delayed",
+        _ => "Its customer key was delayed",
     };
     repeated(what, count)
 }
@@ -408,7 +408,8 @@ fn limited(throttle: Throttle) -> (Reason, Option<Micros>, String) {
             format!("A rate limit allows the next delivery at {}.", time(at)),
         ),
         Throttle::MaxInFlight => {
-            (Reason::MaxInFlight, None, "Its key or its group has reached maxInFlight.".to_owned())
+            let text = "Its customer key or its group has reached maxInFlight.";
+            (Reason::MaxInFlight, None, text.to_owned())
         }
     }
 }
@@ -416,7 +417,7 @@ fn limited(throttle: Throttle) -> (Reason, Option<Micros>, String) {
 fn pause(status: &CursorStatus) -> String {
     let Some((scope, since)) = &status.pause else { return "Paused.".to_owned() };
     let subject = match (&scope.group, &scope.partition) {
-        (_, Some(_)) if scope.prefix.is_some() => "Its key",
+        (_, Some(_)) if scope.prefix.is_some() => "Its customer key",
         (_, None) if scope.prefix.is_some() => "A prefix of its name",
         (None, None) => "The queue",
         (Some(_), None) => "The group",

@@ -177,7 +177,7 @@ fn cap_warning(cap: RefusalKind) -> String {
         RefusalKind::BacklogFull { is_whole_queue: true, .. } => {
             "its queue is at its cap (maxBacklog)"
         }
-        RefusalKind::BacklogFull { .. } => "its key is at its cap (maxBacklog)",
+        RefusalKind::BacklogFull { .. } => "its customer key is at its cap (maxBacklog)",
         _ => "its tenant is at its quota",
     };
     format!("This timer is due, but {cap}. It fires when there is room.")

@@ -213,9 +213,10 @@ impl<'a> QueueKey<'a> {
         let explanation = explanation.map(|text| notes.fold(text, |text, note| text + note));
         let cause = row.queue_filled_by.as_ref().map(|key| {
             if *key == row.key {
-                "Its backlog fills the queue's cap, so pushes of other keys are refused.".to_owned()
+                "Its backlog fills the queue's cap, so pushes of other customers are refused."
+                    .to_owned()
             } else {
-                format!("The backlog of key {} fills the queue's cap.", quoted(key))
+                format!("The backlog of customer key {} fills the queue's cap.", quoted(key))
             }
         });
         let (failed, attempts) = (row.attempts.failed(), row.attempts.count());

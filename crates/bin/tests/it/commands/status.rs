@@ -55,7 +55,7 @@ fn only_the_key_whose_jobs_all_fail_needs_attention() {
     let status = rig.cli("status");
     assert_eq!(status.code, Some(3), "{status:?}");
     assert!(status.out.starts_with("1 issue needs attention."), "{}", status.out);
-    assert!(status.out.contains(r#"Key "dead" of group "g" of queue "q" is failing."#));
+    assert!(status.out.contains(r#"Customer key "dead" of group "g" of queue "q" is failing."#));
     assert!(status.out.contains("The queue has 4 dead letters."), "{}", status.out);
     assert_eq!(rig.cli("status --ignore cap,failing_key").code, Some(0));
     let mistyped = rig.cli("status --ignore failing-keys");
@@ -79,7 +79,7 @@ fn only_the_key_whose_jobs_all_fail_needs_attention() {
 #[test]
 fn a_cap_that_keeps_due_timers_back_is_named() {
     for (scope, cap) in
-        [("q", "its queue is at its cap"), ("q --key acme", "its key is at its cap")]
+        [("q", "its queue is at its cap"), ("q --key acme", "its customer key is at its cap")]
     {
         let rig = keyed();
         rig.cli(&format!("limits set {scope} --max-backlog 1")).printed();
@@ -173,7 +173,8 @@ fn a_job_that_waits_for_busy_workers_names_their_keys() {
     let rig = Fresh { node: rig.node.restarted(&[]) };
     for line in ["lag q --key globex", "keys q --key globex", "job q waits"] {
         let out = rig.cli(line).out;
-        let busy = r#"The only worker is busy with key "acme", and its oldest job started at 2"#;
+        let busy =
+            r#"The only worker is busy with customer key "acme", and its oldest job started at 2"#;
         assert!(out.contains(busy) && !out.contains("No consumer has polled"), "{line}: {out}");
     }
     let listed = rig.cli("workers q");

@@ -236,7 +236,7 @@ function notFound({ transactionId, queue = "", partition = "" }) {
     "p",
     { class: "empty" },
     `No job with this ID is stored${scope && ` in ${scope}`}. `,
-    transactionId.includes("/") && "A timer's key finds a job only until the timer fires. ",
+    transactionId.includes("/") && "A timer key finds a job only until the timer fires. ",
     `The job has another ID, was never pushed${scope && " there"}, or is no longer stored. A cancelled timer leaves nothing. `,
     h("a", { href }, "Search payloads for this text"),
   );

@@ -168,7 +168,7 @@ function totals({ key, limits, partitions, isPartial, sums }) {
       sums?.heldPartitions ? figure("Held", count(sums.heldPartitions)) : null,
     ),
     sums?.lastRefusedAt && h("p", { class: "fair" }, "A cap or quota last refused a push ", when(sums.lastRefusedAt), "."),
-    sums?.queueFilledBy && h("p", { class: "fair" }, `The backlog of key ${sums.queueFilledBy} fills the queue's cap.`),
+    sums?.queueFilledBy && h("p", { class: "fair" }, `The backlog of customer key ${sums.queueFilledBy} fills the queue's cap.`),
   ];
 }
 

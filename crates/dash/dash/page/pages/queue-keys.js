@@ -97,7 +97,7 @@ export function open(root, [queue = ""], life, given) {
     share("queue-keys", [asked.queue], { search: asked.search, sort: asked.sort });
     list.again();
   };
-  root.append(head("Customer keys", "Each customer's backlog, failures and share of the workers. Keys that need attention come first."), filters, list.element);
+  root.append(head("Customer keys", "Each customer's backlog, failures and share of the workers. Customers that need attention come first."), filters, list.element);
   queueNames(life, queues.fill);
   list.again();
 }

@@ -98,7 +98,7 @@ impl<'a> Judge<'a> {
         let scope = if key.key.is_empty() {
             ("partition", &*key.partition)
         } else {
-            (key_noun(self.queue), &*key.key)
+            (if self.queue.separator.is_some() { "key" } else { "partition" }, &*key.key)
         };
         // If no job of a failing key waits, its errors are in its dead letters.
         if key.is_failing && key.failure.is_none() && !self.has_no_error(key) {

@@ -152,7 +152,10 @@ fn the_texts_tell_failures_from_deliveries() {
     assert_eq!(found["groups"][0]["lastError"]["attempt"], 1);
     assert_eq!(found["timeline"][4]["attempt"], 5);
     let text = json!(cli(&rig, "job q p-0").warned(""));
-    assert_says(&text, "failed once. Its key was delayed 4 times. In all, it was delivered 5");
+    assert_says(
+        &text,
+        "failed once. Its customer key was delayed 4 times. In all, it was delivered 5",
+    );
     assert_says(&text, "Delivery 4 asked for a retry (not a failure)");
     assert_says(&text, "Delivery 5 failed (failure 1): 503");
     assert_says(&json!(cli(&rig, "lag q").warned("")), "has failed once, and was last returned");
