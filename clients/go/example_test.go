@@ -27,6 +27,35 @@ func check(err error) {
 }
 
 func Example() {
+	type Order struct {
+		Customer string
+		Number   int
+	}
+	// The jobs of one partition, here one customer, run one at a time and in order.
+	billOrder := queen.Kind[Order, struct{}]{
+		Name: "order.bill", Queue: "purchases",
+		Partition: func(order Order) string { return order.Customer },
+	}
+
+	ctx, stop := context.WithCancel(context.Background())
+	defer stop()
+	client, err := queen.FromEnv(queen.Options{})
+	check(err)
+	defer client.Close(context.Background())
+
+	_, err = billOrder.Enqueue(ctx, client, Order{"acme", 1}, queen.EnqueueOptions{}) // Returns when the job is on disk.
+	check(err)
+
+	bill := billOrder.Handle(func(_ context.Context, job *queen.Job[Order]) (struct{}, error) {
+		fmt.Printf("%s: order %d\n", job.Data.Customer, job.Data.Number)
+		stop() // A service uses signal.NotifyContext instead.
+		return struct{}{}, nil
+	})
+	check(queen.NewKindWorker(client, "billing", []queen.KindHandler{bill}, queen.KindWorkerOptions{}).Run(ctx))
+	// Output: acme: order 1
+}
+
+func ExampleNewWorker() {
 	type Order struct{ ID int }
 
 	ctx, stop := context.WithCancel(context.Background())

@@ -1,15 +1,15 @@
-import { Client } from "queen-client";
+import { Client, defineJob } from "queen-client";
+
+/** @type {import("queen-client").JobDefinition<{ customer: string, number: number }>} */
+const billOrder = defineJob({ name: "order.bill", queue: "purchases", partition: (order) => order.customer });
 
 const client = Client.fromEnv();
-await client.configure("orders", { preset: "recommended", retentionEnabled: true, completedRetentionSeconds: 86400 }); // Backoff, and a day of history.
-// Messages of one partition run in order, and all messages without a partition run one at a time.
-// For jobs that need no order, use { spread: true } instead of a partition.
-await client.push("orders", { id: 1 }, { partition: "customer-42" });
+await client.enqueue(billOrder, { customer: "acme", number: 1 }); // Resolves when the job is on disk.
 
-const worker = client.worker("orders", "billing", async (job) => {
-  if (job.attempt === 1) throw new Error("the bank is down");
-  console.log(`billed ${JSON.stringify(job.data)} on attempt ${job.attempt}`);
+const bill = billOrder.handle(async (job) => { // An exception retries the job.
+  console.log(`${job.data.customer}: order ${job.data.number}`);
   worker.stop(); // A service omits this line: serve() stops on SIGTERM.
-}, { concurrency: 8, stopTimeoutMs: 5000 });
+});
+const worker = client.workerFor("billing", [bill], { concurrency: 8 });
 await worker.serve();
 await client.close();

@@ -20,8 +20,9 @@ const ARCHIVE_NAME: &str = concat!("queen-client-", env!("CARGO_PKG_VERSION"), "
 const DIRECTORIES: [&str; 6] =
     ["src", "tests", "tests/programs", "tests/tools", "examples", "examples/service"];
 /// Each example, and a line that it prints.
-const EXAMPLES: [(&str, &str); 3] = [
-    ("first.mjs", "billed {\"id\":1} on attempt 2\n"),
+const EXAMPLES: [(&str, &str); 4] = [
+    ("first.mjs", "acme: order 1\n"),
+    ("plain.mjs", "billed {\"id\":1} on attempt 2\n"),
     ("tour.mjs", "revenue: 120\n"),
     ("testing.mjs", "both tests passed\n"),
 ];
