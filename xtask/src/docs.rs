@@ -20,6 +20,9 @@ pub(crate) struct Args {
     /// First regenerate the benchmark charts and the screenshots in docs/images
     #[arg(long)]
     pictures: bool,
+    /// Take the screenshots of this broker instead of the one that the tests use
+    #[arg(long, value_name = "PATH", requires = "pictures", value_parser = shell::existing_path)]
+    binary: Option<PathBuf>,
     /// Leave out the libraries' API references, which need Node.js, Python and Go
     #[arg(long)]
     no_references: bool,
@@ -38,7 +41,7 @@ pub(crate) fn docs(args: &Args) -> Result<()> {
         for (name, svg) in charts()? {
             fs::write(image(name), svg)?;
         }
-        let binary = node::tested("queen")?;
+        let binary = args.binary.clone().map_or_else(|| node::tested("queen"), Ok)?;
         let browser = Browser::set_up(false)?;
         browser.picture_under_load(&binary, &image("dashboard.png"))?;
         tutorial::run("tutorial", &binary, Some(&browser))?;
