@@ -275,6 +275,8 @@ pub(super) fn install_node_programs() -> Result<PathBuf> {
     let mut install = Command::new("npm");
     install.args(["install", "--no-save", "--no-audit", "--no-fund"]).current_dir(&home);
     shell::must(install.arg(libraries::built_typescript()?), SLACK * 10)?;
+    // Otherwise the kernel writes these files during the first case, and delays its syncs.
+    rustix::fs::sync();
     Ok(home)
 }
 
