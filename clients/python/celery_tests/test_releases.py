@@ -76,10 +76,11 @@ def test_a_task_that_is_skipped_for_a_late_renewal_is_not_counted(new_site):
     assert "is not started" in site.log() and site.journal("task", "end")
 
 
-def test_a_cold_shutdown_of_gevent_does_not_complete_the_task_that_it_kills(new_site):
+@pytest.mark.parametrize("pool", ["gevent", "solo"])
+def test_a_cold_shutdown_does_not_complete_the_task_that_it_kills(new_site, pool):
     site = new_site(task_ignore_result=True)
     site.send("step", "task", "never")
-    worker = site.worker(pool="gevent")
+    worker = site.worker(pool=pool)
     site.wait("task")
     worker.send_signal(signal.SIGQUIT)
     worker.wait(PATIENCE)

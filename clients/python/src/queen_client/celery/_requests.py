@@ -15,7 +15,15 @@ from billiard.einfo import ExceptionWithTraceback
 from celery import VERSION
 from celery.concurrency.prefork import TaskPool as PreforkPool
 from celery.concurrency.solo import TaskPool as SoloPool
-from celery.exceptions import Reject, Retry, TaskPredicate, TaskRevokedError, Terminated, TimeLimitExceeded
+from celery.exceptions import (
+    Reject,
+    Retry,
+    TaskPredicate,
+    TaskRevokedError,
+    Terminated,
+    TimeLimitExceeded,
+    WorkerTerminate,
+)
 from celery.worker import state
 
 from .._job import DeadLetter, WaitForRoom
@@ -42,6 +50,8 @@ def on_received(sender: Any, request: Any, **_: object) -> None:
         # Weak, so that a request and its arguments are freed without the garbage collector.
         request.on_failure = partial(_on_failure, weakref.ref(request), weakref.ref(execution))
         request.on_success = partial(_on_success, weakref.ref(request), weakref.ref(execution), sender.pool.is_green)
+        if isinstance(sender.pool, SoloPool) and request.task.acks_late:
+            request.cancel = partial(_cancel_solo, weakref.ref(request), weakref.ref(execution))
 
 
 def note_revocation(delivery: Delivery) -> None:
@@ -91,6 +101,14 @@ def _on_success(reference: Any, run: Any, is_green: bool, result: Any, **options
     if is_killed and request.task.acks_late and request.id not in state.revoked:
         return delivery.end(Abandon())
     return type(request).on_success(request, result, **options)
+
+
+def _cancel_solo(reference: Any, run: Any, *_: object, **__: object) -> NoReturn:
+    """A cold shutdown calls this on the task's stack. Celery's own method would fail the task, and ack it."""
+    delivery: Delivery = reference().message.received
+    _report_end(delivery, run(), has_failed=None)
+    delivery.end(Abandon())
+    raise WorkerTerminate(0)
 
 
 def _report_end(delivery: Delivery, run: "_Execution | None", *, has_failed: bool | None) -> None:
