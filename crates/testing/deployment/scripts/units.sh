@@ -10,10 +10,12 @@ set_variable() { on a "echo $1 >>/etc/queen/queen.env"; }
 drop_in() { on a "mkdir -p /etc/systemd/system/$1.service.d; printf '[Service]\n$2\n' >/etc/systemd/system/$1.service.d/test.conf; systemctl daemon-reload"; }
 has_tried_to_start() { serves || has_restarted 1 || prints queen-mounted on a systemctl list-jobs; }
 
+# The cases call the node from another machine, so it is opened.
 reset() {
   on a 'rm -rf /disk-is-* /etc/queen/queen.toml /etc/systemd/system/queen*.d; systemctl daemon-reload
     systemctl stop "queen*"; systemctl reset-failed; systemctl start srv-data.mount
-    rm -rf /var/lib/queen /disk/*; cp /opt/deploy/queen.env /etc/queen/; systemctl start queen'
+    rm -rf /var/lib/queen /disk/*; cp /opt/deploy/queen.env /etc/queen/
+    echo JWT_ENABLED=false >>/etc/queen/queen.env; systemctl start queen'
   eventually serves
 }
 
@@ -34,6 +36,12 @@ boot_without_volume() {
   refused '' grep 'Failed unmounting' hosts/a/console
 }
 
+the_template_serves_only_its_own_machine() {
+  on a 'cp /opt/deploy/queen.env /etc/queen/; systemctl restart queen'
+  eventually on a queen push orders 1
+  refused 'only its own machine' queen push orders 1
+}
+
 a_late_volume() {
   set_variable 'QUEEN_RAFT_DIR=/srv/data/my raft'
   boot_without_volume /disk-is-late
@@ -46,7 +54,7 @@ a_volume_that_fails_to_mount_behind_a_link() {
 }
 
 a_late_volume_that_queen_toml_names() {
-  on a ": >/etc/queen/queen.env; echo 'data_dir = \"/srv/data/raft\"' >/etc/queen/queen.toml"
+  on a "echo JWT_ENABLED=false >/etc/queen/queen.env; echo 'data_dir = \"/srv/data/raft\"' >/etc/queen/queen.toml"
   boot_without_volume /disk-is-late
   on a test -d /disk/raft/qlog
 }
@@ -136,7 +144,8 @@ cp -r "$UNITS" hosts/a/fs/opt/deploy
 on a 'cd /opt; cp deploy/queen-*.service /etc/systemd/system/; sh -e' <guide/'The unit without init 1'
 
 failures=0
-for case in a_late_volume a_volume_that_fails_to_mount_behind_a_link a_late_volume_that_queen_toml_names \
+for case in the_template_serves_only_its_own_machine \
+  a_late_volume a_volume_that_fails_to_mount_behind_a_link a_late_volume_that_queen_toml_names \
   an_unreadable_queen_toml a_lasting_storage_fault a_late_address a_mistyped_setting \
   a_start_that_outlasts_the_default_timeout sighup the_settings_of_the_service the_sandboxes \
   a_backup_while_the_node_is_down a_worker; do
