@@ -98,7 +98,7 @@ test("a retry ends the delay of the whole key", async () => {
   await store("hooks", "hook-2", 1, "acme/2");
   assert.equal(await next("hooks"), undefined);
   await dash.go("job", "hook-1");
-  await ask("Retry now", "all jobs of the key");
+  await ask("Retry now", "all jobs of that customer");
   await confirm("Retry now", "Retrying hook-1.");
   assert.ok((await next("hooks")) && (await next("hooks")));
 });
