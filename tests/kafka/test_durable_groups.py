@@ -213,7 +213,7 @@ def test_a_standby_has_groups_of_its_own_and_rejects_their_commits(tmp_path):
             writer.produce(topic, batch(b"read", b"unread"))
             assert errors(writer.call("OffsetCommit", **foreign, topics=one(topic, offset=1))) == [0]
             until(lambda: client.committed("g", topic) == [(0, 1)])
-            # It might be a switchover, so the member is told to retry for 30 s.
+            # A switchover may be in progress, so the standby tells the primary's member to retry for 30 s.
             assert beat(client, foreign) == NOT_COORDINATOR
             until(lambda: beat(client, foreign) == UNKNOWN_MEMBER)
             with consumer(standby.bootstrap, "g") as reader:
