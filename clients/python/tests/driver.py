@@ -190,6 +190,10 @@ def order(argument, field):
     return None if isinstance(argument, list) else argument.data.get(field)
 
 
+def result_of(argument):
+    return order(argument, "n") if (length := order(argument, "resultBytes")) is None else "x" * length
+
+
 def hold(job, field):
     emit("locked", n=job.data["n"])
     while not os.path.exists(job.data[field]):
@@ -216,7 +220,7 @@ def handle_in_thread(client, argument):
             if order(argument, "cleanupUntil") and argument.cancelled.is_set():
                 with client.locks.acquire(QUEUE, ttl=12, renew=True):
                     hold(argument, "cleanupUntil")
-    return order(argument, "n")
+    return result_of(argument)
 
 
 async def handle_in_task(client, argument):
@@ -243,7 +247,7 @@ async def handle_in_task(client, argument):
             if order(argument, "cleanupUntil") and argument.cancelled.is_set():
                 async with await client.locks.acquire(QUEUE, ttl=12, renew=True):
                     await asyncio.to_thread(hold, argument, "cleanupUntil")
-    return order(argument, "n")
+    return result_of(argument)
 
 
 def kind(name, **functions):
@@ -352,6 +356,10 @@ async def call(client, command):
             return {"count": await use(client.dead_letters.replay_all, QUEUE, group=GROUP, key=command.get("key"))}
         case "later":
             return {"key": await message(command, client.push_later, delay=3600)}
+        case "schedule":
+            await use(client.timers.schedule, QUEUE, command["key"], command["data"], cron="0 0 1 1 *")
+        case "runTimer":
+            return {"status": "absent" if await use(client.timers.run, QUEUE, command["key"]) is None else "due"}
         case "cancel":
             return {"heldBy": (await use(client.cancel, QUEUE, command["partition"], command["id"])).held_by}
         case "result":
@@ -442,6 +450,9 @@ async def main():
             await is_buffered.wait()
         else:
             calls.append(asyncio.create_task(report(command, call(client, command), is_buffered)))
+            if not IS_ASYNC and command["op"] in ("schedule", "runTimer"):
+                # Only their returns order the calls of different threads.
+                await is_buffered.wait()
     await asyncio.gather(*calls)
     for worker in workers:
         worker.stop()
