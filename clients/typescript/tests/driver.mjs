@@ -148,7 +148,8 @@ async function work(jobs) {
     signal.throwIfAborted();
     act(job);
   }
-  return jobs[0].data.n;
+  const { n, resultBytes } = jobs[0].data;
+  return resultBytes === undefined ? n : "x".repeat(resultBytes);
 }
 
 const summary = ({ partition, status, groups, timeline }) => ({
@@ -181,9 +182,11 @@ const commands = {
     pushed.set(n, await client.push(target, padBytes ? "x".repeat(padBytes) : data, { partition, spread, key, partitions, transactionId: id, signal }));
     return { ...pushed.get(n), id: pushed.get(n).transactionId };
   },
-  async later({ partition, spread, key, partitions, debounce, id, data }) {
-    return { key: await client.pushLater(queue, data, { partition, spread, key, partitions, debounce, transactionId: id, delayMs: HOUR_MS }) };
+  async later({ queue: target = queue, partition, spread, key, partitions, debounce, id, data }) {
+    return { key: await client.pushLater(target, data, { partition, spread, key, partitions, debounce, transactionId: id, delayMs: HOUR_MS }) };
   },
+  schedule: async ({ key, data }) => void (await client.timers.schedule(queue, key, data, { cron: "0 0 1 1 *" })),
+  runTimer: async ({ key }) => ({ status: (await client.timers.run(queue, key)) === null ? "absent" : "due" }),
   find: async ({ id, partition }) => ({ jobs: (await client.findJob(queue, id, { partition })).map(summary) }),
   async letters({ replay, key }) {
     const ids = [];

@@ -44,8 +44,8 @@ func obey(pushes *sync.WaitGroup) {
 		must(input.Decode(&c))
 		if c.Op == "bench" {
 			c.bench()
-		} else if c.Op == "enqueue" && !c.Alone {
-			// One at a time, so that a partition has the order of the commands.
+		} else if (c.Op == "enqueue" && !c.Alone) || c.Op == "schedule" || c.Op == "runTimer" {
+			// One at a time, so that a partition or a timer has the order of the commands.
 			c.report(c.call())
 		} else if c.Op != "push" || c.Alone || c.WithdrawMs > 0 {
 			start(&calls, func() { c.report(c.call()) })
@@ -139,6 +139,14 @@ func (c command) call() (fields, error) {
 		}
 		key, err := client.Debounce(ctx, c.Debounce, later, c.message())
 		return fields{"key": key}, err
+	case "schedule":
+		return fields{}, client.Schedule(ctx, c.Key, queen.Cron("0 0 1 1 *", ""), queen.Message{Queue: given.Queue, Data: c.Data})
+	case "runTimer":
+		_, err := client.RunTimer(ctx, given.Queue, c.Key)
+		if errors.Is(err, queen.ErrNotFound) {
+			return fields{"status": "absent"}, nil
+		}
+		return fields{"status": "due"}, err
 	case "find":
 		jobs, err := client.FindJob(ctx, queen.JobQuery{Queue: given.Queue, ID: c.ID, Partition: c.Partition})
 		summaries := []fields{}

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"log"
 	"os"
+	"strings"
 	"time"
 
 	queen "queen.invalid/queen.git/clients/go"
@@ -18,6 +19,7 @@ const step = 5 * time.Millisecond
 type orders struct {
 	Trace, Cause              string
 	N, Steps, PauseAt         int
+	ResultBytes               *int
 	Progress                  json.RawMessage
 	Writes                    []write
 	SleepMs, LockSeconds      int
@@ -190,5 +192,12 @@ func act(ctx context.Context, job *queen.Job[orders]) error {
 			emit("lateWrite", fields{"n": job.Data.N})
 		})
 	}
-	return job.SetResult(job.Data.N)
+	return job.SetResult(job.Data.result())
+}
+
+func (it orders) result() any {
+	if it.ResultBytes == nil {
+		return it.N
+	}
+	return strings.Repeat("x", *it.ResultBytes)
 }

@@ -17,9 +17,9 @@ var causes = map[error]string{
 func kindWorker(options queen.WorkerOptions) *queen.Worker {
 	var handlers []queen.KindHandler
 	for _, name := range given.Kinds {
-		kind := queen.Kind[orders, int]{Name: name, Queue: given.Queue, ResultTTL: options.ResultTTL}
-		handlers = append(handlers, kind.Handle(func(ctx context.Context, job *queen.Job[orders]) (int, error) {
-			return job.Data.N, handle(ctx, []*queen.Job[orders]{job})
+		kind := queen.Kind[orders, any]{Name: name, Queue: given.Queue, ResultTTL: options.ResultTTL}
+		handlers = append(handlers, kind.Handle(func(ctx context.Context, job *queen.Job[orders]) (any, error) {
+			return job.Data.result(), handle(ctx, []*queen.Job[orders]{job})
 		}))
 	}
 	options.ResultTTL = 0
