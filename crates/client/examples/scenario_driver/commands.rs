@@ -1,7 +1,9 @@
 //! The commands on standard input.
 
 use std::collections::BTreeMap;
+use std::future::poll_fn;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use queen_client::{
@@ -12,6 +14,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::task::JoinSet;
+use tokio::task::coop::unconstrained;
 use tokio::time::timeout;
 
 use crate::{Driver, Failure, HOUR, NAMESPACE, describe, emit};
@@ -147,13 +150,18 @@ pub(crate) async fn obey(
                 command.report(result.map(|it| command.pushed(it)).map_err(|it| describe(&it)));
             });
         } else {
-            calls.spawn(async move {
+            let mut task = Box::pin(async move {
                 let limit = command.withdraw_ms.map_or(HOUR, Duration::from_millis);
                 command.report(match timeout(limit, call(&driver, &command)).await {
                     Ok(result) => result.map_err(|it| describe(&it)),
                     Err(_) => Err(json!({"type": "withdrawn"})),
                 });
             });
+            // A call takes its place when it is first polled, and tasks start in any order.
+            let first_poll = poll_fn(|context| Poll::Ready(task.as_mut().poll(context)));
+            if unconstrained(first_poll).await.is_pending() {
+                calls.spawn(task);
+            }
         }
     }
     calls.join_all().await;
@@ -172,6 +180,14 @@ async fn call(driver: &Arc<Driver>, command: &Command) -> Result<Value, Error> {
                 None => client.push_later(&when, message).await?,
             };
             return Ok(json!({"key": key}));
+        }
+        "schedule" => {
+            let when = When::Cron { cron: "0 0 1 1 *".to_owned(), timezone: "UTC".to_owned() };
+            client.timers().schedule(&command.key, &when, Push::new(queue, &command.data)).await?;
+        }
+        "runTimer" => {
+            let message_id = client.timers().run(queue, &command.key).await?;
+            return Ok(json!({"status": if message_id.is_some() { "fired" } else { "absent" }}));
         }
         "find" => {
             let id = command.id.as_deref().unwrap_or("");

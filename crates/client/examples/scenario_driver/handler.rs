@@ -35,6 +35,7 @@ struct Orders {
     progress: Option<Value>,
     steps: Option<u64>,
     pause_at: Option<u64>,
+    result_bytes: Option<usize>,
 }
 
 #[derive(Default, Deserialize)]
@@ -225,7 +226,10 @@ async fn wait(job: &Job, orders: &Orders) {
 
 fn act(queue: &str, job: &Job, orders: &Orders) -> Result<(), JobError> {
     let Orders { n, r#do: action, cause, whole_key, .. } = orders;
-    job.set_result(n);
+    match orders.result_bytes {
+        Some(bytes) => job.set_result(&"x".repeat(bytes)),
+        None => job.set_result(n),
+    }
     match (&**action, job.attempt()) {
         ("fail", 1) => return Err("asked to fail".into()),
         ("panic", 1) => panic!("asked to panic"),

@@ -18,6 +18,7 @@ mod state;
 mod stops;
 mod transactions;
 mod unordered;
+mod waiting;
 
 use std::fs;
 use std::net::SocketAddr;
@@ -64,6 +65,7 @@ fn cases() -> impl Iterator<Item = (&'static str, Check)> {
         options::CASES,
         kinds::CASES,
         transactions::CASES,
+        waiting::CASES,
     ]
     .concat()
     .into_iter()

@@ -10,7 +10,7 @@ use super::lookups::mentions;
 use super::{Case, Check, has, same, starts, with};
 use crate::broker::{ok, steps};
 use crate::driver::{Driver, number};
-use crate::relay::{Action, EVERY};
+use crate::relay::{Action, EVERY, Gate};
 
 pub(super) const CASES: &[(&str, Check)] = &[
     ("kind across languages", across_languages),
@@ -19,7 +19,10 @@ pub(super) const CASES: &[(&str, Check)] = &[
     ("job by its ID", by_id),
     ("delayed job by its ID", delayed_by_id),
     ("running job by its ID", running_by_id),
+    ("cancelled prefetched job", cancelled_prefetched_job),
     ("job progress", progress),
+    ("shared progress", shared_progress),
+    ("checkpoint without room", checkpoint_without_room),
     ("checkpoint in a crash", checkpoint_in_a_crash),
     ("checkpoint of a cancelled job", checkpoint_of_a_cancelled_job),
     ("repaired job", repair),
@@ -189,6 +192,20 @@ fn running_by_id(case: &mut Case<'_>) -> Result<()> {
     same(case.relay.seen("/extend").len(), 0)
 }
 
+/// No handler runs for a second, and no renewal can report the cancel.
+fn cancelled_prefetched_job(case: &mut Case<'_>) -> Result<()> {
+    const JOBS: u64 = 16;
+    const CANCELLED: u64 = JOBS - 1;
+    (1..=JOBS).try_for_each(|n| case.store("p", n, json!({"sleepMs": 400})))?;
+    let mut worker = case.worker(json!({"prefetch": JOBS}))?;
+    worker.event("start", 1)?;
+    case.cancel("p", &format!("m{CANCELLED}"))?;
+    case.drained()?;
+    let others: Vec<_> = (1..=JOBS).filter(|n| *n != CANCELLED).map(|n| [n, 1]).collect();
+    same(starts(&mut worker)?, others)?;
+    same([case.letters()?.len(), case.relay.seen("/extend").len()], [0, 0])
+}
+
 fn progress(case: &mut Case<'_>) -> Result<()> {
     let mut worker = mail_worker(case)?;
     let value = json!({"rows": 40, "of": 100});
@@ -202,6 +219,51 @@ fn progress(case: &mut Case<'_>) -> Result<()> {
     case.create_file()?;
     reaches(&mut worker, 1, "completed")?;
     same(shown(case)?, json!(["mail.send", null]))
+}
+
+/// The first requests hang until every job has reported its progress.
+fn shared_progress(case: &mut Case<'_>) -> Result<()> {
+    const JOBS: u64 = 100;
+    let gate = Gate::default();
+    case.relay.on("/transaction", EVERY, Action::Hold(gate.clone()));
+    for n in 1..=JOBS {
+        case.store(&format!("p{n}"), n, json!({"progress": n, "waitFor": case.file()}))?;
+    }
+    let mut worker = case.worker(json!({"concurrency": JOBS}))?;
+    (1..=JOBS).try_for_each(|n| worker.event("start", n).map(drop))?;
+    gate.open();
+    for n in 1..=JOBS {
+        let path = format!("jobs?queue={}&partition=p{n}&transactionId=m{n}", case.queue);
+        retry(|| {
+            let job = &ok(&mut case.broker, &path, None)?["jobs"][0];
+            same(&job["groups"][0]["progress"]["value"], n)
+        })?;
+    }
+    let requests = case.relay.seen("/transaction").len() as u64;
+    ensure!(requests <= JOBS / 4, "the progress of {JOBS} jobs took {requests} requests");
+    case.create_file()?;
+    case.drained()?;
+    worker.stop()?;
+    same(worker.of("start").count(), JOBS)
+}
+
+/// The cap admits the pushes of two steps. A failure or a counted delivery would end the job.
+fn checkpoint_without_room(case: &mut Case<'_>) -> Result<()> {
+    case.configure(&json!({"retryLimit": 0, "maxDeliveries": 1}))?;
+    case.limit_backlog("-out", 2)?;
+    case.store("p", 1, json!({"steps": 4}))?;
+    let mut worker = case.worker(json!({}))?;
+    for (index, delay) in [1000, 2000].into_iter().enumerate() {
+        case.relay.wait_for("/ack", index + 1)?;
+        let waits = json!({"status": "retry", "delayMs": delay, "waitingForRoom": true});
+        has(&acks(case)[index], &waits)?;
+    }
+    case.limit_backlog("-out", 100)?;
+    worker.event("end", 1)?;
+    case.drained()?;
+    same(worker.of("step").map(|it| &it["step"]).collect::<Vec<_>>(), [0, 1, 2, 3])?;
+    same(steps(&mut case.broker, &case.queue, "p")?, [0, 1, 2, 3])?;
+    same(case.letters()?.len(), 0)
 }
 
 /// The response to one checkpoint is lost, and the crash loses a push that has none yet.
@@ -250,19 +312,12 @@ fn repair(case: &mut Case<'_>) -> Result<()> {
     same(case.letters()?.iter().map(|it| &it["transactionId"]).collect::<Vec<_>>(), ["m2"])
 }
 
-/// A node of 0.7.0 has no routes below `/jobs`, and would ignore a filter of dead letters.
+/// The nodes are new enough, but the cluster has yet to raise its version.
 fn old_cluster(case: &mut Case<'_>) -> Result<()> {
     let lower = |health: &mut Value| health["raft"]["clusterVersion"] = 13.into();
     case.relay.on("/health", EVERY, Action::Reshape(lower));
-    case.relay.on("/jobs/", EVERY, Action::Respond(404, json!({"error": "Not found"})));
-    case.store("p", 1, json!({"sleepMs": 2500}))?;
-    let mut worker = case.worker(json!({}))?;
-    let refusal = json!({"type": "invalid", "code": "cluster_version"});
-    has(&enqueue(&mut worker, 2, json!({}), json!({}))?, &refusal)?;
-    has(&worker.call(by("jobCancel", 1))?, &refusal)?;
-    has(&worker.call(json!({"op": "repair", "error": "x"}))?, &refusal)?;
-    has(&worker.event("end", 1)?, &json!({"cancelled": false}))?;
-    case.drained()?;
-    ensure!(case.relay.seen("/jobs/running").len() <= 1, "it has asked an old node again");
+    let mut driver = case.producer(json!({}))?;
+    let refused = driver.call(json!({"op": "repair", "error": "x"}))?;
+    has(&refused, &json!({"type": "invalid", "code": "cluster_version"}))?;
     same(case.relay.seen("/dlq").len(), 0)
 }

@@ -1,9 +1,12 @@
 //! The rules for finding out what happened to a job, and for dead letters.
 
+use std::collections::BTreeSet;
+
 use anyhow::{Context, Result, ensure};
 use queen_testkit::wait::retry;
 use serde_json::{Value, json};
 
+use super::jobs::acks;
 use super::{Case, Check, has, same, with};
 use crate::broker::ok;
 use crate::relay::{Action, EVERY};
@@ -13,6 +16,7 @@ pub(super) const CASES: &[(&str, Check)] = &[
     ("timeline", timeline),
     ("retry with a cause", retry_with_a_cause),
     ("many dead letters", many_dead_letters),
+    ("repair in order", repair_in_order),
     ("dead letters of a key", dead_letters_of_a_key),
     ("worker warnings", worker_warnings),
     ("undeclared group", undeclared_group),
@@ -147,8 +151,11 @@ fn many_dead_letters(case: &mut Case<'_>) -> Result<()> {
     fail_all(case)?;
     let all = ok(&mut case.broker, &format!("dlq?queue={}&limit=1000", case.queue), None)?;
     let rows = all["messages"].as_array().context("no list")?;
-    let ids: Vec<_> = rows.iter().map(|it| &it["transactionId"]).collect();
-    same(ids.len(), LETTERS)?;
+    same(rows.len(), LETTERS)?;
+    let failed_at = |id: &Value| {
+        let row = rows.iter().find(|it| it["transactionId"] == *id);
+        row.and_then(|it| it["failedAt"].as_str())
+    };
     let shorten = |page: &mut Value| {
         if let Some(rows) = page["messages"].as_array_mut() {
             rows.truncate(20);
@@ -156,9 +163,41 @@ fn many_dead_letters(case: &mut Case<'_>) -> Result<()> {
     };
     case.relay.on("/dlq?", EVERY, Action::Reshape(shorten));
     for replay in [false, true] {
-        has(&driver.call(json!({"op": "letters", "replay": replay}))?, &json!({"ids": ids}))?;
+        let listed = driver.call(json!({"op": "letters", "replay": replay}))?;
+        let ids = listed["ids"].as_array().with_context(|| listed.to_string())?;
+        let distinct: BTreeSet<_> = ids.iter().map(Value::as_str).collect();
+        same([ids.len(), distinct.len()], [LETTERS; 2])?;
+        ensure!(ids.iter().map(failed_at).is_sorted(), "the oldest is not first: {listed}");
     }
-    Ok(())
+    same(case.stored("", "p0")?, [0, 26, 52, 78, 104].repeat(3))
+}
+
+/// The plain loop over the iterator keeps a partition's order, and ends although jobs fail again.
+fn repair_in_order(case: &mut Case<'_>) -> Result<()> {
+    const AT_ONCE: u64 = 12;
+    (1..=3).try_for_each(|n| case.store("p", n, json!({"do": "dead"})))?;
+    let mut worker = case.worker(json!({}))?;
+    case.drained()?;
+    let replayed = worker.call(json!({"op": "letters", "replay": true}))?;
+    has(&replayed, &json!({"ids": ["m1", "m2", "m3"]}))?;
+    case.drained()?;
+    same(case.stored("", "p")?, [1, 2, 3, 1, 2, 3])?;
+    let repair = json!({"op": "repair", "error": "dead letter", "data": {"n": 7}});
+    has(&worker.call(repair)?, &json!({"count": 3}))?;
+    case.drained()?;
+    worker.stop()?;
+    let completed = acks(case).into_iter().filter(|ack| ack["status"] == "completed");
+    same(completed.map(|ack| ack["transactionId"].clone()).collect::<Vec<_>>(), ["m1", "m2", "m3"])?;
+
+    // The dead letters of one ack have one time, and the broker lists them by their IDs.
+    let numbers: Vec<u64> = (10..10 + AT_ONCE).collect();
+    numbers.iter().try_for_each(|n| case.store("together", *n, json!({})))?;
+    let pop = format!("pop/queue/{}?consumerGroup=workers&batch={AT_ONCE}", case.queue);
+    let popped = ok(&mut case.broker, &pop, None)?;
+    ack(case, "workers", popped["messages"].as_array().context("no messages")?, "dlq")?;
+    same(case.letters()?.len(), AT_ONCE)?;
+    case.producer(json!({}))?.call(json!({"op": "letters", "replay": true}))?;
+    same(case.stored("", "together")?, numbers.repeat(2))
 }
 
 fn dead_letters_of_a_key(case: &mut Case<'_>) -> Result<()> {

@@ -4,7 +4,9 @@ use anyhow::{Context, Result, ensure};
 use queen_testkit::wait::until;
 use serde_json::{Value, json};
 
+use super::jobs::statuses;
 use super::leases::SHORT_LEASE;
+use super::lookups::mentions;
 use super::{Case, Check, has, same, starts, table};
 use crate::broker::ok;
 use crate::driver::Driver;
@@ -20,6 +22,7 @@ pub(super) const CASES: &[(&str, Check)] = &[
     ("result of a cancelled job", result_of_a_cancelled_job),
     ("result without outcomes", result_without_outcomes),
     ("invalid result", invalid_result),
+    ("oversized result", oversized_result),
     ("scoped lock", scoped_lock),
     ("lock of a cancelled job", lock_of_a_cancelled_job),
     ("lock after a cancellation", lock_after_a_cancellation),
@@ -62,6 +65,38 @@ fn results(case: &mut Case<'_>) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// The broker stores up to 64 KiB in a key.
+fn oversized_result(case: &mut Case<'_>) -> Result<()> {
+    const TOO_LARGE: usize = 70_000;
+    case.configure(&json!({"retryLimit": 1}))?;
+    let push = |n: u64, bytes: usize, writes: Value| {
+        json!({"op": "push", "partition": "p", "id": format!("m{n}"),
+            "data": {"n": n, "resultBytes": bytes, "writes": writes}})
+    };
+    let mut driver = case.worker(json!({"resultTtlSeconds": 600}))?;
+    let message = driver.call(push(1, TOO_LARGE, json!([case.increment("k")])))?;
+    let failed = result(&mut driver, &message)?;
+    has(&failed, &json!({"type": "jobFailed"}))?;
+    mentions(&failed["message"], "result")?;
+    same(starts(&mut driver)?, [[1, 1]])?;
+    same(case.value("k")?, Value::Null)?;
+
+    // Another write that is too large fails its job as usual.
+    let put = json!({"op": "put", "key": case.key("large"), "value": "x".repeat(TOO_LARGE)});
+    driver.call(push(2, 10, json!([put])))?;
+    let message = driver.call(push(3, 60_000, json!([])))?;
+    same(result(&mut driver, &message)?["value"].as_str().map(str::len), 60_000)?;
+    same(statuses(case), json!([["m1", "dlq"], ["m2", "failed"], ["m2", "failed"]]))?;
+    driver.stop()?;
+
+    // A result that is not stored is not checked.
+    case.worker(json!({})).and_then(|mut driver| {
+        driver.call(push(4, TOO_LARGE, json!([case.increment("k")])))?;
+        case.drained()
+    })?;
+    same([case.value("k")?, case.letters()?.len().into()], [1, 2])
 }
 
 fn result_after_a_lost_ack(case: &mut Case<'_>) -> Result<()> {

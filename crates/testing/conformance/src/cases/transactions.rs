@@ -1,14 +1,19 @@
 //! Rule T1: concurrent transactions share requests.
 
 use anyhow::{Result, ensure};
+use queen_testkit::wait::retry;
 use serde_json::json;
 
 use super::pushes::{answers, buffered};
 use super::{Case, Check, same};
-use crate::relay::Action;
+use crate::relay::{Action, Gate};
 
 pub(super) const CASES: &[(&str, Check)] =
-    &[("shared transactions", shared), ("lost response of shared transactions", lost_response)];
+    &[
+    ("shared transactions", shared),
+    ("lost response of shared transactions", lost_response),
+    ("schedule and run", schedule_and_run),
+];
 
 const BATCH: &str = "/transaction/batch";
 const CALLS: usize = 20;
@@ -39,4 +44,32 @@ fn lost_response(case: &mut Case<'_>) -> Result<()> {
     increments_once_each(case)?;
     ensure!(case.relay.has_played_script(), "no request was shared");
     Ok(())
+}
+
+/// One timer is replaced and one is new. The calls wait behind two requests, and share the next.
+fn schedule_and_run(case: &mut Case<'_>) -> Result<()> {
+    let schedule = |key: &str, n: u64| json!({"op": "schedule", "key": key, "data": {"n": n}});
+    let run = |key: &str| json!({"op": "runTimer", "key": key});
+    let mut driver = case.producer(json!({}))?;
+    driver.call(schedule("replaced", 1))?;
+    // A library checks the cluster version at its first run.
+    same(&driver.call(run("new"))?["status"], "absent")?;
+    let (gate, before) = (Gate::default(), case.relay.seen("/transaction").len());
+    case.relay.on("/transaction", 1..=2, Action::Hold(gate.clone()));
+    for (count, key) in (before + 1..).zip(["a", "b"]) {
+        driver.ask(schedule(key, 0))?;
+        case.relay.wait_for("/transaction", count)?;
+    }
+    let commands = [schedule("replaced", 2), run("replaced"), schedule("new", 3), run("new")];
+    let calls = buffered(&mut driver, commands)?;
+    gate.open();
+    same(answers(&mut driver, &calls, "event")?, ["done"; 4])?;
+    let statuses = answers(&mut driver, &calls, "status")?;
+    ensure!(statuses.iter().all(|it| it != "absent"), "a run has missed its timer: {statuses:?}");
+    let mut fired = retry(|| {
+        let fired = case.stored("", "Default")?;
+        same(fired.len(), 2).map(|()| fired)
+    })?;
+    fired.sort_unstable();
+    same(fired, [2, 3])
 }
