@@ -27,6 +27,7 @@ class Part:
     # Takes the body of its outcome and its pop key.
     parse: Callable[[Any, str], Any]
     on_lost_pop: Callable[[str], object]
+    keeps_digits: bool
     pop_key: str = field(default_factory=lambda: os.urandom(16).hex())
     # None after any failure.
     response: Response[Any] | None = None
@@ -63,6 +64,7 @@ async def send_parts(transport: Transport, parts: Sequence[Part]) -> QueenError 
 
     body, timeout = b'{"parts":%s}' % array([part.encode() for part in parts]), min(part.timeout for part in parts)
     request = Request("POST", _PATH, body, parse, timeout, headers=POP_HEADERS)
+    request.keeps_digits = any(part.keeps_digits for part in parts)
     progress: Progress = Progress(lambda: progress.failure is None)
     try:
         # The deadline bounds the wait for a Retry-After, and leaves the attempt its whole timeout.

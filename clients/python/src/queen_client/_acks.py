@@ -196,7 +196,8 @@ class Acks:
         request, slots = self._request(batch), self._slots(batch)
         query, parse = self._pops.query(slots) if slots else None, partial(self._parse_both, request)
         timeout = self._timeout(request)
-        return Part(self._settings.queue, query, request.body or b"", len(batch), timeout, parse, self._lost.release)
+        queue, keeps_digits = self._settings.queue, self._settings.keeps_digits
+        return Part(queue, query, request.body or b"", len(batch), timeout, parse, self._lost.release, keeps_digits)
 
     def _request(self, batch: list[Ack]) -> Request[list[tuple[bool, bool]]]:
         # The repeats go last, and their results are not read: they share the lease of their ack.
@@ -330,6 +331,7 @@ class Acks:
             # Only the first attempt pops, because each repetition could lease more.
             attempt = Request("POST", path, request.body, parse_both, timeout, then=plain, headers=POP_HEADERS)
             attempt.on_lost_pop = self._lost.release
+            attempt.keeps_digits = self._settings.keeps_digits
         attempt.version_check = plain.version_check = request.version_check
         while True:
             try:

@@ -88,7 +88,7 @@ class Calls(KeyCalls):
         partition = await self._cores().separators.partition(draft)
         timer = f"{partition}/{name}" if kind.key or kind.partition else name
         await _state.AsyncTimers(self._cores).schedule(
-            kind.queue, timer, payload, cron=cron, timezone=timezone, partition=partition, headers=draft.headers
+            kind.queue, timer, draft.data, cron=cron, timezone=timezone, partition=partition, headers=draft.headers
         )
         return timer
 
@@ -104,13 +104,16 @@ class Calls(KeyCalls):
         The worker needs `result_ttl`. Raises `JobFailed` for a dead letter or a cancelled job, and `NoResult` after
         `timeout` seconds. With only an ID, it learns of a failure only if the worker has stored that.
         """
+        return await self._result(pushed, group, timeout, keeps_digits=False)
+
+    async def _result(self, pushed: Pushed | str, group: str, timeout: float, *, keeps_digits: bool) -> Any:
         message_id = name("the message ID", pushed.message_id if isinstance(pushed, Pushed) else pushed)
         key = _results.key(name("group", group), message_id)
         place: dict[str, object] | None = None
         if isinstance(pushed, Pushed) and pushed.queue:
             place = dict(queue=pushed.queue, partition=pushed.partition, offset=pushed.offset, consumerGroup=group)
             place["messageId"] = message_id
-        return await self._cores().results.wait(key, place, seconds("timeout", timeout, allow_zero=True))
+        return await self._cores().results.wait(key, place, seconds("timeout", timeout, allow_zero=True), keeps_digits)
 
     async def find_job(self, queue: str, transaction_id: str, *, partition: str | None = None) -> list[JobReport]:
         """Reports what has happened to each job with this ID. `partition` shortens the search.

@@ -94,7 +94,7 @@ class AsyncClient(Calls):
         draft = Draft(self._settings.hooks, kind, payload, options)
         partition = await self._cores().separators.partition(draft)
         send = self.push_later if draft.later else self.push
-        stored = await send(kind.queue, payload, **draft.arguments(partition))
+        stored = await send(kind.queue, draft.data, **draft.arguments(partition))
         return AsyncJobHandle(self, kind, draft.id, None, partition, stored, draft.is_duplicate(stored))
 
     def job(self, kind: JobKind[Any, R] | str, id: str, *, key: str | None = None) -> AsyncJobHandle[R]:

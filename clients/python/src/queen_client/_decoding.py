@@ -1,5 +1,6 @@
 """Parses responses so that a payload that Python cannot parse spoils nothing else."""
 
+import itertools
 import json
 import re
 from collections.abc import Iterator
@@ -18,9 +19,28 @@ class Unreadable:
     reason: str
 
 
-def decode(text: str) -> Any:
+class Number(float):
+    """A JSON number whose float would be written in another way. A `Decimal` is built from its `text`."""
+
+    text: str
+
+
+def _number(text: str) -> float:
+    if repr(value := float(text)) == text:
+        return value
+    number = Number(value)
+    number.text = text
+    return number
+
+
+_with_digits = json.JSONDecoder(parse_float=_number).decode
+
+
+def decode(text: str, *, keeps_digits: bool = False) -> Any:
+    """`keeps_digits` gives a `Number` where a float would lose some, and is slower."""
+    loads = _with_digits if keeps_digits else json.loads
     try:
-        return json.loads(text)
+        return loads(text)
     except json.JSONDecodeError:
         raise
     except (ValueError, RecursionError):
@@ -31,10 +51,16 @@ def decode(text: str) -> Any:
         pieces += [text[position:start], f'{{"":{len(values)}}}']
         position = end
         try:
-            values.append(json.loads(text[start:end]))
+            values.append(loads(text[start:end]))
         except (ValueError, RecursionError) as error:
             values.append(Unreadable(text[start:end], str(error)))
     return json.loads("".join(pieces) + text[position:], object_hook=lambda it: values[it[""]] if "" in it else it)
+
+
+def depth(text: str) -> int:
+    """How deep the arrays and objects of a JSON text are nested."""
+    steps = ((it[0] in ("[", "{")) - (it[0] in ("]", "}")) for it in _TOKEN.finditer(text))
+    return max(itertools.accumulate(steps, initial=0))
 
 
 def _spans(text: str, fields: tuple[str, ...]) -> Iterator[tuple[int, int]]:

@@ -6,6 +6,7 @@ from typing import Any
 
 from ._errors import Invalid
 from ._handlers import Handler
+from ._hints import has_decimal
 from ._job import Job, UnknownKind
 from ._kinds import KindHandler
 from ._message import Hooks
@@ -39,4 +40,6 @@ class Dispatch:
         each = [WorkerSettings.of(queue, group, options) for queue in dict.fromkeys(it for it, _ in self._handlers)]
         for settings in each:
             settings.result_ttls = {it.kind.name: it.kind.result_ttl for it in self._handlers.values()}
-        return [(settings, Handler(call, settings, hooks)) for settings in each]
+            settings.keeps_digits = any(has_decimal(it.kind.payload) for it in self._handlers.values())
+        results = {it.kind.name: it.kind.result or Any for it in self._handlers.values()}
+        return [(settings, Handler(call, settings, hooks, results)) for settings in each]

@@ -36,7 +36,8 @@ def _convert(value: Any) -> object:
     if isinstance(value, Enum):
         return value.value
     if hasattr(type(value), "model_dump"):
-        return value.model_dump(mode="json", by_alias=True, round_trip=True)
+        # Its warnings quote the values of fields.
+        return value.model_dump(mode="json", by_alias=True, round_trip=True, warnings=False)
     raise TypeError(f"the type {type(value).__name__} needs the client's `encoder` option")
 
 

@@ -1,18 +1,20 @@
 """Calls the application's handler inside its trace and its middleware, and turns what it does into an outcome."""
 
 import inspect
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, AsyncExitStack, ExitStack
 from typing import Any
 
-from . import _django, _results, _tracing
+from . import _django, _tracing
 from ._decoding import Unreadable
 from ._errors import Invalid
-from ._job import DeadLetter, Job, Retry
+from ._job import UNSTORABLE, DeadLetter, Job, Retry
 from ._message import Hooks
 from ._options import WorkerSettings
+from ._round_trip import Declared
 
 _GENERATOR = "the handler is a generator, whose body does not run when it is called: remove its yield"
+_ANY_RESULT = Declared(Any, "result", UNSTORABLE)
 
 
 class WrongHandler(Invalid):
@@ -34,7 +36,15 @@ class _Raised:
 
 
 class Handler:
-    def __init__(self, function: Callable[[Any], Any], settings: WorkerSettings, hooks: Hooks) -> None:
+    """In a worker for kinds of job, `results` has the type of each kind's result."""
+
+    def __init__(
+        self,
+        function: Callable[[Any], Any],
+        settings: WorkerSettings,
+        hooks: Hooks,
+        results: Mapping[str, Any] | None = None,
+    ) -> None:
         if not callable(function):
             raise Invalid(f"the handler must be a function, not {function!r}")
         bodies = (function, type(function).__call__)
@@ -42,7 +52,9 @@ class Handler:
             raise Invalid(_GENERATOR)
         self._function = function
         self._settings = settings
+        self._hooks = hooks
         self._middleware = hooks.middleware
+        self._results = {kind: Declared(hint, "result", UNSTORABLE) for kind, hint in (results or {}).items()}
         self._connections = _django.Connections()
         self._has_failed = False
 
@@ -128,8 +140,12 @@ class Handler:
         if job._doubt:
             raise job._doubt
         if ttl := self._settings.result_ttl_of(job.kind):
-            key = _results.key(self._settings.group, job.message_id)
-            job.put(_results.NAMESPACE, key, {"value": result}, ttl=ttl)
+            try:
+                json = self._results.get(job.kind or "", _ANY_RESULT).encode(self._hooks, result).json
+            except Invalid as error:
+                # Another run would repeat the handler's effects, and end in the same way.
+                return DeadLetter(str(error))
+            job._put_result(json, ttl)
         return None
 
 

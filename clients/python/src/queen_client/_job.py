@@ -5,11 +5,13 @@ from collections.abc import Sequence
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, Literal
 
-from ._encoding import milliseconds
+from . import _results
+from ._decoding import decode, depth
+from ._encoding import encode, milliseconds
 from ._errors import Invalid, QueenError
 from ._permits import Permit
 from ._runtime import log
-from ._transaction import Transaction
+from ._transaction import Transaction, count_of_writes
 
 if TYPE_CHECKING:
     from ._checkpoints import Checkpoints
@@ -20,6 +22,12 @@ _DELAY_MS_MAX = 2**32 - 1
 _UNKNOWN_KIND_DELAY = 5
 _PROGRESS_BYTES_MAX = 4096
 _CHECKPOINT_BYTES_MAX = 65_536
+# No setting of the broker allows a larger KV value.
+_VALUE_BYTES_MAX = 16 << 20
+# How deep the broker lets the JSON of a KV write nest.
+_WRITE_DEPTH_MAX = 125
+
+UNSTORABLE = "the handler has succeeded, but its result cannot be stored"
 
 # The job whose handler this thread or task runs. Each handler has a context of its own.
 RUNNING: ContextVar["Job | None"] = ContextVar("job", default=None)
@@ -98,6 +106,8 @@ class Job(Transaction):
     _progress_at = 0.0
     # Set while a checkpoint has no known outcome. The job then cannot succeed.
     _doubt: QueenError | None = None
+    # The size of the KV value that has its result, if that is stored. It is the last of its KV writes.
+    _result_bytes = 0
     cancel_cause: CancelCause | None = None
 
     def __init__(self, queue: str, message: Any) -> None:
@@ -148,6 +158,24 @@ class Job(Transaction):
         if value is None or len(encoded := self._hooks.encode(value)) > limit:
             raise Invalid(f"the value must not be None, and can have at most {limit} bytes of JSON")
         return encoded
+
+    def _put_result(self, json: bytes, ttl: int) -> None:
+        key, value = _results.key(self._group, self.message_id), b'{"value":%s}' % json
+        write = encode({"op": "put", "ns": _results.NAMESPACE, "key": key, "ttlSeconds": ttl})
+        self._add(self._kv, b'%s,"value":%s}' % (write[:-1], value))
+        self._result_bytes = len(value)
+
+    def _is_result_refused(self, error: QueenError) -> bool:
+        """Whether the refusal of the job's commit proves that its result can never be stored."""
+        if not (self._result_bytes and isinstance(error, Invalid)):
+            return False
+        if error.code == "kv_value_too_large":
+            # If any value is above the limit, the largest is.
+            others = (decode(write.decode()).get("value") for write in self._kv[:-1] if len(write) > self._result_bytes)
+            return all(len(encode(value)) <= self._result_bytes for value in others)
+        if error.status == 413:
+            return count_of_writes(self) == 1 or self._result_bytes > _VALUE_BYTES_MAX
+        return error.status == 400 and depth(self._kv[-1].decode()) > _WRITE_DEPTH_MAX
 
     def _address(self) -> dict[str, object]:
         return {"queue": self.queue, "partition": self.partition, "consumerGroup": self._group, "offset": self.offset}

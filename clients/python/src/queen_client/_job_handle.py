@@ -4,12 +4,13 @@ from dataclasses import dataclass
 from time import monotonic
 from typing import Any, Generic, Literal, cast, get_args
 
-from . import _payloads
 from ._calls import Calls, Cancellation
 from ._encoding import encode, name, present, route, seconds, with_query
 from ._errors import Invalid, JobFailed, NoResult, NotFound
+from ._hints import has_decimal
 from ._kinds import JobKind, R
 from ._pushes import Pushed
+from ._round_trip import Declared
 from ._transport import Request
 
 JobState = Literal["scheduled", "waiting", "running", "retrying", "held", "completed", "failed", "cancelled", "unknown"]
@@ -64,11 +65,9 @@ class AsyncJobHandle(Generic[R]):
         kind = None if isinstance(self._kind, str) else self._kind
         if kind and kind.result_ttl is None:
             raise Invalid(f"the kind {kind.name} stores no results: give it a result_ttl")
-        value = await self._wait(name("group", group), monotonic() + seconds("timeout", timeout, allow_zero=True))
-        try:
-            return cast(R, _payloads.read((kind and kind.result) or Any, value, "result"))
-        except (ValueError, TypeError) as error:
-            raise Invalid(f"invalid result of the job {self.id!r}: {error}") from None
+        declared = Declared((kind and kind.result) or Any, "result", f"invalid result of the job {self.id!r}")
+        end = monotonic() + seconds("timeout", timeout, allow_zero=True)
+        return cast(R, declared.read(await self._wait(name("group", group), end, has_decimal(declared.hint))))
 
     async def cancel(self) -> Cancellation | None:
         """Cancels the job for all groups, also while it is delayed or running. Returns None if there is none."""
@@ -79,16 +78,16 @@ class AsyncJobHandle(Generic[R]):
             # An attempt whose response was lost may have cancelled its timer, which leaves nothing.
             return Cancellation([], []) if error.may_have_taken_effect else None
 
-    async def _wait(self, group: str, end: float) -> Any:
+    async def _wait(self, group: str, end: float, keeps_digits: bool) -> Any:
         while found := self._stored if isinstance(self._stored, Pushed) else await self._resolve(group):
             left = round(max(end - monotonic(), 0), 3)
             if isinstance(found, Pushed):
                 if not (found.message_id or found is self._stored):
                     raise JobFailed("only the job's dead letter is stored")
-                return await self._calls.result(found, group, timeout=left)
+                return await self._calls._result(found, group, left, keeps_digits=keeps_digits)
             self._stored = found
             try:
-                return await self._calls.result(found, group, timeout=min(left, _RESOLVE_INTERVAL))
+                return await self._calls._result(found, group, min(left, _RESOLVE_INTERVAL), keeps_digits=keeps_digits)
             except NoResult:
                 if monotonic() >= end:
                     raise NoResult("no result in time: the job is delayed") from None

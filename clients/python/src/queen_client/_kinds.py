@@ -1,16 +1,16 @@
 """Kinds of job: the definitions that producers and handlers share."""
 
-import json
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import KW_ONLY, dataclass
 from datetime import datetime
+from functools import cached_property
 from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypedDict, TypeVar
 
-from . import _payloads
 from ._encoding import count, name, present, seconds
 from ._errors import Invalid
-from ._message import KEY_PARTITIONS, Hooks, chosen_id, spread_partition
+from ._message import KEY_PARTITIONS, Encoded, Hooks, chosen_id, spread_partition
 from ._pushes import Pushed
+from ._round_trip import Declared
 
 if TYPE_CHECKING:
     import typing_extensions
@@ -38,6 +38,7 @@ class JobKind(Generic[P, R]):
 
     A job with a `debounce` name waits for `delay` seconds, and replaces the waiting one with that name. It runs
     at most `max_wait` seconds (10 delays) after the first. Results are kept for `result_ttl` seconds, or not at all.
+    `enqueue` refuses a payload that its JSON would change. A result of which that is true makes a dead letter.
     A `validator` replaces the check of the type: it builds the payload from its JSON value, or raises an error.
     """
 
@@ -68,10 +69,11 @@ class JobKind(Generic[P, R]):
         return KindHandler(self, handler)
 
     def _read(self, data: object) -> Any:
-        try:
-            return self.validator(data) if self.validator else _payloads.read(self.payload, data, "payload")
-        except Exception as error:
-            raise Invalid(f"invalid payload for {self.name}: {error}") from None
+        return self._payload.read(data)
+
+    @cached_property
+    def _payload(self) -> Declared:
+        return Declared(self.payload, "payload", f"invalid payload for {self.name}", self.validator)
 
 
 class KindHandler(NamedTuple):
@@ -85,7 +87,12 @@ class Draft:
     def __init__(self, hooks: Hooks, kind: JobKind[Any, Any], data: object, options: EnqueueOptions) -> None:
         if options and (unknown := options.keys() - EnqueueOptions.__optional_keys__):
             raise Invalid(f"unknown option {unknown.pop()!r}: use delay, at, id or headers")
-        payload, given = kind._read(json.loads(hooks.encode(data)) if kind.validator else data), options.get("id")
+        # What is pushed. Middleware gets the application's own object, and may convert one that has no declared type.
+        self.data = payload = data
+        if not hooks.middleware or kind.validator or kind.payload not in (Any, object):
+            json, payload = kind._payload.encode(hooks, data)
+            self.data = data if hooks.middleware else Encoded(json)
+        given = options.get("id")
         self.queue = name("queue", kind.queue)
         self.id = spread_by = chosen_id(name("the job's ID", kind.id(payload)) if given is None and kind.id else given)
         self._is_id_generated = given is None and kind.id is None

@@ -37,6 +37,16 @@ class Json:
             raise Invalid(f"the payload is not JSON text: {error}") from error
 
 
+@dataclass(frozen=True, slots=True)
+class Encoded:
+    """A payload that the library has encoded and checked."""
+
+    json: bytes
+
+    def _encoded(self) -> bytes:
+        return self.json
+
+
 @dataclass(slots=True)
 class Message:
     """A message that is about to be pushed. Middleware may change it."""
@@ -74,11 +84,12 @@ class Hooks:
             raise Invalid(f"encoder must be a function, not {encoder!r}")
         if not isinstance(middleware, Sequence) or not all(isinstance(it, Middleware) for it in middleware):
             raise Invalid(f"middleware must be a list of Middleware objects, not {middleware!r}")
+        self.encoder = encoder
         self.encode = encoding(encoder)
         self.middleware = tuple(middleware)
 
     def encode_message(self, fields: dict[str, object]) -> bytes:
-        if isinstance(payload := fields["payload"], Json):
+        if isinstance(payload := fields["payload"], Json | Encoded):
             others = self.encode({key: value for key, value in fields.items() if key != "payload"})
             return b'%s%s"payload":%s}' % (others[:-1], b"," if len(fields) > 1 else b"", payload._encoded())
         return self.encode(fields)

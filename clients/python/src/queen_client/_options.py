@@ -115,6 +115,8 @@ class WorkerSettings:
     is_batch: bool = False
     # In a worker for kinds of job: the `result_ttl` of each.
     result_ttls: Mapping[str, int | None] | None = None
+    # Whether the payload of one of them can have a `Decimal`.
+    keeps_digits: bool = False
 
     @classmethod
     def of(cls, queue: str, group: str, options: WorkerOptions, *, is_batch: bool = False) -> "WorkerSettings":

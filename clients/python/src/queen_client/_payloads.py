@@ -1,36 +1,37 @@
 """Checks a value against a type hint, and builds that type from the value's JSON form."""
 
-import dataclasses
 import functools
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from datetime import date, time
 from decimal import Decimal
 from enum import Enum
-from types import NoneType, UnionType
-from typing import Any, Literal, NotRequired, Union, get_args, get_origin, get_type_hints
+from typing import Any, Literal, get_args, get_origin
 from uuid import UUID
 
+from ._decoding import Number
 from ._encoding import encode
+from ._errors import Invalid
+from ._hints import PLAIN, UNIONS, alternatives, field_hints, has_decimal, is_model, parts
+from ._redaction import Mismatch, Unsupported, describe
 
-_PLAIN = (str, int, float, bool, NoneType)
+_model_has_decimal = functools.lru_cache(1024)(has_decimal)
 
 
 def read(hint: Any, value: Any, path: str) -> Any:
-    """`value` is JSON or already has the type. A mismatch is a ValueError that names its `path`, but not the value."""
-    origin, arguments, fields = _parts(hint)
-    if origin in _PLAIN:
+    """`value` is JSON or already has the type. A `Mismatch` names its `path`, but not the value."""
+    origin, arguments, fields = parts(hint)
+    if origin in PLAIN:
         if isinstance(value, (int, float) if origin is float else origin) and (type(value) is bool) == (origin is bool):
-            return value
+            return float(value) if type(value) is Number else value
     elif fields is not None:
         if isinstance(value, dict) or (not issubclass(origin, dict) and isinstance(value, origin)):
             return _record(origin, fields, value, path)
     elif origin in (Any, object) or (origin is Literal and value in arguments):
         return value
-    elif hasattr(origin, "model_validate_json"):
-        # Pydantic would not check an instance again, and its strict models take a date as text only from JSON.
-        return origin.model_validate_json(encode(value))
-    elif origin in (Union, UnionType):
+    elif is_model(origin):
+        return _model(origin, value, path)
+    elif origin in UNIONS:
         for alternative in arguments:
             with suppress(ValueError):
                 return read(alternative, value, path)
@@ -39,11 +40,13 @@ def read(hint: Any, value: Any, path: str) -> Any:
     elif origin in (dict, Mapping) and isinstance(value, dict):
         return {read(arguments[0], key, path): read(arguments[1], it, f"{path}[{key!r}]") for key, it in value.items()}
     elif isinstance(origin, type) and issubclass(origin, UUID | Decimal | date | time | Enum):
+        if isinstance(value, float) and issubclass(origin, Decimal):
+            value = value.text if isinstance(value, Number) else float.__repr__(value)
         with suppress(ValueError, TypeError, AttributeError, ArithmeticError):
             return value if type(value) is origin else getattr(hint, "fromisoformat", hint)(value)
     elif origin not in (Literal, list, Sequence, dict, Mapping):
-        raise TypeError(f"cannot build {path}, of the type {hint!r}, from JSON: use a Pydantic model or a validator")
-    raise ValueError(f"{path} is not a valid {hint.__name__ if isinstance(hint, type) else hint}")
+        raise Unsupported(f"cannot build {path}, of the type {hint!r}, from JSON: use a Pydantic model or a validator")
+    raise Mismatch(f"{path} is not a valid {hint.__name__ if isinstance(hint, type) else hint}")
 
 
 def _record(cls: Any, fields: dict[str, tuple[Any, bool]], value: Any, path: str) -> Any:
@@ -51,22 +54,51 @@ def _record(cls: Any, fields: dict[str, tuple[Any, bool]], value: Any, path: str
     is_json, found = isinstance(value, dict), {}
     for name, (hint, is_required) in fields.items():
         if (item := value.get(name, ...) if is_json else getattr(value, name)) is not ...:
-            found[name] = item if type(item) is hint and hint in _PLAIN else read(hint, item, f"{path}.{name}")
+            found[name] = item if type(item) is hint and hint in PLAIN else read(hint, item, f"{path}.{name}")
         elif is_required:
-            raise ValueError(f"{path}.{name} is missing")
+            raise Mismatch(f"{path}.{name} is missing")
     return (value | found if issubclass(cls, dict) else cls(**found)) if is_json else value
 
 
-@functools.cache
-def _parts(hint: Any) -> tuple[Any, tuple[Any, ...], dict[str, tuple[Any, bool]] | None]:
-    """For a dataclass or a TypedDict, the last part has each field's type, and whether the field is required."""
-    hint, fields = getattr(hint, "__supertype__", hint), None
-    if isinstance(hint, type) and dataclasses.is_dataclass(hint):
-        hints, own = get_type_hints(hint), [it for it in dataclasses.fields(hint) if it.init]
-        fields = {it.name: (hints[it.name], it.default is it.default_factory is dataclasses.MISSING) for it in own}
-    elif hasattr(hint, "__required_keys__"):
-        # `__required_keys__` overlooks the marks in annotations that are strings.
-        marked = get_type_hints(hint, include_extras=True)
-        required = {name for name in hint.__required_keys__ if get_origin(marked[name]) is not NotRequired}
-        fields = {name: (it, name in required) for name, it in get_type_hints(hint).items()}
-    return get_origin(hint) or hint, get_args(hint) or (Any, Any), fields
+def _model(cls: Any, value: Any, path: str) -> Any:
+    try:
+        exact = _with_digits([cls], value) if _model_has_decimal(cls) and _has_number(value) else value
+        # Pydantic would not check an instance again, and its strict models take a date as text only from JSON.
+        return cls.model_validate_json(encode(exact))
+    except Invalid as error:
+        raise Mismatch(f"{describe(error, value, path)}, in {path}") from None
+    except ValueError as error:
+        raise Mismatch(describe(error, value, path)) from None
+
+
+def _has_number(value: Any) -> bool:
+    if type(value) is dict or type(value) is list:
+        return any(map(_has_number, value.values() if type(value) is dict else value))
+    return type(value) is Number
+
+
+def _with_digits(hints: list[Any], value: Any) -> Any:
+    """Pydantic reads a JSON number as a float, so one for a `Decimal` is passed as its text."""
+    if type(value) not in (Number, list, dict):
+        return value
+    options = [it for hint in hints for it in alternatives(hint)]
+    roots = [field_hints(it)["root"] for it in options if getattr(it, "__pydantic_root_model__", False)]
+    options += [it for root in roots for it in alternatives(root)]
+    if isinstance(value, Number):
+        return value.text if Decimal in options and float not in options and str not in options else value
+    items = [it for option in options if get_origin(option) is not Literal for it in get_args(option)]
+    if isinstance(value, list):
+        return [_with_digits(items, it) for it in value]
+    items = [it for option in options for it in get_args(option)[1:]]
+    records = [_hints_by_key(it) for it in options if isinstance(it, type)]
+    return {key: _with_digits(items + [of[key] for of in records if key in of], it) for key, it in value.items()}
+
+
+@functools.lru_cache(1024)
+def _hints_by_key(cls: Any) -> dict[str, Any]:
+    """`field_hints`, also by the aliases of a model's fields."""
+    hints = dict(field_hints(cls))
+    for field in getattr(cls, "model_fields", {}).values():
+        aliases = getattr(field.validation_alias, "choices", [field.validation_alias])
+        hints |= {alias: field.annotation for alias in aliases if isinstance(alias, str)}
+    return hints

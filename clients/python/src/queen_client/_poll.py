@@ -65,6 +65,7 @@ class Poll:
             headers += "queen-check-group: true\r\n"
         request = Request("GET", path, None, pops.parse, timeout, headers=headers, is_poll=True, poll_length=wait)
         request.on_lost_pop = self._on_lost
+        request.keeps_digits = self._settings.keeps_digits
         try:
             response = await self._transport.send(request, math.inf, progress=self._progress)
             if self._release:

@@ -12,6 +12,7 @@ from ._encoding import DEFAULT_PARTITION, Query, count, encode, name, present, r
 from ._errors import Conflict, NotFound
 from ._job import RUNNING, WaitForRoom
 from ._message import new_id
+from ._round_trip import check_repair
 from ._transaction import Transaction
 from ._transport import Progress, Request, Response, Transport
 from ._version import VersionCheck
@@ -290,7 +291,8 @@ class AsyncDeadLetters(_Api):
         options = present(failedGroupOnly=failed_group_only)
         request = Request("POST", path, encode(options), lambda body: body["replayedAs"])
         if payload is not ...:
-            request.body = self._cores().settings.hooks.encode_message({"payload": payload, **options})
+            check_repair(hooks := self._cores().settings.hooks, payload)
+            request.body = hooks.encode_message({"payload": payload, **options})
             request.version_check = VersionCheck.JOBS
         try:
             await self._transport.call(request)

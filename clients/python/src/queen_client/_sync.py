@@ -237,7 +237,7 @@ class Client(_Blocking[Calls]):
         """Stores a job of a kind, like `push` or `push_later`. A new queue gets the preset `jobs`."""
         draft, core = Draft(self._settings.hooks, kind, payload, options), self._cores.available()
         partition = core.runtime.run(core.separators.partition(draft))
-        stored = (self.push_later if draft.later else self.push)(kind.queue, payload, **draft.arguments(partition))
+        stored = (self.push_later if draft.later else self.push)(kind.queue, draft.data, **draft.arguments(partition))
         handle = AsyncJobHandle(self._inner, kind, draft.id, None, partition, stored, draft.is_duplicate(stored))
         return JobHandle(self._cores, handle)
 

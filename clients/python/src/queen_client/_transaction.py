@@ -66,7 +66,7 @@ class Transaction:
         """Adds a job of a kind, and returns its ID. A duplicate rolls the transaction back, as in `push`."""
         draft = Draft(self._hooks, kind, payload, options)
         add = self.push_later if draft.later else self.push
-        add(kind.queue, payload, **draft.arguments(draft.usual_partition))
+        add(kind.queue, draft.data, **draft.arguments(draft.usual_partition))
         self._drafts.append((draft, (self._timers if draft.later else self._operations)[-1]))
         return draft.id
 

@@ -58,6 +58,8 @@ class Request(Generic[T]):
     # Gives each attempt a pop key, and receives those whose outcome is unknown (rule W24).
     on_lost_pop: Callable[[str], object] | None = None
     version_check: VersionCheck = VersionCheck.LENIENT
+    # Whether its response can have numbers that become a `Decimal`.
+    keeps_digits: bool = False
 
 
 @dataclass(slots=True)
@@ -309,7 +311,7 @@ class Transport:
             self._search_at = monotonic() + _SEARCH_INTERVAL
             self._searches.spawn(self._find_leader(self._current))
         try:
-            value = request.parse(None if response.status == 204 else decode(text))
+            value = request.parse(None if response.status == 204 else decode(text, keeps_digits=request.keeps_digits))
         except (LookupError, TypeError, ValueError, RecursionError) as cause:
             message = f"{url} sent a response that is not the broker's: {text[:200]!r}"
             raise Unavailable(message, status=response.status, may_have_taken_effect=True) from cause

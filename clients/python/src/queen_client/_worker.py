@@ -12,7 +12,7 @@ from ._checkpoints import Checkpoints
 from ._core import Core
 from ._errors import Conflict, Forbidden, Full, Invalid, NotFound, QueenError, Unavailable
 from ._handover import Overdue
-from ._job import RUNNING, Cancelled, DeadLetter, Job, Retry, SplitBatch, TimeLimitExceeded, WaitForRoom
+from ._job import RUNNING, UNSTORABLE, Cancelled, DeadLetter, Job, Retry, SplitBatch, TimeLimitExceeded, WaitForRoom
 from ._lease import Claim, Lease
 from ._lost_pops import LostPops
 from ._options import WorkerSettings
@@ -488,6 +488,9 @@ class Consumer:
         if error.code == "duplicate":
             # Another run would push the same ID.
             self._settle(claim, DeadLetter(f"a push of the handler is a duplicate: {error}"))
+            return
+        if ack.job._is_result_refused(error):
+            self._settle(claim, DeadLetter(f"{UNSTORABLE}: {error}"))
             return
         # Each unordered message counts as a partition.
         source = (claim.partition_id, ack.job.offset if claim.is_unordered else None)

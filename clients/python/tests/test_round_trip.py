@@ -1,0 +1,311 @@
+"""A handler gets the value that was enqueued, or the enqueue refuses it and names the field."""
+
+import json
+import traceback
+from dataclasses import dataclass, field
+from datetime import UTC, date, datetime, timedelta
+from decimal import Decimal
+from enum import StrEnum
+from typing import Annotated, Any, Generic, Literal, TypedDict, TypeVar
+from uuid import UUID
+
+import pytest
+from conftest import consume, dead_letters, working
+from pydantic import AfterValidator, BaseModel, Field, SecretBytes, SecretStr, create_model, field_serializer
+
+from queen_client import DeadLetter, Invalid, JobFailed, JobKind, Json
+from queen_client.testing import RecordingClient, make_job
+
+pytestmark = pytest.mark.anyio
+
+CODE = "hunter2"
+T = TypeVar("T")
+
+
+@dataclass
+class Charge:
+    cents: int
+
+
+@dataclass
+class Refund:
+    cents: int
+    reason: str
+
+
+@dataclass
+class Fee(Charge):
+    percent: int
+
+
+@dataclass
+class Scaled:
+    cents: int
+
+    def __post_init__(self):
+        self.cents *= 100
+
+
+@dataclass
+class Counted:
+    n: int
+    seen: int = field(init=False, default=0)
+    cache: int = field(init=False, default=0, compare=False)
+
+
+class Names(TypedDict):
+    by_id: dict[int, str]
+
+
+class Speed(StrEnum):
+    FAST = "fast"
+
+
+class Login(BaseModel):
+    password: SecretStr
+
+
+class Revealed(Login):
+    @field_serializer("password")
+    def reveal(self, value):
+        return value.get_secret_value()
+
+
+class Deploy(BaseModel):
+    dry_run: bool = Field(False, serialization_alias="dryRun")
+
+
+class Price(BaseModel):
+    cents: Annotated[int, AfterValidator(lambda it: it * 100)]
+
+
+class Page(BaseModel, Generic[T]):
+    items: list[T]
+
+
+def model(hint, default=..., **config):
+    return create_model("Model", __cls_kwargs__=config, it=(hint, default))
+
+
+def own(hint, value, **config):
+    cls = model(hint, **config)
+    return cls, cls(it=value)
+
+
+def counted(**changes):
+    vars(value := Counted(1)).update(changes)
+    return value
+
+
+def delivered(hint, value, validator=None, **options):
+    kind, client = JobKind("k", hint, queue="q", validator=validator), RecordingClient(**options)
+    client.enqueue(kind, value)
+    return kind._read(client.enqueued[0].payload)
+
+
+def refusal(call, *arguments):
+    """The text of the error, which has no other behind it."""
+    with pytest.raises(Invalid) as raised:
+        call(*arguments)
+    assert raised.value.__cause__ is raised.value.__context__ is None
+    assert CODE not in "".join(traceback.format_exception(raised.value))
+    return str(raised.value)
+
+
+@pytest.mark.parametrize(
+    ("hint", "value", "text"),
+    [
+        (Charge | Refund, Refund(500, CODE), "payload would arrive as Charge, not as Refund"),
+        (list[Charge | Refund], [Charge(1), Refund(1, CODE)], "payload[1] would arrive as Charge"),
+        (Charge, Fee(1, 2), "payload would arrive as Charge, not as Fee"),
+        (Charge | dict[str, int], {"cents": 1}, "payload would arrive as Charge, not as dict"),
+        (str | UUID, UUID(int=1), "payload would arrive as str"),
+        (UUID | str, str(UUID(int=1)), "payload would arrive as UUID"),
+        (datetime | date, date(2030, 1, 2), "payload would arrive as datetime"),
+        (*own(Charge | Refund | Deploy, Deploy(dry_run=True)), "payload.it.dry_run"),
+        (Login, Login(password=CODE), "payload.password is a secret"),
+        (list[Login], [Login(password=CODE)], "payload[0].password is a secret"),
+        (object, {"a": Login(password=CODE)}, "payload['a'].password is a secret"),
+        (*own(SecretBytes, CODE.encode()), "payload.it is a secret"),
+        (*own(Any, [SecretStr(CODE)]), "payload.it[0] is a secret"),
+        (*own(Annotated[SecretStr, Field(max_length=8)], CODE), "payload.it is a secret"),
+        (dict[str, Any], {"a": SecretStr(CODE)}, "in payload['a']"),
+        (Deploy, Deploy(dry_run=True), "payload.dry_run would arrive with another value"),
+        (Price, Price(cents=5), "payload.cents would arrive with another value"),
+        (Scaled, Scaled(5), "payload.cents would arrive with another value"),
+        (Counted, counted(seen=2), "payload.seen"),
+        (dict[int, str], {1: CODE}, "payload is not a valid int once it is JSON"),
+        (Names, {"by_id": {1: CODE}}, "payload.by_id is not a valid int"),
+        (dict[str, Any], {"a": {1: CODE}}, "payload['a'] would arrive with other keys"),
+        (dict[str, float], {"a": float("nan")}, "in payload['a']"),
+        (list[str], [CODE + "\ud800"], "in payload[0]"),
+    ],
+)
+def test_a_payload_that_json_would_change_is_refused(hint, value, text):
+    assert text in refusal(delivered, hint, value)
+    assert text in refusal(make_job(0).enqueue, JobKind("k", hint, queue="q"), value)
+
+
+@pytest.mark.parametrize("value", [Login(password=CODE), Deploy(dry_run=True), Price(cents=5)], ids=type)
+def test_a_validator_that_only_calls_the_model_has_its_faults(value):
+    assert "payload." in refusal(delivered, type(value), value, type(value).model_validate)
+
+
+@pytest.mark.parametrize(
+    ("hint", "value"),
+    [
+        (Refund | Charge, Refund(500, "broken")),
+        (Charge | Refund, Charge(500)),
+        (Deploy, Deploy()),
+        (Revealed, Revealed(password=CODE)),
+        (float, 5),
+        (str, "**********"),
+        (str, Speed.FAST),
+        (Counted, counted(cache=2)),
+        (dict[Speed, int], {Speed.FAST: 1}),
+        (Page[int], Page(items=[1])),
+        own(dict[int, set[UUID]], {1: {UUID(int=1), UUID(int=2)}}),
+        own(tuple[timedelta, bytes, Literal["a"]], (timedelta(1), b"a", "a")),
+        own(Charge | Refund, Refund(1, "broken")),
+    ],
+)
+def test_a_value_that_arrives_equal(hint, value):
+    assert delivered(hint, value) == value
+
+
+def test_the_documented_conversions():
+    now = datetime(2030, 1, 2, tzinfo=UTC)
+    assert delivered(list[int], (1, 2)) == [1, 2]
+    assert delivered(Charge, {"cents": 1, "newer": 2}) == Charge(1)
+    assert delivered(Scaled, {"cents": 5}).cents == delivered(Price, {"cents": 5}).cents == 500
+    assert delivered(list[UUID], [str(UUID(int=1))]) == [UUID(int=1)]
+    assert delivered(dict, {"a": [now, Charge(1)]}) == {"a": [now.isoformat(), {"cents": 1}]}
+    assert delivered(*own(dict[str, Any], {"a": now})).it == {"a": "2030-01-02T00:00:00Z"}
+    assert delivered(int, 5, validator=lambda it: it * 100) == 500
+    assert delivered(dict[str, Any], {"a": {2, 1}}, encoder=sorted) == {"a": [1, 2]}
+    assert delivered(datetime, now.replace(microsecond=1), encoder=lambda it: it.isoformat("T", "seconds")) == now
+    excluding = model(SecretStr | None, Field(None, exclude=True))
+    assert delivered(excluding, excluding(it=CODE)).it is None
+
+
+def quote(value):
+    raise ValueError(f"{value!r} has expired")
+
+
+class Tagged(BaseModel):
+    type: Literal["a"]
+
+
+class OtherTagged(BaseModel):
+    type: Literal["b"]
+
+
+@pytest.mark.filterwarnings("error")
+@pytest.mark.parametrize(
+    ("hint", "data", "text"),
+    [
+        (int, CODE, "payload.it: Input should be a valid integer"),
+        (Refund, {"reason": CODE}, "payload.it.cents: Field required"),
+        (dict[int, int], {CODE: 1}, "payload.it: Input should be a valid integer"),
+        (Annotated[str, AfterValidator(quote)], CODE, "payload.it: Value error, '[value]' has expired"),
+        (Annotated[Tagged | OtherTagged, Field(discriminator="type")], {"type": CODE}, "payload.it is not valid"),
+    ],
+)
+def test_an_error_of_pydantic_quotes_no_value(hint, data, text):
+    cls = model(hint)
+    assert text in refusal(JobKind("k", cls, queue="q")._read, {"it": data})
+    assert text in refusal(JobKind("k", cls, queue="q", validator=cls.model_validate)._read, {"it": data})
+    assert text in refusal(delivered, cls, cls.model_construct(it=data))
+
+
+def test_an_error_of_a_validator_quotes_no_value():
+    kind = JobKind("k", int, queue="q", validator=lambda it: int(it["code"]))
+    for code in CODE, CODE * 100:
+        assert "invalid literal for int() with base 10: '[value]" in refusal(kind._read, {"code": code})
+    assert refusal(kind._read, {"other": 1}) == "invalid payload for k: 'code'"
+
+
+async def test_a_dead_letter_and_the_log_quote_no_value(connect, admin, queue, caplog):
+    await admin.configure(queue, {"retryLimit": 0})
+    await admin.push(queue, {"it": CODE}, headers={"kind": "k"})
+    handlers = [JobKind("k", model(int), queue=queue).handle(print)]
+    async with working(connect().worker_for("g", handlers, tracebacks=True)):
+        [letter] = await dead_letters(admin, queue, 1)
+    assert "payload.it" in letter.error and CODE not in letter.error + caplog.text
+
+
+@dataclass
+class Invoice:
+    totals: list[Decimal]
+    rate: float
+
+
+class InvoiceModel(BaseModel):
+    totals: list[Decimal | None] = Field(alias="totals")
+    rate: float
+
+
+@pytest.mark.parametrize("cls", [Invoice, InvoiceModel])
+async def test_a_json_number_is_an_exact_decimal(connect, admin, queue, cls):
+    client, found, texts = connect(), [], ["19.99", "19.90", "12345678901234567890.123456789", "7"]
+    kind = JobKind("k", cls, queue=queue, result=Decimal, result_ttl=60)
+    for id in "polled", "popped by a commit":
+        data = Json(f'{{"totals": [{",".join(texts)}], "rate": 0.50}}')
+        await admin.push(queue, data, transaction_id=id, headers={"kind": "k"})
+    async with working(client.worker_for("g", [kind.handle(lambda it, _: found.append(it) or 19.99)])):
+        assert await client.job(kind, id).result("g") == Decimal("19.99")
+    assert [([str(total) for total in it.totals], type(it.rate)) for it in found] == [(texts, float)] * 2
+
+
+@pytest.mark.parametrize(
+    ("hint", "result", "text"),
+    [
+        (None, "x" * 70_000, "65536"),
+        (None, json.loads("[" * 124 + "]" * 124), "cannot be stored"),
+        (None, {"a": object()}, "in result['a']"),
+        (Charge, Refund(1, CODE), "result is not a valid Charge"),
+        (Charge | Refund, Refund(1, CODE), "result would arrive as Charge"),
+        (Login, Login(password=CODE), "result.password is a secret"),
+    ],
+    ids=range(6),
+)
+async def test_a_result_that_cannot_be_stored_is_a_dead_letter_at_once(connect, admin, queue, hint, result, text):
+    def handle(n, job):
+        attempts.append(job.attempt)
+        job.put("test", queue, 1, ttl=60)
+        return result
+
+    client, attempts, kind = connect(), [], JobKind("k", int, queue=queue, result=hint, result_ttl=60)
+    await admin.configure(queue, {"retryLimit": 2})
+    job = await client.enqueue(kind, 1)
+    async with working(client.worker_for("g", [kind.handle(handle)])):
+        with pytest.raises(JobFailed) as raised:
+            await job.result("g")
+    assert text in str(raised.value) and CODE not in str(raised.value)
+    assert (attempts, await admin.kv.get("test", queue)) == ([1], None)
+
+
+async def test_only_a_stored_result_is_at_fault(connect, admin, queue):
+    def handle(n, job):
+        job.put("test", queue, "x" * (70_000 if job.attempt == 1 else 1), ttl=60)
+        return "fine"
+
+    client, stored = connect(), JobKind("stored", int, queue=queue, result=str, result_ttl=60, partition=str)
+    unstored = JobKind("unstored", int, queue=queue, result=Charge, partition=str)
+    await admin.configure(queue, {"retryLimit": 1})
+    first, second = await client.enqueue(unstored, 1), await client.enqueue(stored, 1)
+    async with working(client.worker_for("g", [stored.handle(handle), unstored.handle(lambda *_: object())])):
+        assert await second.result("g") == "fine"
+    assert await first.state("g") == "completed"
+
+
+async def test_a_repair_is_checked(connect, admin, queue):
+    client = connect()
+    await client.push(queue, 0)
+    await consume(client, queue, 1, lambda job: DeadLetter("wrong"))
+    [letter] = await dead_letters(admin, queue, 1)
+    for payload in Login(password=CODE), Deploy(dry_run=True), Scaled(5):
+        with pytest.raises(Invalid, match=r"payload\.\w+ "):
+            await client.dead_letters.replay(letter.id, payload=payload)
+    await client.dead_letters.replay(letter.id, payload=Charge(1))
+    assert [job.data for job in await consume(client, queue, 1)] == [{"cents": 1}]
