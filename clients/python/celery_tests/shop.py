@@ -42,6 +42,15 @@ def step(self, name, gate=None):
     return name
 
 
+def stubborn(self, name, gate):
+    start(self, name)
+    try:
+        wait_for(gate)
+    except BaseException:
+        raise self.retry(countdown=0) from None
+    note(name, "end")
+
+
 def again(self, name, count=0, padding="", *, until, before=None, gate=None, grow=0, **options):
     start(self, name, count=count, padding=len(padding))
     wait_for(before)
@@ -147,7 +156,7 @@ def create(settings):
     app.task(step, name="early", **common)
     app.task(step, name="keyed", queen_key=lambda name: name.upper(), queen_order=True, **common, **LATE)
     app.task(die_once, name="die_and_retry", retry_on_worker_lost=True, default_retry_delay=0.1, **common, **LATE)
-    for function in (step, again, swap, send, refuse, die_once):
+    for function in (step, stubborn, again, swap, send, refuse, die_once):
         app.task(function, name=function.__name__, max_retries=30, **common, **LATE)
     for function in (spin, work, mishap, slow_failure):
         app.task(function, name=function.__name__, **common)

@@ -87,6 +87,21 @@ def test_a_cold_shutdown_does_not_complete_the_task_that_it_kills(new_site, pool
     assert (site.depth()["processing"], site.depth()["pending"]) == (0, 1)
 
 
+def test_a_solo_task_that_retries_in_a_cold_shutdown_runs_to_its_end_once(new_site):
+    site = new_site(task_ignore_result=True)
+    site.send("stubborn", "task", "gate")
+    worker = site.worker(pool="solo")
+    site.wait("task")
+    worker.send_signal(signal.SIGQUIT)
+    worker.wait(PATIENCE)
+    site.open("gate")
+    site.worker(pool="solo")
+    site.wait("task", "end")
+    site.drain()
+    assert [it["retries"] for it in site.journal("task", "start")] == [0, 1]
+    assert (len(site.journal("task", "end")), site.timers()) == (1, [])
+
+
 @pytest.mark.parametrize("pool", ["prefork", "solo"])
 def test_after_a_refused_release_the_other_tasks_still_return(new_site, pool):
     site = new_site()

@@ -51,7 +51,7 @@ def on_received(sender: Any, request: Any, **_: object) -> None:
         request.on_failure = partial(_on_failure, weakref.ref(request), weakref.ref(execution))
         request.on_success = partial(_on_success, weakref.ref(request), weakref.ref(execution), sender.pool.is_green)
         if isinstance(sender.pool, SoloPool) and request.task.acks_late:
-            request.cancel = partial(_cancel_solo, weakref.ref(request), weakref.ref(execution))
+            request.cancel = _interrupt_solo
 
 
 def note_revocation(delivery: Delivery) -> None:
@@ -103,11 +103,13 @@ def _on_success(reference: Any, run: Any, is_green: bool, result: Any, **options
     return type(request).on_success(request, result, **options)
 
 
-def _cancel_solo(reference: Any, run: Any, *_: object, **__: object) -> NoReturn:
-    """A cold shutdown calls this on the task's stack. Celery's own method would fail the task, and ack it."""
-    delivery: Delivery = reference().message.received
-    _report_end(delivery, run(), has_failed=None)
-    delivery.end(Abandon())
+def _interrupt_solo(*_: object, **__: object) -> NoReturn:
+    """A cold shutdown calls this on the task's stack. Celery's own method would fail the task, and ack it.
+
+    The message is not given back here, because the task may catch the exception, and retry or finish.
+    """
+    # Celery would set it after this call, and the worker must also end if the task catches the exception.
+    state.should_terminate = 0
     raise WorkerTerminate(0)
 
 
@@ -203,8 +205,14 @@ class _Execution:
             return _gate_of(self._consumer).add(self._step)
         self._enter_pool()
         request.on_accepted = self._accepted
-        with self._delivery.feed.slots.blocking() if isinstance(pool, SoloPool) else nullcontext():
-            job = request.execute_using_pool(pool, **options)
+        try:
+            with self._delivery.feed.slots.blocking() if isinstance(pool, SoloPool) else nullcontext():
+                job = request.execute_using_pool(pool, **options)
+        except WorkerTerminate:
+            if request.task.acks_late:
+                _report_end(self._delivery, self, has_failed=None)
+                self._delivery.end(Abandon())
+            raise
         # Only the thread pool has futures.
         self._future = getattr(job, "f", None)
         return job
