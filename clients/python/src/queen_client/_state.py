@@ -1,13 +1,14 @@
 """Keys, locks, timers and dead letters."""
 
 import random
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from time import monotonic
 from typing import TYPE_CHECKING, Any, Self, TypedDict, Unpack
 
 from . import _lock_waits, _permits, _transaction
+from ._dead_letter_pages import OldestFirst, Page, Row
 from ._encoding import DEFAULT_PARTITION, Query, count, encode, name, present, route, seconds, with_query
 from ._errors import Conflict, NotFound
 from ._job import RUNNING, WaitForRoom
@@ -20,7 +21,6 @@ from ._version import VersionCheck
 if TYPE_CHECKING:
     from ._core import Cores
 
-_PAGE_MAX = 1000
 # Longer than the pauses of a job that waits for the locks which the retry frees.
 _DEADLOCK_DELAY = 0.5
 
@@ -253,32 +253,18 @@ class AsyncDeadLetters(_Api):
     ) -> list[FailedMessage]:
         """Returns one page of dead letters, the most recent first."""
         query: Query = {**_selection(queue, **filters), "limit": limit, "offset": offset}
-        return list(await self._call("GET", route("dlq"), query, _parse_dead_letters))
+        return list(await self._call("GET", route("dlq"), query, lambda it: [*map(_dead_letter, it["messages"])]))
 
     async def iterate(self, queue: str, **filters: Unpack[DeadLetterFilter]) -> AsyncIterator[FailedMessage]:
-        """Yields every dead letter, the most recent first. `replay_all` replays them in order."""
-        before = None
-        while letters := await self._older(queue, filters, before):
-            before = letters[-1].failed_at
-            for letter in letters:
-                yield letter
+        """Yields the dead letters that exist now, the oldest first. So a replay of each keeps a partition's order."""
+        pages = self._pages(queue, filters)
+        while rows := await pages.next():
+            for row in rows:
+                yield _dead_letter(row)
 
-    async def _older(self, queue: str, filters: DeadLetterFilter, before: datetime | None) -> Sequence[FailedMessage]:
-        """The next dead letters. Those that failed at the same time are never split (rule J4)."""
-        end = before.isoformat() if before else None
-        query: Query = {**_selection(queue, **filters), "to": end, "limit": _PAGE_MAX}
-        letters: list[FailedMessage] = []
-        offset = 0
-        while True:
-            if not (page := await self._call("GET", route("dlq"), {**query, "offset": offset}, _parse_dead_letters)):
-                return letters
-            offset += len(page)
-            for letter in page:
-                # A new dead letter shifts the offsets, which repeats a row.
-                if not letters or (letter.failed_at, letter.id) < (letters[-1].failed_at, letters[-1].id):
-                    letters.append(letter)
-            if complete := [it for it in letters if it.failed_at != letters[-1].failed_at]:
-                return complete
+    def _pages(self, queue: str, filters: DeadLetterFilter) -> OldestFirst:
+        selection = _selection(queue, **filters)
+        return OldestFirst(lambda query: self._call("GET", route("dlq"), {**selection, **query}, _parse_page))
 
     async def replay(
         self, dead_letter_id: str, *, failed_group_only: bool | None = None, payload: object = ...
@@ -348,17 +334,18 @@ def _selection(
     )
 
 
-def _parse_dead_letters(body: Any) -> list[FailedMessage]:
-    return [
-        FailedMessage(
-            id=row["id"],
-            partition=row["partition"],
-            group=row["consumerGroup"],
-            transaction_id=row["transactionId"],
-            data=row["data"],
-            headers=row.get("headers") or {},
-            error=row["errorMessage"],
-            failed_at=datetime.fromisoformat(row["failedAt"]),
-        )
-        for row in body["messages"]
-    ]
+def _parse_page(body: Any) -> Page:
+    return Page(list(body["messages"]), int(body["total"]))
+
+
+def _dead_letter(row: Row) -> FailedMessage:
+    return FailedMessage(
+        id=row["id"],
+        partition=row["partition"],
+        group=row["consumerGroup"],
+        transaction_id=row["transactionId"],
+        data=row["data"],
+        headers=row.get("headers") or {},
+        error=row["errorMessage"],
+        failed_at=datetime.fromisoformat(row["failedAt"]),
+    )

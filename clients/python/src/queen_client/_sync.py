@@ -22,7 +22,16 @@ from ._options import ClientOptions, ClientSettings, WorkerOptions, WorkerSettin
 from ._permits import Permit
 from ._processes import Processes
 from ._pushes import Push, Pushed
-from ._state import AsyncDeadLetters, AsyncKv, AsyncLock, AsyncLocks, AsyncTimers, DeadLetterFilter, FailedMessage
+from ._state import (
+    AsyncDeadLetters,
+    AsyncKv,
+    AsyncLock,
+    AsyncLocks,
+    AsyncTimers,
+    DeadLetterFilter,
+    FailedMessage,
+    _dead_letter,
+)
 from ._submitted import Submitted
 from ._sync_worker import Worker
 from ._transaction import Transaction, with_hooks
@@ -91,11 +100,10 @@ class DeadLetters(_Blocking[AsyncDeadLetters]):
     delete_all = _blocking(AsyncDeadLetters.delete_all)
 
     def iterate(self, queue: str, **filters: Unpack[DeadLetterFilter]) -> Iterator[FailedMessage]:
-        """Yields every dead letter, the most recent first. `replay_all` replays them in order."""
-        before = None
-        while letters := self._cores.run(self._inner._older(queue, filters, before)):
-            before = letters[-1].failed_at
-            yield from letters
+        """Yields the dead letters that exist now, the oldest first. So a replay of each keeps a partition's order."""
+        pages = self._inner._pages(queue, filters)
+        while rows := self._cores.run(pages.next()):
+            yield from map(_dead_letter, rows)
 
 
 class Lock(_Blocking[AsyncLock]):
