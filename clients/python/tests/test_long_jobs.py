@@ -6,9 +6,9 @@ import time
 from contextlib import suppress
 
 import pytest
-from conftest import PATIENCE, answer, consume, dead_letters, drop_response, logged, stored, until, working
+from conftest import PATIENCE, answer, consume, dead_letters, drop_response, exit_code, logged, stored, until, working
 
-from queen_client import Cancelled, Invalid, QueenError, Retry
+from queen_client import Cancelled, Full, Invalid, QueenError, Retry
 
 pytestmark = pytest.mark.anyio
 
@@ -57,8 +57,8 @@ async def test_one_read_finds_the_cancels_of_all_workers(connect, admin, proxy, 
     assert len(reads) <= reads[-1].at - reads[0].at + 2
 
 
-@pytest.mark.parametrize(("status", "warnings"), [(404, 0), (403, 1)])
-async def test_a_refused_read_is_not_repeated(connect, admin, proxy, queue, handler, caplog, status, warnings):
+@pytest.mark.parametrize("status", [404, 403])
+async def test_a_refused_read_is_not_repeated(connect, admin, proxy, queue, handler, caplog, status):
     async def wait(job, _):
         await until(lambda: proxy.requests("jobs/running"))
         await asyncio.sleep(1.5)
@@ -66,7 +66,7 @@ async def test_a_refused_read_is_not_repeated(connect, admin, proxy, queue, hand
     proxy.once("jobs/running", answer(status, {"error": "no", "code": "refused"}))
     await admin.push(queue, 0)
     await consume(connect(proxy.url), queue, 1, handler(wait))
-    assert (len(proxy.requests("jobs/running")), len(logged(caplog))) == (1, warnings)
+    assert (len(proxy.requests("jobs/running")), len(logged(caplog))) == (1, 1)
 
 
 @pytest.mark.parametrize(("option", "cause"), [("time_limit", "time_limit"), ("stop_timeout", "stopped")])
@@ -129,6 +129,64 @@ async def test_a_refused_checkpoint_keeps_its_writes(connect, admin, proxy, queu
     proxy.once("transaction", answer(400, {"error": "no", "code": "refused"}))
     await consume(connect(proxy.url), queue, 1, handler(export))
     assert await stored(admin, f"{queue}-out") == {"Default": [1, 2]}
+
+
+@pytest.mark.parametrize(("source", "status"), [("checkpoint", "retry"), ("wrapped", "retry"), ("other", "failed")])
+async def test_only_a_full_checkpoint_waits_for_room(connect, admin, proxy, queue, handler, source, status):
+    async def export(job, call):
+        try:
+            await call(job, "checkpoint", 1)
+        except Full as error:
+            if source == "checkpoint":
+                raise
+            if source == "wrapped":
+                raise RuntimeError("the export has failed") from error
+        raise Full("another call")
+
+    await admin.push(queue, 0)
+    proxy.once("transaction", answer(200, {"success": False, "reason": "backlog_full", "error": "no room"}))
+    await consume(connect(proxy.url), queue, 1, handler(export))
+    [ack] = proxy.requests("ack")[0].json["acknowledgments"]
+    assert (ack["status"], ack.get("waitingForRoom", False)) == (status, status == "retry")
+
+
+async def test_more_jobs_than_file_descriptors(programs):
+    program = programs.script("""
+        import asyncio, os, resource
+        from queen_client import AsyncClient
+
+        JOBS, QUEUE = 1500, os.environ["QUEUE"]
+
+        async def main():
+            async def handle(job):
+                try:
+                    await everyone.wait()
+                    job.progress(1)
+                    await job.checkpoint_async((await job.last_checkpoint_async() or 0) + 1)
+                    while not job._sent_progress:
+                        await asyncio.sleep(0.1)
+                    assert await client.trace(job, "step")
+                    open(os.devnull).close()
+                except Exception as error:
+                    print(repr(error))
+                if await everyone.wait() == 0:
+                    worker.stop()
+
+            async def watch():
+                while True:
+                    counts.append(len(os.listdir("/dev/fd")))
+                    await asyncio.sleep(0.02)
+
+            async with AsyncClient.from_env() as client:
+                everyone, counts, watcher = asyncio.Barrier(JOBS), [], asyncio.create_task(watch())
+                await asyncio.gather(*(client.push(QUEUE, n, partition=f"p{n}") for n in range(JOBS)))
+                await (worker := client.worker(QUEUE, "g", handle, concurrency=JOBS, lease=600)).run()
+            print(not watcher.done() and max(counts) < 512)
+
+        resource.setrlimit(resource.RLIMIT_NOFILE, (1024, 1024))
+        asyncio.run(main())
+    """)
+    assert (await exit_code(program), program.lines()) == (0, ["True"])
 
 
 async def test_a_checkpoint_with_an_unknown_outcome_fails_the_job(connect, admin, proxy, queue, handler):

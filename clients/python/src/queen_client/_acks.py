@@ -1,5 +1,6 @@
 """Sends a worker's acks. Concurrent acks share a request, which also pops for the slots that they free (rule W3)."""
 
+import math
 import traceback
 from collections import deque
 from collections.abc import Callable, Sequence
@@ -10,7 +11,6 @@ from typing import Any, Protocol, TypeVar
 
 from . import _permits, _results, _transaction
 from ._ack_parts import Part
-from ._commits import commit_alone
 from ._core import Core
 from ._encoding import array, encode, milliseconds, present, route
 from ._errors import QueenError, Unauthorized, Unavailable
@@ -19,9 +19,10 @@ from ._lease import Claim
 from ._lost_pops import LostPops
 from ._options import WorkerSettings
 from ._pops import PARTITIONS_MAX, POP_HEADERS, Popped, Pops
+from ._repeats import Repeats
 from ._runtime import Tasks, Work, warn
 from ._transaction import BATCH_PATH, PATH, TRANSACTIONS_MAX
-from ._transport import Backoff, Progress, Request, Response, failure
+from ._transport import PAUSE_MAX, Backoff, Progress, Request, Response, failure
 from ._version import VersionCheck
 
 T = TypeVar("T")
@@ -35,11 +36,12 @@ _CAUSES_MAX = 8
 _ACK_PATH = route("ack", "batch")
 # A larger transaction has a request of its own.
 _SHARED_BYTES_MAX = 64 << 10
-# The result of a commit that must be sent again.
+# The results of a commit that must be sent again: later with others, or at once and alone.
+_DEFERRED = object()
 _UNDECIDED = object()
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, eq=False)
 class Ack:
     claim: Claim
     # The claim's first job, or an earlier one that `pipeline_acks` has left without an ack.
@@ -51,6 +53,8 @@ class Ack:
     is_flush: bool = False
     # The same retry for the other jobs of an unordered batch.
     repeats: Sequence[dict[str, object]] = ()
+    # When its commit first got a transient status.
+    failing_since: float = math.inf
 
 
 # Takes the next batch of a line, with at most so many acks.
@@ -134,8 +138,12 @@ class Acks:
         self._owner = owner
         self._acks = _Line(tasks, core.settings.batch_size, settings.concurrency, self._send)
         self._commits = _Line(
-            tasks, min(core.settings.batch_size, TRANSACTIONS_MAX), settings.concurrency, self._commit_together
+            tasks, min(core.settings.batch_size, TRANSACTIONS_MAX), settings.concurrency, self._commit_next
         )
+        # They wait outside the line, so that the commits of other jobs pass them (rule R14).
+        self._deferred = Repeats[Ack](min(settings.lease / 4, PAUSE_MAX))
+        self._deferred_changed = core.runtime.signal()
+        self._is_repeating = False
 
     def settle(self, claim: Claim, outcome: BaseException | None, *, drops_writes: bool = False) -> None:
         job = claim.jobs[0]
@@ -213,51 +221,57 @@ class Acks:
     async def _acknowledge(self, batch: list[Ack], part: Part | None = None) -> None:
         """With a part, the first attempt has been made in a shared request."""
         response = part.response if part else None
+        dead: list[Ack] = []
         try:
-            response = response or await self._send_and_pop(self._request(batch), "ack", batch, is_first=not part)
+            if response is None:
+                response = await self._send_and_pop(self._request(batch), "ack", batch, Progress(), is_first=not part)
             if response and (self._settings.result_ttl or self._settings.result_ttls):
                 dead = [ack for ack, (_, is_dead) in zip(batch, response.value[0], strict=True) if is_dead]
-                await self._store_failures(dead)
         except QueenError as error:
             self._owner.fail(error)
         for index, ack in enumerate(batch):
             is_accepted = response is not None and response.value[0][index][0]
             (self._owner.flushed if ack.is_flush else self._owner.settled)(ack, is_accepted)
         self._pass_on(response)
+        for ack in dead:
+            self._tasks.queue(self._store_failure(ack))
 
-    async def _commit_together(self, take: _Take) -> None:
-        batch = take(TRANSACTIONS_MAX)
+    async def _commit_next(self, take: _Take) -> None:
+        await self._commit_together(take(TRANSACTIONS_MAX))
 
+    async def _commit_together(self, batch: list[Ack]) -> None:
         def parse(outcomes: Any) -> list[object]:
             return [_outcome(it["status"], it["body"]) for _, it in zip(batch, outcomes, strict=True)]
 
         if len(batch) == 1:
-            await self._commit(batch[0])
+            await self._commit(batch[0], may_defer=True)
             return
         body = b'{"transactions":%s}' % array([_transaction.body(ack.job, ack=[ack.fields]) for ack in batch])
         results: Sequence[object]
+        request, progress = Request("POST", BATCH_PATH, body, parse), Progress(may_defer=True)
         try:
-            response = await self._send_and_pop(Request("POST", BATCH_PATH, body, parse), "transaction/batch", batch)
-            results = response.value[0] if response else [None] * len(batch)
+            response = await self._send_and_pop(request, "transaction/batch", batch, progress)
+            results = response.value[0] if response else [_DEFERRED if progress.is_deferred else None] * len(batch)
         except QueenError:
             # A refusal of the whole request says nothing about any one job.
             response, results = None, [_UNDECIDED] * len(batch)
         for ack, result in zip(batch, results, strict=True):
             if result is _UNDECIDED:
-                self._tasks.queue(self._commit(ack))
+                self._tasks.queue(self._commit(ack, may_defer=True))
             else:
                 self._decide(ack, result)
         self._pass_on(response)
 
-    async def _commit(self, ack: Ack) -> None:
+    async def _commit(self, ack: Ack, *, may_defer: bool = False) -> None:
         async def send() -> Response[tuple[Any, Popped | None]] | None:
             body = _transaction.body(ack.job, ack=[ack.fields])
             timeout = _permits.attempt_timeout(self._core.transport, ack.job._permits)
             request = Request("POST", PATH, body, _transaction.parse, timeout)
             if ack.job._version_check is VersionCheck.JOBS:
                 request.version_check = VersionCheck.JOBS
-            return await self._send_and_pop(request, "transaction", [ack])
+            return await self._send_and_pop(request, "transaction", [ack], progress)
 
+        progress = Progress(may_defer=may_defer and self._core.settings.batch_size > 1)
         result: object
         try:
             await self._core.separators.place(ack.job)
@@ -266,7 +280,7 @@ class Acks:
                     response = await send()
             else:
                 response = await send()
-            result = response and response.value[0]
+            result = _DEFERRED if progress.is_deferred else response and response.value[0]
         except Unavailable:
             response, result = None, None
         except QueenError as error:
@@ -275,27 +289,60 @@ class Acks:
         self._pass_on(response)
 
     def _decide(self, ack: Ack, result: object) -> None:
-        if isinstance(result, QueenError) and result.code != "rejected_ack":
+        if result is _DEFERRED:
+            self._defer(ack)
+        elif isinstance(result, QueenError) and result.code != "rejected_ack":
             self._owner.rolled_back(ack, result)
         elif isinstance(result, list):
             self._owner.committed(ack)
         else:
             self._owner.settled(ack, False)
 
+    def _defer(self, ack: Ack) -> None:
+        ack.failing_since = min(ack.failing_since, now := monotonic())
+        is_late = now >= ack.failing_since + self._settings.lease
+        if is_late and (self._owner.is_stopping() or not ack.claim.lease.may_be_live()):
+            self._owner.settled(ack, False)
+            return
+        self._deferred.add(ack, ack.failing_since)
+        self._deferred_changed.set()
+        if not self._is_repeating:
+            self._tasks.spawn(self._repeat_commits())
+            self._is_repeating = True
+
+    async def _repeat_commits(self) -> None:
+        try:
+            while self._deferred:
+                if (pause := self._deferred.shortest_wait()) > 0:
+                    await self._deferred_changed.wait(pause)
+                else:
+                    await self._commit_together(self._take_deferred())
+        finally:
+            self._is_repeating = False
+
+    def _take_deferred(self) -> list[Ack]:
+        """The commit that is due, and as many others as fit."""
+        batch: list[Ack] = []
+        size = 0
+        for ack in self._deferred:
+            if len(batch) == min(self._core.settings.batch_size, TRANSACTIONS_MAX) or size >= _REQUEST_BYTES:
+                break
+            self._deferred.remove(ack)
+            batch.append(ack)
+            size += _transaction.size(ack.job)
+        return batch
+
     def _pass_on(self, response: Response[tuple[Any, Popped | None]] | None) -> None:
         self._owner.receive(response.value[1] if response else None, response.sent_at if response else 0.0)
 
-    async def _store_failures(self, dead: list[Ack]) -> None:
-        """Tells those who wait for the results of these jobs."""
-        for ack in dead:
-            job, writes = ack.job, _transaction.Transaction()
-            if not (ttl := self._settings.result_ttl_of(job.kind)):
-                continue
-            value = {"error": _final_error(ack.fields)}
+    async def _store_failure(self, ack: Ack) -> None:
+        """Tells those who wait for the result of a job that has become a dead letter."""
+        job, writes = ack.job, _transaction.Transaction()
+        if ttl := self._settings.result_ttl_of(job.kind):
             key = _results.key(self._settings.group, job.message_id)
-            writes.put(_results.NAMESPACE, key, value, ttl=ttl)
+            writes.put(_results.NAMESPACE, key, {"error": _final_error(ack.fields)}, ttl=ttl)
             try:
-                await commit_alone(self._core.transport, writes)
+                await self._core.commits.commit(writes)
             except QueenError as error:
                 warn(self._core.runtime, "cannot store the failure of %r as its result: %s", job, error)
 
@@ -314,14 +361,14 @@ class Acks:
         return request.parse(body["result"]), self._pops.parse(body["next"])
 
     async def _send_and_pop(
-        self, request: Request[T], kind: str, acks: list[Ack], *, is_first: bool = True
+        self, request: Request[T], kind: str, acks: list[Ack], progress: Progress, *, is_first: bool = True
     ) -> Response[tuple[T, Popped | None]] | None:
-        """Returns None if the leases ended without a response."""
+        """Returns None if the leases ended without a response, or the request was deferred."""
+        is_first = is_first and all(ack.failing_since == math.inf for ack in acks)
         transport, lease = self._core.transport, self._settings.lease
         slots, timeout = self._slots(acks) if is_first else 0, self._timeout(request)
         parse: Callable[[Any], tuple[T, Popped | None]] = lambda body: (request.parse(body), None)  # noqa: E731
         attempt = plain = Request("POST", request.path, request.body, parse, timeout)
-        progress = Progress()
         if slots:
 
             def parse_both(body: Any) -> tuple[T, Popped | None]:
@@ -337,7 +384,8 @@ class Acks:
             try:
                 return await transport.send(attempt, monotonic() + lease, Backoff(min(lease / 4, 5)), progress)
             except Unavailable:
-                if self._owner.is_stopping() or not any(ack.claim.lease.may_be_live() for ack in acks):
+                is_live = any(ack.claim.lease.may_be_live() for ack in acks)
+                if progress.is_deferred or self._owner.is_stopping() or not is_live:
                     return None
             except QueenError as error:
                 # The refusal can concern only the pop.
@@ -350,7 +398,7 @@ def _outcome(status: int, body: Any) -> object:
     if status == 200:
         return _transaction.parse(body)
     error = failure("the broker", status, body)
-    return _UNDECIDED if isinstance(error, Unavailable) else error
+    return _DEFERRED if isinstance(error, Unavailable) else error
 
 
 def _failure(outcome: BaseException, has_traceback: bool) -> dict[str, object]:

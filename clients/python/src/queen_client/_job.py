@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Literal
 from . import _results
 from ._decoding import decode, depth
 from ._encoding import encode, milliseconds
-from ._errors import Invalid, QueenError
+from ._errors import Full, Invalid, QueenError
 from ._permits import Permit
 from ._runtime import log
 from ._transaction import Transaction, count_of_writes
@@ -27,6 +27,8 @@ _VALUE_BYTES_MAX = 16 << 20
 # How deep the broker lets the JSON of a KV write nest.
 _WRITE_DEPTH_MAX = 125
 
+# The broker refuses a progress or a checkpoint with these after the job has ended.
+ENDED_CODES = ("rejected_ack", "job_cancelled")
 UNSTORABLE = "the handler has succeeded, but its result cannot be stored"
 
 # The job whose handler this thread or task runs. Each handler has a context of its own.
@@ -106,6 +108,8 @@ class Job(Transaction):
     _progress_at = 0.0
     # Set while a checkpoint has no known outcome. The job then cannot succeed.
     _doubt: QueenError | None = None
+    # Why a cap has refused its latest checkpoint, if one has.
+    _no_room: Full | None = None
     # The size of the KV value that has its result, if that is stored. It is the last of its KV writes.
     _result_bytes = 0
     cancel_cause: CancelCause | None = None
@@ -135,7 +139,10 @@ class Job(Transaction):
             log.warning("cannot write the progress of %r: %s", self, error)
 
     def checkpoint(self, value: object) -> None:
-        """Commits the job's writes so far, with a value of up to 64 KiB for the next attempt's `last_checkpoint`."""
+        """Commits the job's writes so far, with a value of up to 64 KiB for the next attempt's `last_checkpoint`.
+
+        If a cap refuses those writes, it raises `Full`. A job that fails with that waits for room, and uses no attempt.
+        """
         self._linked().run(self._linked().save(self, self._encoded(value, _CHECKPOINT_BYTES_MAX)))
 
     async def checkpoint_async(self, value: object) -> None:
@@ -176,6 +183,22 @@ class Job(Transaction):
         if error.status == 413:
             return count_of_writes(self) == 1 or self._result_bytes > _VALUE_BYTES_MAX
         return error.status == 400 and depth(self._kv[-1].decode()) > _WRITE_DEPTH_MAX
+
+    def _has_failed_for_room(self, outcome: BaseException | None) -> bool:
+        """Whether the handler has raised the refusal of its checkpoint, or an error that wraps it."""
+        if self._no_room is None or isinstance(outcome, Retry | DeadLetter):
+            return False
+        stack, seen = [outcome], set()
+        while stack:
+            if (error := stack.pop()) is not None and id(error) not in seen:
+                seen.add(id(error))
+                stack += [error.__cause__, error.__context__]
+                stack += error.exceptions if isinstance(error, BaseExceptionGroup) else ()
+        return id(self._no_room) in seen
+
+    def _note(self, lease_id: str, field: bytes) -> bytes:
+        """The `job` of a transaction with this progress or checkpoint."""
+        return b"%s,%s}" % (encode(self._address() | {"leaseId": lease_id})[:-1], field)
 
     def _address(self) -> dict[str, object]:
         return {"queue": self.queue, "partition": self.partition, "consumerGroup": self._group, "offset": self.offset}

@@ -14,7 +14,7 @@ from typing import Generic, Self, TypeVar
 # "kv", a namespace and a key, or "timers", a queue and a key.
 Name = tuple[str, str, str]
 
-_REQUEST_BYTES = (1 << 20) - len('{"transactions":[]}')
+REQUEST_BYTES = (1 << 20) - len('{"transactions":[]}')
 _numbers = itertools.count()
 
 
@@ -88,7 +88,7 @@ class KeyOrder(Generic[T]):
             call = stack.pop() if stack else next(iter(self.ready))
             if not call.has_ended:
                 size += len(call.body) + 1
-                if batch and size > _REQUEST_BYTES:
+                if batch and size > REQUEST_BYTES:
                     break
                 call.is_taken = True
                 batch.append(call)

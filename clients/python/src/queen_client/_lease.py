@@ -4,9 +4,10 @@ The broker starts a lease at some time between a request and its response. The w
 sent the request, and compares no times with the broker.
 """
 
+import itertools
 import math
 from collections import deque
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, field
 from time import monotonic
 from typing import Any
@@ -82,6 +83,7 @@ class Lease:
 
     def __init__(self, lease_id: str, length: int, requested: float) -> None:
         self.id = lease_id
+        self.received_at = monotonic()
         self.claims: set[Claim] = set()
         # Claims whose next handler waits for a renewal.
         self.waiting: list[Claim] = []
@@ -126,6 +128,14 @@ class Lease:
         """Whether a renewal has reported that the job's message, or another of its batch, is cancelled."""
         withdrawn = self._withdrawn
         return bool(withdrawn) and any((it.partition, it.offset) in withdrawn for it in (job, *job._followers))
+
+    def unfinished_jobs(self) -> Iterator[Job]:
+        """The jobs that run or wait, and are not known to be cancelled."""
+        for claim in (it for it in self.claims if not it.is_cancelled):
+            ended = 1 + len(claim.jobs[0]._followers) if claim.is_acking and claim.jobs else 0
+            for job in itertools.islice(claim.jobs, ended, None):
+                if not (job._is_cancelled or (job.partition, job.offset) in self._withdrawn):
+                    yield job
 
     def revoke(self, job: Job, *, is_cancelled: bool) -> None:
         """Another request than a renewal has reported that the job is cancelled, or else that its partition is lost."""

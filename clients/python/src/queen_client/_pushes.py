@@ -13,6 +13,7 @@ from typing import Any, Protocol
 from ._encoding import array, route
 from ._errors import FULL_CODES, Closed, Forbidden, Full, Invalid, QueenError, Unavailable
 from ._message import Hooks, Message
+from ._repeats import Repeats
 from ._runtime import Signal, log, warn
 from ._transport import Backoff, Progress, Request, Transport
 from ._unread import Unread
@@ -25,6 +26,7 @@ _PATH = route("push")
 _HEADERS = "queen-item-errors: true\r\n"
 # How often waiting messages are checked for their deadline.
 _EXPIRY_INTERVAL = 0.5
+_STILL_SENDING = "earlier pushes were still being sent"
 
 # A queue and a partition.
 _Key = tuple[str, str]
@@ -49,6 +51,10 @@ class _Refusal:
     room: int = 0
 
 
+class _Deferred(Exception):
+    """A request has got a transient status, and its messages wait to be repeated (rule R14)."""
+
+
 class Result(Protocol):
     """The part of a future that receives the outcome of a push."""
 
@@ -66,7 +72,7 @@ class Push:
 
     __slots__ = (
         *("key", "body", "transaction_id", "is_id_generated", "result", "is_submitted"),
-        *("has_headers", "deadline", "is_uncertain", "progress", "waiter", "__weakref__"),
+        *("has_headers", "deadline", "is_uncertain", "progress", "waiter", "failure", "__weakref__"),
     )
 
     def __init__(self, hooks: Hooks, message: Message, transaction_id: str, is_id_generated: bool) -> None:
@@ -83,6 +89,8 @@ class Push:
         # Whether an attempt of an earlier request may have stored it.
         self.is_uncertain = False
         self.progress: Progress | None = None
+        # The transient status after which it waits to be repeated.
+        self.failure: Unavailable | None = None
         # Wakes a caller that waits for room, or a thread that waits for the result.
         self.waiter: Signal | None = None
 
@@ -118,6 +126,14 @@ class _Reply:
     set_exception = set_result
 
 
+@dataclass(slots=True)
+class _Failing:
+    """The partitions of one queue that wait to be repeated. They count as in flight, so that none is overtaken."""
+
+    since: float
+    keys: dict[_Key, None] = field(default_factory=dict)
+
+
 class Pushes:
     def __init__(
         self, transport: Transport, batch_size: int, buffer_size: int, buffer_bytes: int, unread: Unread
@@ -144,6 +160,11 @@ class Pushes:
         self._backoff = Backoff()
         self._tasks = self._runtime.tasks(self._sender_ended, delays_exit=True)
         self._started_tasks = 0
+        # A request is refused whole for one queue's sake, so each queue is repeated alone, by one further task.
+        self._failing: dict[str, _Failing] = {}
+        self._repeats = Repeats[str]()
+        self._repeater = self._runtime.tasks(self._repeater_ended, delays_exit=True)
+        self._repeats_changed = self._runtime.signal()
         self._expire_at = 0.0
         self._unreported: Counter[tuple[str, str]] = Counter()
         # The submitted pushes that have failed since the application's last flush.
@@ -208,7 +229,7 @@ class Pushes:
 
     async def flush(self) -> None:
         wakeup = self._runtime.signal()
-        while self.pending() or self._requests:
+        while self._is_busy():
             self._flushers.append(wakeup)
             self._dispatch()
             await wakeup.wait(_EXPIRY_INTERVAL)
@@ -267,10 +288,17 @@ class Pushes:
                     sender.wakeup.set()
             else:
                 self._tasks.spawn(self._send_in_background())
+        if self._repeats and not self._repeater.running:
+            self._repeater.spawn(self._repeat())
+        elif self._repeats and not self._count:
+            self._repeats_changed.set()
         if self._unreported:
             self._report_failures()
-        while self._flushers and not (self.pending() or self._requests):
+        while self._flushers and not self._is_busy():
             self._flushers.pop().set()
+
+    def _is_busy(self) -> bool:
+        return bool(self.pending() or self._requests or self._repeater.running)
 
     def _leave_queue(self, push: Push) -> None:
         del self._without_room[push]
@@ -297,8 +325,7 @@ class Pushes:
         return result if isinstance(result, _Reply) and not result.is_cancelled else None
 
     def _sender_ended(self, error: BaseException | None) -> None:
-        if isinstance(error, Exception):
-            self._runtime.later(lambda: log.error("a push request failed unexpectedly", exc_info=error))
+        self._log(error)
         if self._started_tasks:
             self._started_tasks -= 1
         else:
@@ -307,33 +334,88 @@ class Pushes:
             self._is_sender_due = False
         self._dispatch()
 
-    def _take(self) -> list[Push]:
+    def _repeater_ended(self, error: BaseException | None) -> None:
+        self._log(error)
+        self._dispatch()
+
+    def _log(self, error: BaseException | None) -> None:
+        if isinstance(error, Exception):
+            self._runtime.later(lambda: log.error("a push request failed unexpectedly", exc_info=error))
+
+    def _take(self, keys: dict[_Key, None], admits: Callable[[Push], bool] | None = None) -> list[Push]:
+        """The messages of the next request, from the start of `keys`. It removes the partitions that it takes."""
         batch: list[Push] = []
-        size = 0
-        while self._ready:
-            key = next(iter(self._ready))
-            pushes = self._buffered[key]
-            while pushes:
+        size, taken, is_full = 0, [], False
+        for key in keys:
+            pushes, before = self._buffered.get(key), len(batch)
+            while pushes and (admits is None or admits(pushes[0])):
                 size += len(pushes[0].body) + 1
-                if batch and (len(batch) == self._batch_size or size > _REQUEST_BYTES):
-                    if key in self._in_flight:
-                        del self._ready[key]
-                    return batch
+                if is_full := bool(batch and (len(batch) == self._batch_size or size > _REQUEST_BYTES)):
+                    break
                 batch.append(pushes.popleft())
+            if len(batch) > before:
                 self._in_flight.add(key)
-            del self._ready[key], self._buffered[key]
+            if len(batch) > before or not pushes:
+                taken.append(key)
+            if is_full:
+                break
+        for key in taken:
+            del keys[key]
+            if not self._buffered.get(key):
+                self._buffered.pop(key, None)
         return batch
 
     async def _send_next(self) -> None:
+        def is_like_first(push: Push) -> bool:
+            """A queue that is failing would take the others of its request with it."""
+            return push.key[0] == first or not (push.key[0] in self._failing or first in self._failing)
+
         self._is_sender_due = False
-        batch = self._take()
+        first, _ = next(iter(self._ready), ("", ""))
+        try:
+            await self._send(self._take(self._ready, is_like_first if self._failing else None), self._backoff)
+        finally:
+            self._requests -= 1
+
+    async def _repeat(self) -> None:
+        backoff = Backoff()
+        while self._repeats:
+            if self._count and (pause := self._repeats.shortest_wait()) > 0:
+                await self._repeats_changed.wait(min(pause, _EXPIRY_INTERVAL))
+                self._expire_if_due()
+            else:
+                await self._repeat_queue(next(iter(self._repeats)), backoff)
+            self._dispatch()
+
+    async def _repeat_queue(self, queue: str, backoff: Backoff) -> None:
+        self._expire(Unavailable(_STILL_SENDING))
+        self._repeats.remove(queue)
+        failing = self._failing[queue]
+        for key in [key for key in failing.keys if not ((pushes := self._buffered.get(key)) and pushes[0].failure)]:
+            del failing.keys[key]
+            self._release(key)
+        try:
+            # It has the same messages, so those that were added meanwhile stay certain not to be stored.
+            await self._send(self._take(failing.keys, lambda push: push.failure is not None), backoff)
+        finally:
+            if not failing.keys:
+                del self._failing[queue]
+            elif queue not in self._repeats:
+                self._repeats.add(queue, failing.since, monotonic())
+
+    async def _send(self, batch: list[Push], backoff: Backoff) -> None:
         # A stack: the last part is sent next.
         parts = [batch]
+        deferred: set[_Key] = set()
         try:
             self._dispatch()
             while parts:
                 parts[-1] = self._still_wanted(parts[-1])
-                parts[-1:] = await self._send_part(parts[-1], parts[:-1]) if parts[-1] else []
+                parts[-1:] = await self._send_part(parts[-1], parts[:-1], backoff) if parts[-1] else []
+        except _Deferred:
+            self._put_back(parts)
+            deferred = {push.key for push in parts[-1]}
+            self._defer(parts[-1])
         except Unavailable as error:
             self._put_back(parts)
             self._expire(error)
@@ -346,11 +428,24 @@ class Pushes:
             self._put_back(parts)
             raise
         finally:
-            self._requests -= 1
             for push in batch:
-                self._in_flight.discard(push.key)
-                if push.key in self._buffered:
-                    self._ready[push.key] = None
+                if push.key not in deferred:
+                    self._release(push.key)
+
+    def _release(self, key: _Key) -> None:
+        self._in_flight.discard(key)
+        if key in self._buffered:
+            self._ready[key] = None
+
+    def _defer(self, pushes: list[Push]) -> None:
+        deadlines: dict[str, float] = {}
+        for push in pushes:
+            queue = push.key[0]
+            deadlines[queue] = min(deadlines.get(queue, math.inf), push.deadline)
+            self._failing.setdefault(queue, _Failing(monotonic())).keys[push.key] = None
+        for queue, deadline in deadlines.items():
+            self._repeats.add(queue, self._failing[queue].since, deadline)
+        self._repeats_changed.set()
 
     def _still_wanted(self, part: list[Push]) -> list[Push]:
         wanted = []
@@ -361,7 +456,7 @@ class Pushes:
                 wanted.append(push)
         return wanted
 
-    async def _send_part(self, part: list[Push], later: list[list[Push]]) -> list[list[Push]]:
+    async def _send_part(self, part: list[Push], later: list[list[Push]], backoff: Backoff) -> list[list[Push]]:
         """Returns a stack of the parts to send in its place. Removes the messages that fail with it from `later`."""
 
         def is_wanted() -> bool:
@@ -375,10 +470,16 @@ class Pushes:
         deadline = math.inf
         for push in part:
             push.progress, deadline = progress, min(deadline, push.deadline)
-        backoff = self._backoff if self._batch_size > 1 else None
+        progress.may_defer = is_shared = self._batch_size > 1
         try:
-            response = await self._transport.send(request, deadline, backoff, progress)
+            response = await self._transport.send(request, deadline, backoff if is_shared else None, progress)
             progress.is_uncertain = response.is_repetition
+        except Unavailable as error:
+            for push in part:
+                push.failure = error if progress.is_deferred else push.failure
+            if progress.is_deferred:
+                raise _Deferred from None
+            raise
         except (Invalid, Forbidden) as error:
             if len(part) > 1:
                 return _halves(part)
@@ -424,18 +525,19 @@ class Pushes:
 
     def _expire_if_due(self) -> None:
         if monotonic() >= self._expire_at:
-            self._expire(Unavailable("earlier pushes were still being sent"))
+            self._expire(Unavailable(_STILL_SENDING))
 
     def _expire(self, cause: Unavailable) -> None:
         """Fails the messages that are in no request and whose deadline has passed."""
         now = monotonic()
         self._expire_at = now + _EXPIRY_INTERVAL
-        error = Unavailable(f"the push's deadline passed: {cause}", status=cause.status, code=cause.code)
+        error = _expiry(cause)
         for key, pushes in list(self._buffered.items()):
             while pushes and pushes[0].is_withdrawn():
                 self._finish(pushes.popleft(), None)
             if pushes and pushes[0].deadline <= now:
-                self._fail(pushes.popleft(), error)
+                push = pushes.popleft()
+                self._fail(push, _expiry(push.failure) if push.failure else error)
             elif not pushes:
                 del self._buffered[key]
                 self._ready.pop(key, None)
@@ -494,6 +596,10 @@ class Pushes:
 def _halves(part: list[Push]) -> list[list[Push]]:
     """As a stack, with the first half on top."""
     return [part[len(part) // 2 :], part[: len(part) // 2]]
+
+
+def _expiry(cause: Unavailable) -> Unavailable:
+    return Unavailable(f"the push's deadline passed: {cause}", status=cause.status, code=cause.code)
 
 
 def _behind(error: QueenError) -> QueenError:

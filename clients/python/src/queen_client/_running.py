@@ -1,4 +1,4 @@
-"""Asks once a second whether the long-running jobs of a client's workers have been cancelled."""
+"""Asks once a second whether the jobs that a client's workers have held for long are cancelled (rule D4)."""
 
 from collections.abc import Sequence
 from time import monotonic
@@ -35,10 +35,10 @@ class Running:
             self.tasks.spawn(self._watch())
 
     def _due(self) -> list[tuple[Lease, Job]]:
-        now, claims = monotonic(), (it for leases in self.workers.values() for lease in leases for it in lease.claims)
-        old = [(it.lease, job) for it in claims if (job := it.running) and now >= it.began + _INTERVAL]
-        due = [(lease, job) for lease, job in old if now >= self._resume_at.get((job.queue, job._group), 0)]
-        return [(lease, it) for lease, job in due if not job._is_cancelled for it in (job, *job._followers)]
+        now = monotonic()
+        old = (lease for leases in self.workers.values() for lease in leases if now >= lease.received_at + _INTERVAL)
+        held = ((lease, job) for lease in old for job in lease.unfinished_jobs())
+        return [(lease, job) for lease, job in held if now >= self._resume_at.get((job.queue, job._group), 0)]
 
     async def _watch(self) -> None:
         while due := self._due():
@@ -58,7 +58,7 @@ class Running:
             # The transport logs an outage, and the next second brings another attempt.
             elif not isinstance(error, Unavailable) or error.status == 404:
                 self._resume_at |= dict.fromkeys(workers, monotonic() + _PAUSE)
-                if error.status and error.code != "cluster_version":
+                if error.status:
                     warn(self._transport.runtime, "handlers learn of a cancel only from renewals: %s", error)
             return
         for lease, job in (it for it, row in zip(due, rows, strict=True) if row.get("cancelled")):

@@ -19,16 +19,21 @@ from ._nodes import Channel, Node, Status
 from ._probe import Probe
 from ._runtime import Attempt, Connection, Runtime, warn
 from ._tokens import Token, Tokens
+from ._turns import Turns
 from ._version import VersionCheck, needs_jobs, passed_check
 
 T = TypeVar("T")
 
-_PAUSE_MIN = 0.05
-_PAUSE_MAX = 5.0
+PAUSE_MIN = 0.05
+PAUSE_MAX = 5.0
 # An attempt that starts just before the deadline still gets a chance. Cutting it short would only hide its outcome.
 _ATTEMPT_MIN = 1.0
 _WARNINGS_MAX = 256
 _IDLE_CONNECTIONS_MAX = 256
+# For the application's calls, and again for the renewals and acks, which must not wait behind those.
+_ATTEMPTS_MAX = 128
+# After a deferral, the next request of its sender waits so long.
+_DEFERRAL_PAUSE = 0.1
 _REPORT_INTERVAL = 60.0
 _SEARCH_INTERVAL = 5.0
 _SEARCH_TIMEOUT = 1.0
@@ -75,7 +80,7 @@ class Response(Generic[T]):
 class Backoff:
     """Pauses each time that all URLs have failed."""
 
-    longest: float = _PAUSE_MAX
+    longest: float = PAUSE_MAX
     failures: int = 0
     resume_at: float = 0.0
 
@@ -83,11 +88,11 @@ class Backoff:
         self.failures += 1
         rounds, rest = divmod(self.failures, urls)
         if rest == 0:
-            pause = min(_PAUSE_MIN * 2 ** min(rounds, 16), self.longest)
+            pause = min(PAUSE_MIN * 2 ** min(rounds, 16), self.longest)
             self.resume_at = monotonic() + random.uniform(pause / 2, pause)
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, eq=False)
 class Progress:
     """Lets the sender of a request watch it, and withdraw it."""
 
@@ -103,6 +108,9 @@ class Progress:
     pop_key: str = ""
     # The latest transient failure.
     failure: Unavailable | None = None
+    # Whether the request ends instead of pausing after a transient status, and whether it has (rule R14).
+    may_defer: bool = False
+    is_deferred: bool = False
 
 
 class Transport:
@@ -121,6 +129,9 @@ class Transport:
         # How often a failure has moved the client since its last success.
         self._failures = 0
         self._probe = Probe(runtime, self._nodes, self._status, self._move)
+        self._call_turns = Turns(runtime, _ATTEMPTS_MAX)
+        self._urgent_turns = Turns(runtime, _ATTEMPTS_MAX)
+        self._poll_turns = Turns(runtime, math.inf)
         self._consumer = consumer_header()
         self._warnings: dict[str, None] = {}
         self._searches = runtime.tasks(self._search_ended)
@@ -160,13 +171,25 @@ class Transport:
     ) -> Response[T]:
         """Repeats the request after transient failures, until `deadline` on the monotonic clock."""
         deadline = monotonic() + self.deadline if deadline is None else deadline
-        backoff, progress = backoff or Backoff(), progress or Progress()
+        progress = progress or Progress()
+        if request.is_poll or request.poll_length:
+            turns = self._poll_turns
+        else:
+            turns = self._urgent_turns if request.timeout else self._call_turns
+        try:
+            return await self._send(request, deadline, backoff or Backoff(), progress, turns)
+        finally:
+            turns.leave(progress)
+
+    async def _send(
+        self, request: Request[T], deadline: float, backoff: Backoff, progress: Progress, turns: Turns
+    ) -> Response[T]:
         last: QueenError | None = None
         is_uncertain = is_token_new = False
         untried = len(self._nodes)
         # The nodes that this call avoids, although the client has not left them.
         passed: list[Node] = []
-        while node := await self._next_node(deadline, backoff, progress, passed):
+        while node := await self._next_node(deadline, backoff, progress, passed, turns):
             sent_at = progress.sent_at = monotonic()
             progress.node = node
             left = deadline - sent_at
@@ -198,6 +221,11 @@ class Transport:
                     break
                 if is_uncertain and not request.is_repeatable:
                     break
+                # Without a status, the failure concerns the node, so no other call could pass this one.
+                if progress.may_defer and error.status and (untried <= 0 or error.status == 429):
+                    progress.is_deferred = True
+                    backoff.failures, backoff.resume_at = 0, monotonic() + _DEFERRAL_PAUSE
+                    break
             except QueenError as error:
                 is_uncertain = progress.is_uncertain = is_uncertain or error.may_have_taken_effect
                 if request.on_lost_pop and error.code == "pop_outcome_unknown":
@@ -219,7 +247,7 @@ class Transport:
         raise unavailable(last, is_uncertain)
 
     async def _next_node(
-        self, deadline: float, backoff: Backoff, progress: Progress, passed: list[Node]
+        self, deadline: float, backoff: Backoff, progress: Progress, passed: list[Node], turns: Turns
     ) -> Node | None:
         while (now := monotonic()) < deadline and progress.is_wanted():
             if self._is_closed:
@@ -228,10 +256,14 @@ class Transport:
             if node in passed:
                 node = self._detour(passed)
             start = max(node.not_before, backoff.resume_at)
-            if start <= now:
+            # It waits in steps, because another call can select another node meanwhile.
+            if start > now:
+                turns.leave(progress)
+                await self.runtime.sleep(min(start - now, deadline - now, 0.25))
+            elif turns.enter(progress):
                 return node
-            # In steps, because another call can select another node meanwhile.
-            await self.runtime.sleep(min(start - now, deadline - now, 0.25))
+            else:
+                await turns.wait(progress, min(deadline - now, 0.25))
         return None
 
     def _detour(self, passed: list[Node]) -> Node:
@@ -299,10 +331,6 @@ class Transport:
             error = _failure(url, response.status, text)
             if isinstance(error, Unavailable):
                 node.not_before = max(node.not_before, monotonic() + _retry_after(response))
-            elif request.path.startswith("/api/v1/jobs/") and error.code != "job_not_found":
-                # Release 0.7.0 lacks these routes.
-                if error.status == 404 or error.code == "cluster_version":
-                    raise needs_jobs(url) from error
             raise error
         is_forwarded = len(self._nodes) > 1 and bool(response.values(b"queen-forwarded"))
         if request.path.startswith(_LEADER_ROUTES):

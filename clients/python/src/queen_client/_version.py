@@ -1,12 +1,12 @@
-"""Refuses a node that is older than 0.7.0, which would ignore some fields (rule R12)."""
+"""Refuses a node that is older than 0.8.0, which would ignore some fields (rule R12)."""
 
 from enum import IntEnum
 
 from ._decoding import decode
 from ._errors import Invalid
 
-# The `raft.kinds` of release 0.7.0.
-_KINDS_MIN = 13
+# The `raft.kinds` of release 0.8.0.
+_KINDS_MIN = 14
 _JOBS_VERSION = 14
 
 
@@ -36,5 +36,5 @@ def passed_check(url: str, health: bytes) -> VersionCheck:
         return VersionCheck.NONE
     if kinds < _KINDS_MIN:
         found = f"release {body.get('version', 'unknown')} (cluster version {kinds})"
-        raise Invalid(f"{url} runs {found}: upgrade the broker to 0.7.0 or later", code="cluster_version")
+        raise Invalid(f"{url} runs {found}: upgrade the broker to 0.8.0 or later", code="cluster_version")
     return VersionCheck.JOBS if has_jobs else VersionCheck.STRICT

@@ -18,6 +18,7 @@ from ._lost_pops import LostPops
 from ._options import WorkerSettings
 from ._poll import Poll
 from ._pops import PARTITIONS_MAX, Popped, Pops
+from ._progress import ProgressWriter
 from ._runtime import warn
 from ._stop_timeout import StopTimeout
 from ._supervision import Supervision
@@ -60,6 +61,7 @@ class Consumer:
         self._polling: Poll | None = None
         self.leases: set[Lease] = set()
         self._checkpoints = Checkpoints(core, self.leases)
+        self._progress = ProgressWriter(core, self.leases)
         # The claims of each partition.
         self._claims: dict[str, list[Claim]] = {}
         # The slots that have a claim.
@@ -105,7 +107,7 @@ class Consumer:
             self.abort()
             self._abandon_poll()
             del self._core.running.workers[self]
-            self._checkpoints.tasks.close()
+            self._progress.tasks.close()
             for lease in self.leases:
                 lease.end("stopped")
                 for permit in (permit for claim in lease.claims for permit in claim.releases):
@@ -207,7 +209,7 @@ class Consumer:
         if self._settings.time_limit:
             self._enforce_time_limit(self._settings.time_limit)
         if self.leases:
-            self._checkpoints.send_progress()
+            self._progress.start_if_due()
             self._core.running.start_if_due()
         suspect = self._suspect
         if suspect and self._is_suspect_waiting:
@@ -403,7 +405,15 @@ class Consumer:
             self._finish(claim)
             self._offer_slots()
             return
-        self._settle(claim, outcome)
+        if job._no_room and job._has_failed_for_room(outcome) and not isinstance(outcome, TimeLimitExceeded):
+            self._wait_for_room(claim, job._no_room)
+        else:
+            self._settle(claim, outcome)
+
+    def _wait_for_room(self, claim: Claim, refusal: Full) -> None:
+        job = claim.jobs[0]
+        warn(self._runtime, "the writes of %r were refused, and it is tried again: %s", job, refusal)
+        self._settle(claim, WaitForRoom(_REFUSAL_DELAY * 2 ** min(job.attempt - 1, _FULL_DOUBLINGS_MAX), str(refusal)))
 
     def _pass_withdrawn(self, claim: Claim) -> None:
         """Acknowledges a message that was cancelled in the broker."""
@@ -481,9 +491,7 @@ class Consumer:
         claim = ack.claim
         claim.is_acking = False
         if isinstance(error, Full):
-            warn(self._runtime, "the writes of %r were refused, and it is tried again: %s", ack.job, error)
-            delay = _REFUSAL_DELAY * 2 ** min(ack.job.attempt - 1, _FULL_DOUBLINGS_MAX)
-            self._settle(claim, WaitForRoom(delay, str(error)))
+            self._wait_for_room(claim, error)
             return
         if error.code == "duplicate":
             # Another run would push the same ID.
