@@ -448,11 +448,14 @@ async def main():
         elif command["op"] == "push":
             pushes.append(asyncio.create_task(report(command, push(client, command, is_buffered), is_buffered)))
             await is_buffered.wait()
+        elif not IS_ASYNC and command["op"] in ("later", "schedule", "runTimer"):
+            # Threads have no order, so the next command waits until this call has its place.
+            before = set(callers := client._cores.available().commits._callers)
+            calls.append(asyncio.create_task(report(command, call(client, command), is_buffered)))
+            while not is_buffered.is_set() and callers.copy() <= before:
+                await asyncio.sleep(0.001)
         else:
             calls.append(asyncio.create_task(report(command, call(client, command), is_buffered)))
-            if not IS_ASYNC and command["op"] in ("schedule", "runTimer"):
-                # Only their returns order the calls of different threads.
-                await is_buffered.wait()
     await asyncio.gather(*calls)
     for worker in workers:
         worker.stop()
