@@ -58,3 +58,21 @@ async def test_a_flush_reports_failed_submits_once(connect, proxy, queue):
     assert (failed.value.transaction_id, failed.value.status) == ("m0", 403)
     await asyncio.gather(*pushes, return_exceptions=True)
     await client.flush()
+
+
+@pytest.mark.parametrize("method", ["push", "push_later"])
+async def test_the_retry_after_of_one_queue_holds_up_no_other(connect, proxy, queue, method):
+    def write(queue, **options):
+        return getattr(client, method)(queue, 1, **options, **({"delay": 600} if method == "push_later" else {}))
+
+    client, usual = connect(proxy.url, deadline=PATIENCE), proxy.hook
+    refuse = answer(503, {"error": "no key", "code": "retry"}, retry_after="600")
+    proxy.hook = lambda seen, forward: refuse(seen, forward) if b"-refused" in seen.body else forward()
+    waiting = []
+    for partition in "first", "second":
+        waiting.append(asyncio.ensure_future(write(f"{queue}-refused", partition=partition)))
+        await until(lambda it=partition: any(it.encode() in seen.body for seen in proxy.seen))
+    await write(queue)
+    assert not any(call.done() for call in waiting)
+    proxy.hook = usual
+    await asyncio.gather(*waiting)

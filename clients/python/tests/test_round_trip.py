@@ -181,6 +181,7 @@ def test_the_documented_conversions():
     assert delivered(list[UUID], [str(UUID(int=1))]) == [UUID(int=1)]
     assert delivered(dict, {"a": [now, Charge(1)]}) == {"a": [now.isoformat(), {"cents": 1}]}
     assert delivered(*own(dict[str, Any], {"a": now})).it == {"a": "2030-01-02T00:00:00Z"}
+    assert delivered(*own(dict, {UUID(int=1): 1})).it == {str(UUID(int=1)): 1}
     assert delivered(int, 5, validator=lambda it: it * 100) == 500
     assert delivered(dict[str, Any], {"a": {2, 1}}, encoder=sorted) == {"a": [1, 2]}
     assert delivered(datetime, now.replace(microsecond=1), encoder=lambda it: it.isoformat("T", "seconds")) == now

@@ -80,12 +80,11 @@ class Comparison:
                         self.check([hint], sent[name], getattr(got, name), f"{path}.{name}")
             return
         records = [field_hints(it) for it in options if hasattr(it, "__required_keys__")]
-        keys, items = [it for option in options for it in get_args(option)[:1]], _item_hints(options, 1)
+        items = _item_hints(options, 1)
         if sent.keys() != got.keys():
-            # A key such as a UUID may have been given as its text.
-            is_typed = Any not in _options(keys)
+            keys = _options([it for option in options for it in get_args(option)[:1]] or [Any])
             pairs = zip(sent, got, strict=False)
-            if len(sent) != len(got) or not all(a == b or (is_typed and _is_parsed(keys, a, b)) for a, b in pairs):
+            if len(sent) != len(got) or not all(a == b or _is_conversion(keys, a, b) for a, b in pairs):
                 raise Changed(f"{path} would arrive with other keys: the keys of JSON are strings")
             got = dict(zip(sent, got.values(), strict=True))
         for key, item in sent.items():
@@ -167,15 +166,11 @@ def _allows(options: list[Any], value: object) -> bool:
 
 def _is_conversion(options: list[Any], sent: Any, got: Any) -> bool:
     if isinstance(sent, _JSON) and not isinstance(sent, Enum):
-        return _is_parsed(options, sent, got)
+        # The JSON form of the declared type was given, such as the text of a UUID.
+        return type(got) not in _JSON and not _allows(options, sent)
     # Without a type, a value arrives in its JSON form. So does an enum with Pydantic's `use_enum_values`.
     is_enum_value = isinstance(sent, Enum) and sent.value == got and not _allows(options, got)
     return is_enum_value or (Any in options and isinstance(got, _JSON))
-
-
-def _is_parsed(hints: list[Any], sent: Any, got: Any) -> bool:
-    """Whether the JSON form of the declared type was given, such as the text of a UUID."""
-    return isinstance(sent, _JSON) and type(got) not in _JSON and not _allows(_options(hints), sent)
 
 
 def _is_same_scalar(sent: Any, got: Any) -> bool:

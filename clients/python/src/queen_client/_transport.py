@@ -329,7 +329,8 @@ class Transport:
         url, text = node.endpoint.url, response.body().decode(errors="replace")
         if not 200 <= response.status < 300:
             error = _failure(url, response.status, text)
-            if isinstance(error, Unavailable):
+            # One queue can cause the code `retry`, so it closes no URL (rule R14).
+            if isinstance(error, Unavailable) and (error.status, error.code) != (503, "retry"):
                 node.not_before = max(node.not_before, monotonic() + _retry_after(response))
             raise error
         is_forwarded = len(self._nodes) > 1 and bool(response.values(b"queen-forwarded"))
