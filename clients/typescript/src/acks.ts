@@ -4,7 +4,7 @@ import { randomUUID } from "node:crypto";
 import type { AckParts, Part, PartReply } from "./ack-parts.js";
 import type { AckPool } from "./ack-pool.js";
 import type { Plan, Router } from "./consumer.js";
-import { describe, InvalidError, type QueenError, refusal, rejection, UnauthorizedError, UnavailableError } from "./errors.js";
+import { copy, describe, InvalidError, type QueenError, refusal, rejection, UnauthorizedError, UnavailableError } from "./errors.js";
 import type { Outcome } from "./handler.js";
 import { type Message, Payloads } from "./job.js";
 import { keyWrite } from "./kv.js";
@@ -14,10 +14,11 @@ import { Lock } from "./locks.js";
 import type { LostPops } from "./lost-pops.js";
 import type { Pop, Source } from "./pop.js";
 import { requestsMax } from "./producer.js";
+import { byTopic, pauseSlot, Repeats } from "./repeats.js";
 import { resultKey, RESULTS } from "./results.js";
 import { now } from "./time.js";
 import { batchCall, bodyOf, commitAlone, type Decision, loneCall, type TransactionResult, TRANSACTIONS_MAX } from "./transaction.js";
-import { type Call, isObject, listOf, type Transport } from "./transport.js";
+import { type Call, failureOf, isObject, listOf, Paused, type Transport, unavailable, type Yielding } from "./transport.js";
 import { encodeWrites, type Writes } from "./writes.js";
 
 /** A longer transaction has a request of its own. */
@@ -47,8 +48,12 @@ export interface Ack {
   followers?: Message[];
   /** The other messages of an unordered batch, which get the same retry. */
   repeats?: Message[];
-  /** Whether its only write is the job's result. */
-  isOnlyResult?: boolean;
+  /** The job's writes, if one of them is its result. */
+  withResult?: Writes;
+  /** Until when it is repeated even if its lease has expired. It is set by its first request. */
+  repeatUntil?: number;
+  /** Set once it has had to wait for a repetition: its latest failure, and whether any attempt may have taken effect. */
+  pause?: { error: QueenError; isUncertain: boolean; isOver: boolean };
 }
 
 export interface AckResult {
@@ -95,6 +100,15 @@ interface Commit extends Ack {
 
 type ResultAndNext<T> = { result: T; next?: Popped | null; nextError?: unknown };
 
+/** Rule W8. */
+function deadlineOf(ack: Ack): number {
+  return Math.max(ack.repeatUntil!, ack.lane.lease.expiry);
+}
+
+function wasUncertain(ack: Ack): boolean {
+  return ack.pause?.isUncertain ?? false;
+}
+
 export class Acks {
   readonly #transport: Transport;
   readonly #queue: string;
@@ -103,6 +117,8 @@ export class Acks {
   readonly #owner: Owner;
   readonly #acks: Line<Ack>;
   readonly #commits: Line<Commit>;
+  readonly #waitingAcks: Repeats<Ack>;
+  readonly #waitingCommits: Repeats<Commit>;
 
   constructor(transport: Transport, pool: AckPool, { queue, group, concurrency, router }: Plan, owner: Owner) {
     this.#transport = transport;
@@ -112,8 +128,46 @@ export class Acks {
     this.#owner = owner;
     const { batchSize } = transport.settings;
     const requests = Math.max(requestsMax(batchSize), Math.ceil(concurrency / POP_PARTITIONS_MAX));
-    this.#acks = new Line(batchSize, requests, (acks, shared) => this.#settle(acks, shared), pool);
-    this.#commits = new Line(Math.min(batchSize, TRANSACTIONS_MAX), requests, (commits) => this.#commitTogether(commits));
+    // Without a limit on requests, an ack that pauses holds up no other.
+    const yields = batchSize === 1 ? undefined : "afterError";
+    this.#acks = new Line(batchSize, requests, (acks, shared) => this.#settle(acks, yields, shared), pool);
+    const commitsMax = Math.min(batchSize, TRANSACTIONS_MAX);
+    this.#commits = new Line(commitsMax, requests, (commits) => this.#commitTogether(commits, yields));
+    this.#waitingAcks = this.#repeatsOf(batchSize, (ack) => (1 + (ack.repeats?.length ?? 0)) * (ack.outcome.error?.length ?? 0), (acks) => this.#settle(acks, "always"));
+    this.#waitingCommits = this.#repeatsOf<Commit>(commitsMax, ({ body }) => body.length, (commits) => this.#commitTogether(commits, "always"));
+  }
+
+  #repeatsOf<T extends Ack>(countMax: number, bytes: (ack: T) => number, send: (acks: T[]) => Promise<void>): Repeats<T> {
+    const { signal } = this.#owner;
+    const isWaiting = (ack: T): boolean => {
+      const { error, isUncertain, isOver } = ack.pause!;
+      if (isOver || (now() < deadlineOf(ack) && !signal?.aborted)) return !isOver;
+      this.#owner.lost(ack, copy(error, isUncertain));
+      this.#owner.receive(undefined);
+      return false;
+    };
+    const repeat = (acks: T[]): Promise<void> => {
+      // Only `#pause` keeps one for a further repetition.
+      for (const ack of acks) ack.pause!.isOver = true;
+      return send(acks);
+    };
+    return new Repeats<T>({ countMax, bytes, deadline: deadlineOf, prune: (acks) => acks.filter(isWaiting), send: repeat }, signal);
+  }
+
+  /** Lets acks wait for their repetition outside their line. */
+  #pause<T extends Ack>(acks: T[], error: QueenError, repeats: Repeats<T>): void {
+    const added = acks.filter((ack) => !ack.pause);
+    for (const ack of acks) ack.pause = { error, isUncertain: error.mayHaveTakenEffect || wasUncertain(ack), isOver: false };
+    // The broker refuses a whole request if it cannot encrypt the error of one ack.
+    for (const group of byTopic(added, (ack) => String(ack.outcome.error !== undefined))) repeats.add(group);
+  }
+
+  /** For the acks of a request that has failed as a whole. */
+  async #pauseAll<T extends Ack>(acks: T[], { error }: Paused, repeats: Repeats<T>): Promise<void> {
+    const hasSlot = !acks[0]!.pause;
+    this.#pause(acks, error, repeats);
+    this.#owner.receive(undefined);
+    if (hasSlot) await pauseSlot();
   }
 
   send(ack: Ack): void {
@@ -125,18 +179,19 @@ export class Acks {
     const { guards } = writes;
     const operation = JSON.stringify({ type: "ack", ...this.#fields(ack), consumerGroup: this.#group });
     const bodyWith = (conditions: string[]) => `{${encodeWrites(writes, [operation], conditions)}}`;
-    if (guards) return void Lock.unchanging(guards, (conditions, limit) => this.#commitAlone({ ...ack, body: bodyWith(conditions) }, false, limit));
+    if (guards) return void Lock.unchanging(guards, (conditions, limit) => this.#commitAlone({ ...ack, body: bodyWith(conditions) }, false, { attemptTimeoutMs: limit }));
     const body = bodyWith([]);
     if (body.length < SHARED_LENGTH_MAX) this.#commits.add({ ...ack, body });
     else void this.#commitAlone({ ...ack, body }, false);
   }
 
-  async #commitTogether(commits: Commit[]): Promise<void> {
-    if (commits.length === 1) return this.#commitAlone(commits[0]!, false);
+  async #commitTogether(commits: Commit[], yields: Yielding): Promise<void> {
+    if (commits.length === 1) return this.#commitAlone(commits[0]!, false, { yields });
     let answer: Answer<Decision[]>;
     try {
-      answer = await this.#sendAndPop("transaction/batch", batchCall(commits.map((commit) => commit.body)), commits);
+      answer = await this.#sendAndPop("transaction/batch", { ...batchCall(commits.map((commit) => commit.body)), yields }, commits);
     } catch (thrown) {
+      if (thrown instanceof Paused) return this.#pauseAll(commits, thrown, this.#waitingCommits);
       const error = thrown as QueenError;
       for (const commit of commits) {
         // A refusal of the whole request says nothing about any one job.
@@ -148,23 +203,28 @@ export class Acks {
     const { result, isRepeated, next } = answer;
     commits.forEach((commit, index) => {
       const { status, body } = result[index]!;
-      if (status === 200) this.#decided(commit, body, isRepeated);
-      else if (status >= 500 || status === 429 || status === 408) void this.#commitAlone(commit, true);
-      else this.#refused(commit, refusal(status, String(body.error), { code: body.code }));
+      if (status === 200) return this.#decided(commit, body, isRepeated || wasUncertain(commit));
+      const failure = failureOf(this.#transport.route!.urls[0]!, status, body);
+      if (failure.isFinal) return this.#refused(commit, refusal(status, failure.reason, { code: failure.code }));
+      // Only the response to a request of its own has a Retry-After.
+      if (status === 429) return void this.#commitAlone(commit, true);
+      this.#owner.attemptFailed(failure.reason);
+      this.#pause([commit], unavailable(failure, true), this.#waitingCommits);
     });
     this.#owner.receive(next);
   }
 
-  async #commitAlone(ack: Commit, isRepeated: boolean, attemptTimeoutMs?: number): Promise<void> {
-    const { body } = ack;
+  async #commitAlone(ack: Commit, isRepeated: boolean, options: Pick<Call, "attemptTimeoutMs" | "yields"> = {}): Promise<void> {
     let answer: Answer<TransactionResult>;
     try {
-      answer = await this.#sendAndPop("transaction", { ...loneCall(body), attemptTimeoutMs }, [ack]);
+      // One that yields has a request slot instead of a permit.
+      answer = await this.#sendAndPop("transaction", { ...loneCall(ack.body), ...options, needsPermit: !options.yields }, [ack]);
     } catch (error) {
+      if (error instanceof Paused) return this.#pauseAll([ack], error, this.#waitingCommits);
       this.#refused(ack, error as QueenError);
       return this.#owner.receive(undefined);
     }
-    this.#decided(ack, answer.result, isRepeated || answer.isRepeated);
+    this.#decided(ack, answer.result, isRepeated || answer.isRepeated || wasUncertain(ack));
     this.#owner.receive(answer.next);
   }
 
@@ -192,17 +252,18 @@ export class Acks {
     return ack.repeats.map((message) => this.#fields({ ...ack, message, outcome }));
   }
 
-  async #settle(acks: Ack[], shared?: AckParts): Promise<void> {
+  async #settle(acks: Ack[], yields: Yielding, shared?: AckParts): Promise<void> {
     // The repeats go last, and their results are not read: they share the lease of their ack.
     const acknowledgments = [...acks.map((ack) => this.#fields(ack)), ...acks.flatMap((ack) => this.#repeats(ack))];
     const body = JSON.stringify({ consumerGroup: this.#group, acknowledgments });
     let answer: Answer<AckResult[]>;
     try {
-      answer = await this.#sendAndPop("ack", { path: "/api/v1/ack/batch", body, accepts: listOf(acknowledgments.length, "success") }, acks, shared);
+      answer = await this.#sendAndPop("ack", { path: "/api/v1/ack/batch", body, accepts: listOf(acknowledgments.length, "success"), yields }, acks, shared);
     } catch (error) {
+      if (error instanceof Paused) return this.#pauseAll(acks, error, this.#waitingAcks);
       if (error instanceof InvalidError && acks.length > 1) {
-        await this.#settle(acks.slice(0, acks.length >> 1));
-        return this.#settle(acks.slice(acks.length >> 1));
+        await this.#settle(acks.slice(0, acks.length >> 1), yields);
+        return this.#settle(acks.slice(acks.length >> 1), yields);
       }
       for (const ack of acks) this.#owner.lost(ack, error as QueenError);
       return this.#owner.receive(undefined);
@@ -210,7 +271,7 @@ export class Acks {
     const { result, isRepeated, next } = answer;
     const failed = acks.filter((ack, index) => result[index]!.dlq && this.#router.resultTtlSeconds(ack.message));
     if (failed.length > 0) await Promise.all(failed.map((ack) => this.#storeFailure(ack)));
-    acks.forEach((ack, index) => this.#owner.settled(ack, result[index]!, isRepeated, false));
+    acks.forEach((ack, index) => this.#owner.settled(ack, result[index]!, isRepeated || wasUncertain(ack), false));
     this.#owner.receive(next);
   }
 
@@ -229,9 +290,10 @@ export class Acks {
   /** Only the first attempt pops, because each repetition could lease more. Only that one is a part of `shared`. */
   async #sendAndPop<T>(route: "ack" | "transaction" | "transaction/batch", plain: Call, acks: Ack[], shared?: AckParts): Promise<Answer<T>> {
     const end = now() + this.#transport.settings.timeoutMs;
-    const deadline = () => acks.reduce((latest, ack) => Math.max(latest, ack.lane.lease.expiry), end);
+    for (const ack of acks) ack.repeatUntil ??= end;
+    const deadline = () => acks.reduce((latest, ack) => Math.max(latest, deadlineOf(ack)), 0);
     const { attemptFailed: onFailure, lostPops, signal } = this.#owner;
-    const pop = this.#owner.beginPop(acks);
+    const pop = acks[0]!.pause ? undefined : this.#owner.beginPop(acks);
     let isRepeated = false;
     if (pop || shared) {
       const accepts = (body: unknown) => isObject(body) && plain.accepts(body.result) && (!body.next || isPopped(body.next));
@@ -255,7 +317,9 @@ export class Acks {
         isRepeated = (error as QueenError).mayHaveTakenEffect;
       }
     }
-    const reply = await this.#transport.send<T>({ ...plain, deadline, onFailure, signal });
+    const reply = await this.#transport.send<T>({ ...plain, deadline, onFailure, signal }).catch((error: Error) => {
+      throw error instanceof Paused && isRepeated ? new Paused(copy(error.error, true)) : error;
+    });
     return { result: reply.body, isRepeated: isRepeated || reply.isRepeated };
   }
 

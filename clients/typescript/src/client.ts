@@ -24,6 +24,7 @@ import { type ClientOptions, settingsOf } from "./options.js";
 import { type Item, pushing } from "./outgoing.js";
 import { Preflight } from "./preflight.js";
 import { Producer, type Pushed } from "./producer.js";
+import { ProgressWriter } from "./progress.js";
 import { checkQueueOptions, type QueueOptions } from "./queue-options.js";
 import { findJob, type FindOptions, type JobReport, trace, type TraceOptions } from "./reports.js";
 import { resultKey, Results } from "./results.js";
@@ -80,7 +81,7 @@ export class Client {
     this.#commits = new Commits(this.#transport);
     this.#results = new Results(this.#transport);
     const transport = this.#transport;
-    this.#shared = { transport, preflight: new Preflight(transport), cancelWatch: new CancelWatch(transport), ackPool: new AckPool(transport) };
+    this.#shared = { transport, preflight: new Preflight(transport), cancelWatch: new CancelWatch(transport), ackPool: new AckPool(transport), progress: new ProgressWriter(transport) };
     this.kv = new Kv(this.#transport, this.#commits);
     this.locks = new Locks(this.#transport);
     this.timers = new Timers(this.#transport, this.#commits);
@@ -109,12 +110,12 @@ export class Client {
 
   /** Stores a job of a kind, in shared requests and in order, as `push` does. A queue that does not exist is created with the preset `jobs`. */
   async enqueue<Payload, Result, Data>(definition: JobDefinition<Payload, Result, Data>, payload: NoInfer<Payload>, options: EnqueueOptions = {}): Promise<JobHandle<Result>> {
-    return new JobHandle(this.#transport, this.#results, await this.#store(draftOf("enqueue", definition, payload, options)));
+    return new JobHandle(this.#transport, this.#results, await this.#store(draftOf(this.#transport.settings, "enqueue", definition, payload, options)));
   }
 
   /** Enqueues a job at each occurrence of a cron schedule. Resolves to the key of its timer, for `timers.run` and `timers.cancel`. */
   async schedule<Payload, Result, Data>(definition: JobDefinition<Payload, Result, Data>, payload: NoInfer<Payload>, options: RecurringOptions): Promise<string> {
-    return (await this.#store(draftOf("schedule", definition, payload, options))).timerKey!;
+    return (await this.#store(draftOf(this.#transport.settings, "schedule", definition, payload, options))).timerKey!;
   }
 
   #store(draft: Draft): Promise<Origin> {

@@ -6,7 +6,7 @@ import type { AckPool } from "./ack-pool.js";
 import { type Ack, type AckResult, Acks, isPopped, type Next, type Owner, type Popped } from "./acks.js";
 import type { CancelWatch } from "./cancel-watch.js";
 import { ConflictError, describe, ForbiddenError, FullError, type QueenError, UnavailableError } from "./errors.js";
-import { type BatchHandler, COMPLETED, failure, type Handler, invoke, type Outcome } from "./handler.js";
+import { type BatchHandler, COMPLETED, failure, type Handler, invoke, type Outcome, UNSTORABLE } from "./handler.js";
 import { Delivery, type Message, Payloads, type Workplace } from "./job.js";
 import { Lane, Lease } from "./lease.js";
 import { POP_PARTITIONS_MAX } from "./line.js";
@@ -14,7 +14,9 @@ import { LostPops } from "./lost-pops.js";
 import { Poll } from "./poll.js";
 import { Pop } from "./pop.js";
 import type { Preflight } from "./preflight.js";
+import type { ProgressWriter } from "./progress.js";
 import { Reserve } from "./reserve.js";
+import { isResultRefused, sizesOf } from "./results.js";
 import { Slots } from "./slots.js";
 import { leasedSteps } from "./steps.js";
 import { isTurnOverdue, now, sharedController, sleepUntil } from "./time.js";
@@ -46,7 +48,7 @@ export interface Router {
 }
 
 /** What the workers of one client share. */
-export type Shared = { transport: Transport; preflight: Preflight; cancelWatch: CancelWatch; ackPool: AckPool };
+export type Shared = { transport: Transport; preflight: Preflight; cancelWatch: CancelWatch; ackPool: AckPool; progress: ProgressWriter };
 
 export interface Plan {
   queue: string;
@@ -76,6 +78,7 @@ export class Consumer<T> implements Owner {
   readonly #transport: Transport;
   readonly #cancelWatch: CancelWatch;
   readonly #ackPool: AckPool;
+  readonly #progress: ProgressWriter;
   readonly #workplace: Workplace;
   readonly #plan: Plan;
   readonly #handler: Handler<T> | BatchHandler<T>;
@@ -108,10 +111,11 @@ export class Consumer<T> implements Owner {
   #error: Error | undefined;
   #outageLoggedAt = -Infinity;
 
-  constructor({ transport, preflight, cancelWatch, ackPool }: Shared, plan: Plan, handler: Handler<T> | BatchHandler<T>) {
+  constructor({ transport, preflight, cancelWatch, ackPool, progress }: Shared, plan: Plan, handler: Handler<T> | BatchHandler<T>) {
     this.#transport = transport;
     this.#cancelWatch = cancelWatch;
     this.#ackPool = ackPool;
+    this.#progress = progress;
     this.#workplace = { queue: plan.queue, group: plan.group, settings: transport.settings, preflight };
     this.#plan = plan;
     this.#handler = handler;
@@ -133,7 +137,7 @@ export class Consumer<T> implements Owner {
       if (this.#plan.spareLeases) this.#slots.offers = this.#reserve.offers(leasesMax, this.#plan.queue, this.#plan.group);
     }
     const sweeps = setInterval(() => this.#sweep(), Math.min(leaseMs / 20, timeLimitMs / 10, 250));
-    const unwatch = this.#cancelWatch.add(() => [...this.#lanes.values()].flat());
+    const unwatch = this.#cancelWatch.add(this.#workplace, () => [...this.#lanes.values()].flat());
     this.#ackPool.workers += 1;
     while (this.#stoppedAt === undefined || (this.#laneCount + this.#releases > 0 && !this.#ended.signal.aborted)) {
       if (this.#mayPoll()) await this.#poll();
@@ -379,7 +383,7 @@ export class Consumer<T> implements Owner {
     } else {
       const [{ router, isBatch }, message] = [this.#plan, lane.messages[lane.next]!];
       const followers = isBatch ? this.#followers(lane, message) : undefined;
-      const delivery = (lane.running = new Delivery(message, this.#workplace, (own) => leasedSteps(this.#transport, lane, own), time, followers));
+      const delivery = (lane.running = new Delivery(message, this.#workplace, (own) => leasedSteps(this.#transport, this.#progress, lane, own), time, followers));
       const bypass = router.bypass(message);
       if (bypass) return queueMicrotask(() => this.#handled(lane, delivery, bypass));
       // `AsyncLocalStorage.enterWith` changes the current resource, so each job has its own.
@@ -430,10 +434,11 @@ export class Consumer<T> implements Owner {
       this.#finish(lane);
       return this.#changed();
     }
+    if (outcome.status === "failed" && delivery.noRoom) return this.#waitForRoom(lane, delivery.noRoom);
     if (outcome.status !== "completed") return this.#reject(lane, outcome, followers);
-    const isOnlyResult = Boolean(this.#plan.router.resultTtlSeconds(message)) && writes.pushes.length + writes.keys.length === 1 && !writes.timers;
+    const withResult = this.#plan.router.resultTtlSeconds(message) ? writes : undefined;
     const last = followers?.at(-1) ?? message;
-    const ack = { lane, message: last, outcome, freesSlot: last === lane.messages.at(-1), followers, isOnlyResult };
+    const ack = { lane, message: last, outcome, freesSlot: last === lane.messages.at(-1), followers, withResult };
     if (hasWrites) return this.#acknowledge(lane, () => this.#acks.commit(ack, writes));
     if (this.#plan.pipelineAcks && !followers && !ack.freesSlot) {
       lane.unacked = lane.messages[lane.next++];
@@ -508,17 +513,28 @@ export class Consumer<T> implements Owner {
       if (!followers?.length) this.#report(message, `becomes a dead letter: ${reason}`);
       return this.#reject(lane, failure(reason, "dlq"), followers);
     }
+    const sizes = ack.withResult && sizesOf(ack.withResult);
+    if (sizes && isResultRefused(error, sizes)) {
+      this.#report(message, `becomes a dead letter: ${UNSTORABLE}: ${error.message}`);
+      return this.#reject(lane, failure(`${UNSTORABLE}: ${error.message}`, "dlq"));
+    }
     // Each unordered message counts as a partition.
     const source = `${message.partitionId}/${message.unordered ? message.offset : ""}`;
     const isNew = error instanceof ForbiddenError && !this.#refused.has(source);
     if (isNew) this.#refused.add(source);
     // No message chooses the key of its result.
-    if (this.#refused.size >= REFUSED_PARTITIONS || (error instanceof ForbiddenError && ack.isOnlyResult)) return this.lost(ack, error);
-    const isFull = error instanceof FullError;
-    if (!isFull && (!isNew || this.#hasCommitted)) return this.#reject(lane, failure(describe(error)), followers);
+    if (this.#refused.size >= REFUSED_PARTITIONS || (error instanceof ForbiddenError && sizes?.others === 0)) return this.lost(ack, error);
+    if (error instanceof FullError) return this.#waitForRoom(lane, error, followers);
+    if (!isNew || this.#hasCommitted) return this.#reject(lane, failure(describe(error)), followers);
     this.#report(message, `is tried again, because its writes were refused: ${describe(error)}`);
-    if (!isFull) return this.#reject(lane, { status: "retry", delayMs: REFUSAL_DELAY_MS }, followers);
-    const delayMs = REFUSAL_DELAY_MS * 2 ** Math.min(lane.messages[lane.next]!.deliveryAttempt - 1, FULL_DOUBLINGS_MAX);
+    this.#reject(lane, { status: "retry", delayMs: REFUSAL_DELAY_MS }, followers);
+  }
+
+  /** Rule W19. */
+  #waitForRoom(lane: Lane, error: FullError, followers?: Message[]): void {
+    const message = lane.messages[lane.next]!;
+    this.#report(message, `is tried again, because its writes were refused: ${describe(error)}`);
+    const delayMs = REFUSAL_DELAY_MS * 2 ** Math.min(message.deliveryAttempt - 1, FULL_DOUBLINGS_MAX);
     this.#reject(lane, { status: "retry", delayMs, waitingForRoom: true, error: error.message }, followers);
   }
 

@@ -23,6 +23,8 @@ export interface DeadLetterEntry<T = unknown> {
   partition: string;
   consumerGroup: string;
   transactionId: string;
+  /** The position of its message in the partition. */
+  offset: number;
   /** If the `decode` option refuses the payload, it is decoded as without that option. */
   data: T;
   /** The payload's exact text. */
@@ -60,6 +62,21 @@ async function queryOf(transport: Transport, queue: string, { group, partition, 
   return query;
 }
 
+/** The most recent failure comes first. `total` counts all matches. */
+type Page<T> = { letters: DeadLetterEntry<T>[]; total: number };
+
+/** The broker orders the letters of one time by their IDs. */
+function oldestFirst<T>(letters: DeadLetterEntry<T>[]): DeadLetterEntry<T>[] {
+  return letters.sort((a, b) => (a.failedAt === b.failedAt ? a.offset - b.offset : a.failedAt < b.failedAt ? -1 : 1));
+}
+
+/** A microsecond later. The broker's times have six decimals, which a `Date` would lose. */
+function justAfter(time: string): string {
+  const micros = Number(time.slice(-4, -1)) + 1;
+  const date = new Date(Date.parse(`${time.slice(0, -4)}Z`) + Math.floor(micros / 1000));
+  return `${date.toISOString().slice(0, -1)}${String(micros % 1000).padStart(3, "0")}Z`;
+}
+
 export class DeadLetters {
   readonly #transport: Transport;
 
@@ -74,42 +91,60 @@ export class DeadLetters {
     options: DeadLetterFilter & { limit?: number; offset?: number } = {},
   ): Promise<DeadLetterEntry<T>[]> {
     checkOptions("list", options, LIST_OPTIONS);
-    return this.#page<T>({ ...(await queryOf(this.#transport, queue, options)), limit: options.limit, offset: options.offset });
+    return (await this.#page<T>({ ...(await queryOf(this.#transport, queue, options)), limit: options.limit, offset: options.offset })).letters;
   }
 
-  /** Every match, with the most recent failure first. `replayAll` replays them in order. */
+  /** The current matches, with the oldest failure first, so that replaying them one by one keeps the order of each partition (rule J4). */
   async *iterate<T = unknown>(queue: string, filter: DeadLetterFilter = {}): AsyncIterableIterator<DeadLetterEntry<T>> {
     checkOptions("iterate", filter, FILTER_OPTIONS);
-    for (let query = await queryOf(this.#transport, queue, filter); ; ) {
-      const letters = await this.#newest<T>(query);
-      if (letters.length === 0) return;
-      // The text has microseconds, which a `Date` would lose.
-      query = { ...query, to: letters.at(-1)!.failedAt };
-      yield* letters;
+    let range: Query = { ...(await queryOf(this.#transport, queue, filter)), limit: PAGE_MAX };
+    let page = await this.#page<T>(range);
+    if (page.letters.length < page.total) {
+      // With a fixed end, a copy that fails again is not visited.
+      if (page.letters[0]) range.to = justAfter(page.letters[0].failedAt);
+      page = await this.#oldest<T>(range, page.total, page.letters.length);
+    }
+    while (page.letters.length < page.total) {
+      // The page may lack some letters of its newest time, so they are left for the next one.
+      const newest = page.letters[0]!.failedAt;
+      const older = page.letters.filter(({ failedAt }) => failedAt !== newest);
+      const letters = older.length > 0 ? older : await this.#failedAt<T>(range, newest);
+      range = { ...range, from: older.length > 0 ? newest : justAfter(newest) };
+      yield* oldestFirst(letters);
+      page = await this.#oldest<T>(range, page.total - letters.length, 2 * page.letters.length);
+    }
+    yield* oldestFirst(page.letters);
+  }
+
+  /** The last page of a range. `total` and `count` are guesses, because others may delete, and because the broker cuts a large page. */
+  async #oldest<T>(range: Query, total: number, count: number): Promise<Page<T>> {
+    for (count = Math.min(count || 1, PAGE_MAX); ; ) {
+      const offset = Math.max(total - count, 0);
+      const page = await this.#page<T>({ ...range, offset });
+      const { length } = page.letters;
+      if (page.total === 0 || (length > 0 && offset + length >= page.total)) return page;
+      [total, count] = [page.total, length || count];
     }
   }
 
-  /** The first matches. Those that failed at the same time are never split (rule J4). */
-  async #newest<T>(query: Query): Promise<DeadLetterEntry<T>[]> {
-    const letters: DeadLetterEntry<T>[] = [];
-    for (let offset = 0; ; ) {
-      const page = await this.#page<T>({ ...query, limit: PAGE_MAX, offset });
-      if (page.length === 0) return letters;
-      offset += page.length;
-      // A new dead letter shifts the offsets, which repeats a row.
-      const last = letters.at(-1);
-      letters.push(...page.filter(({ failedAt, id }) => !last || failedAt + id < last.failedAt + last.id));
-      const complete = letters.filter(({ failedAt }) => failedAt !== letters.at(-1)!.failedAt);
-      if (complete.length > 0) return complete;
+  /** All letters of one time, which can fill several pages. */
+  async #failedAt<T>(range: Query, time: string): Promise<DeadLetterEntry<T>[]> {
+    let letters: DeadLetterEntry<T>[] = [];
+    for (let total = Infinity; letters.length < total; ) {
+      const page = await this.#page<T>({ ...range, from: time, to: justAfter(time), offset: letters.length });
+      // A deletion has shifted the offsets.
+      letters = letters.length > 0 && page.total !== total ? [] : [...letters, ...page.letters];
+      total = page.total;
     }
+    return letters;
   }
 
-  async #page<T>(query: Query): Promise<DeadLetterEntry<T>[]> {
+  async #page<T>(query: Query): Promise<Page<T>> {
     const path = withQuery("/api/v1/dlq", query);
     const call = { method: "GET", path, accepts: having("messages") };
-    const { body, text: response } = await this.#transport.send<{ messages: DeadLetterEntry<T>[] }>(call);
+    const { body, text: response } = await this.#transport.send<{ messages: DeadLetterEntry<T>[]; total: number }>(call);
     const [texts, { decode }] = [payloadTexts(response), this.#transport.settings];
-    return body.messages.map((letter, index) => {
+    const letters = body.messages.map((letter, index) => {
       const json = texts[index]!;
       try {
         return { ...letter, json, data: decode ? (decode(json) as T) : letter.data };
@@ -118,6 +153,7 @@ export class DeadLetters {
         return { ...letter, json };
       }
     });
+    return { letters, total: body.total };
   }
 
   /** Appends a copy of the message to its partition, and deletes the dead letter. A copy with a new `payload` goes only to the group that failed. */

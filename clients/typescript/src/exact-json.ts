@@ -58,12 +58,13 @@ function withBigInts(value: unknown, mark: string): unknown {
   return root.value;
 }
 
-/** Like `JSON.stringify`, but writes a `bigint`, and refuses `Map`, `Set`, `NaN` and `Infinity`. */
+/** Like `JSON.stringify`, but writes a `bigint`, and refuses a value whose content it would lose, such as a `Map`, a `Blob` or `NaN`. */
 export function stringifyExact(value: unknown): string | undefined {
   if (isOrdinary(value, 0)) return JSON.stringify(value);
   const mark = randomUUID();
-  const text: string | undefined = JSON.stringify(value, (name, field: unknown) => {
-    const lost = lostKind(field);
+  const text: string | undefined = JSON.stringify(value, function (this: Record<string, unknown>, name, field: unknown) {
+    // `toJSON` has turned an invalid date into `null`.
+    const lost = field === null && isInvalidDate(this[name]) ? "an invalid Date: use a valid one or null" : lostKind(field);
     if (lost) throw new TypeError(`${name === "" ? "it" : JSON.stringify(name)} is ${lost}`);
     return typeof field === "bigint" ? `${mark}${field}` : field;
   });
@@ -72,9 +73,23 @@ export function stringifyExact(value: unknown): string | undefined {
 
 function lostKind(value: unknown): string | undefined {
   if (typeof value === "number") return Number.isFinite(value) ? undefined : `${value}: use a finite number or null`;
-  if (typeof value !== "object") return undefined;
+  if (typeof value !== "object" || value === null || Array.isArray(value)) return undefined;
+  if (types.isNumberObject(value)) return lostKind(Number(value));
+  if (types.isStringObject(value) || types.isBooleanObject(value)) return undefined;
   if (types.isMap(value)) return "a Map: use Object.fromEntries";
-  return types.isSet(value) ? "a Set: use an array" : undefined;
+  if (types.isSet(value)) return "a Set: use an array";
+  const type = Object.prototype.toString.call(value).slice("[object ".length, -1);
+  if (ArrayBuffer.isView(value) || types.isAnyArrayBuffer(value) || type === "Blob" || type === "File") return `binary data (${type}): use a string, such as base64`;
+  if (types.isNativeError(value)) return "an Error: use its message";
+  if (Object.keys(value).length > 0) return undefined;
+  // Such an object keeps its content where JSON does not look, as a RegExp, a Promise or a class with private fields does.
+  const prototype = Object.getPrototypeOf(value) as object | null;
+  const hasGetters = prototype !== null && Object.entries(Object.getOwnPropertyDescriptors(prototype)).some(([name, field]) => "get" in field && name !== "__proto__");
+  return type !== "Object" || hasGetters ? `an object without enumerable fields (${type}): use plain data, or give it a toJSON method` : undefined;
+}
+
+function isInvalidDate(value: unknown): boolean {
+  return types.isDate(value) && Number.isNaN(value.getTime());
 }
 
 /** Ends the search in a circular value, which `JSON.stringify` then reports. */
@@ -85,7 +100,7 @@ function isOrdinary(value: unknown, depth: number): boolean {
   if (typeof value === "number") return Number.isFinite(value);
   if (typeof value !== "object" || value === null) return typeof value !== "bigint";
   if (depth === DEPTH_MAX) return false;
-  if ((value as { toJSON?: unknown }).toJSON !== undefined) return value instanceof Date;
+  if ((value as { toJSON?: unknown }).toJSON !== undefined) return value instanceof Date && !Number.isNaN(value.getTime());
   if (Array.isArray(value)) {
     for (let at = 0; at < value.length; at++) if (!isOrdinary(value[at], depth + 1)) return false;
     return true;

@@ -12,6 +12,9 @@ import type { Writes } from "./writes.js";
 /** The broker keeps no more of an error. */
 const ERROR_LENGTH_MAX = 8192;
 
+/** @internal */
+export const UNSTORABLE = "the result cannot be stored";
+
 /** Returning completes the message, and throwing fails it. See also `Retry` and `DeadLetter`. */
 export type Handler<T = unknown> = (job: Job<T>) => unknown;
 
@@ -51,9 +54,7 @@ export async function invoke<T>(given: Handler<T> | BatchHandler<T>, delivery: D
     delivery.hasReturned = true;
     if (writes.pending.length > 0) await finishPushes(writes);
     if (writes.checkpoint) await writes.checkpoint;
-    if (resultTtlSeconds) {
-      writes.keys.push(...keyWrite("put", RESULTS, resultKey(group, message.id), { value }, { ttlSeconds: resultTtlSeconds }, true));
-    }
+    if (resultTtlSeconds) writes.keys.push(...resultWrite(resultKey(group, message.id), value, resultTtlSeconds));
     return COMPLETED;
   } catch (error) {
     if (isOutcome(error, Retry)) {
@@ -64,6 +65,16 @@ export async function invoke<T>(given: Handler<T> | BatchHandler<T>, delivery: D
     return failure(describe(error) + (error.cause === undefined ? "" : `\ncaused by ${explain(error.cause)}`), "dlq");
   } finally {
     writes.isClosed = true;
+  }
+}
+
+/** Another run would return the same, and repeat the handler's side effects. */
+function resultWrite(key: string, value: unknown, ttlSeconds: number): string[] {
+  try {
+    if (typeof value === "function" || typeof value === "symbol") throw new InvalidError(`its type is ${typeof value}`);
+    return keyWrite("put", RESULTS, key, { value }, { ttlSeconds }, true);
+  } catch (error) {
+    throw new DeadLetter(`${UNSTORABLE}: ${describe(error)}`);
   }
 }
 

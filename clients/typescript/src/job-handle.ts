@@ -2,7 +2,6 @@
 
 import type { Cancellation } from "./client.js";
 import { JobFailedError, NoResultError, NotFoundError } from "./errors.js";
-import { sendJobsCall } from "./features.js";
 import { integer, text, withQuery } from "./input.js";
 import { checkOptions } from "./known-options.js";
 import { findJob } from "./reports.js";
@@ -102,8 +101,8 @@ export class JobHandle<Result = unknown> {
   }
 
   async #send<T>(call: Omit<Call, "accepts">): Promise<T | NotFoundError> {
-    const sent = sendJobsCall<T & Resolved>(this.#transport, "a job handle", { ...call, accepts: having("partition") });
-    const found = await sent.catch((error: Error) => (error instanceof NotFoundError ? error : Promise.reject(error)));
+    const sent = this.#transport.send<T & Resolved>({ ...call, accepts: having("partition") }).then(({ body }) => body);
+    const found = await sent.catch((error: Error) => (error instanceof NotFoundError && error.code === "job_not_found" ? error : Promise.reject(error)));
     if (!(found instanceof NotFoundError)) this.partition = found.partition;
     return found;
   }

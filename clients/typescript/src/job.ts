@@ -1,10 +1,11 @@
 // A message as its handler sees it, and the writes that commit with its ack.
 
-import { InvalidError } from "./errors.js";
+import { type FullError, InvalidError } from "./errors.js";
 import { json, type MessageHeaders } from "./input.js";
 import type { Settings } from "./options.js";
 import { payloadTexts } from "./payloads.js";
 import type { Preflight } from "./preflight.js";
+import { withoutValues } from "./redaction.js";
 import { noWrites, takeWrites, Transaction, type Writes } from "./writes.js";
 
 const VALUE_BYTES_MAX = { progress: 4096, checkpoint: 65_536 };
@@ -61,6 +62,8 @@ export class Delivery {
   /** Whether the signal was aborted before the handler returned. */
   isInterrupted = false;
   cancelCause: CancelCause | undefined;
+  /** Set if a cap has refused the writes of a checkpoint. */
+  noRoom: FullError | undefined;
   #steps: Steps | undefined;
   /** Created on demand, because that takes longer than the rest of a job. */
   #controller: AbortController | undefined;
@@ -116,7 +119,7 @@ export class Job<T = unknown> extends Transaction {
     super(settings, preflight, context.writes);
     this.#context = context;
     this.#message = message;
-    this.data = (settings.decode ? settings.decode(this.json) : message.data) as T;
+    this.data = (settings.decode ? decoded(settings.decode, this.json, message.data) : message.data) as T;
     this.headers = message.headers ?? {};
     this.queue = queue;
     this.group = group;
@@ -169,7 +172,7 @@ export class Job<T = unknown> extends Transaction {
     }
   }
 
-  /** Commits the writes so far, with a value of up to 65,536 bytes for the next attempt. If that fails, so does this attempt, even if it catches the error. */
+  /** Commits the writes so far, with a value of up to 65,536 bytes for the next attempt. If that fails, so does this attempt, even if it catches the error. After a `FullError`, the job waits for room and uses no attempt. */
   async checkpoint(value: unknown): Promise<void> {
     const { steps } = this.#context;
     const text = stepValue("checkpoint", value);
@@ -182,6 +185,14 @@ export class Job<T = unknown> extends Transaction {
   /** Reads the value of the latest checkpoint, or `undefined` if there is none. Nothing checks that it is a `Value`. */
   async lastCheckpoint<Value = unknown>(): Promise<Value | undefined> {
     return (await this.#context.steps.lastCheckpoint()) as Value | undefined;
+  }
+}
+
+function decoded(decode: (json: string) => unknown, json: string, plain: unknown): unknown {
+  try {
+    return decode(json);
+  } catch (error) {
+    throw withoutValues(error, plain, "the payload cannot be decoded");
   }
 }
 

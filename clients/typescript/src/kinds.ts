@@ -1,21 +1,13 @@
-// Kinds of job: the definitions that producers and handlers share, and the validation of their payloads.
+// Kinds of job: the definitions that producers and handlers share.
 
-import { types } from "node:util";
 import { InvalidError } from "./errors.js";
 import type { Handler } from "./handler.js";
 import { checkHandler, integer, text } from "./input.js";
 import type { Job } from "./job.js";
 import { checkOptions } from "./known-options.js";
+import { type Schema, validated } from "./schemas.js";
 
 const OPTIONS = new Set(["name", "queue", "key", "partition", "id", "debounce", "schema", "resultTtlSeconds"]);
-
-type Issue = { message: string; path?: readonly (PropertyKey | { key: PropertyKey })[] | undefined };
-type Validation<Data> = { value: Data; issues?: undefined } | { issues: readonly Issue[] };
-
-/** A validator with the Standard Schema interface, such as one of Zod. */
-export interface Schema<Payload, Data = Payload> {
-  "~standard": { validate: (value: unknown) => Validation<Data> | Promise<Validation<Data>>; types?: { input: Payload; output: Data } | undefined };
-}
 
 export interface JobSettings<Payload, Data = Payload> {
   /** The kind, which each job has as its header `kind`. */
@@ -29,7 +21,7 @@ export interface JobSettings<Payload, Data = Payload> {
   id?: (payload: Payload) => string;
   /** A job replaces a pending one of the same name, and waits for `delayMs`. Together they wait at most `maxWaitMs`, by default ten delays. */
   debounce?: { name: (payload: Payload) => string; delayMs: number; maxWaitMs?: number };
-  /** Checks the payload at the enqueue and in the worker. The payload is stored as given, and the handler gets the schema's output. */
+  /** Checks the payload, also as its JSON, at the enqueue and in the worker. The payload is stored as given, and the handler gets the schema's output. */
   schema?: Schema<Payload, Data>;
   /** Stores what the handler returns for this long. Default: it is not stored. */
   resultTtlSeconds?: number;
@@ -64,19 +56,4 @@ async function runValidated<Payload, Data>(settings: JobSettings<Payload, Data>,
   job.data = await validated(settings, delivered);
   // Middleware may run the handler again, and the schema may refuse its own output.
   return new Promise((resolve) => resolve(handler(job as Job<Data>))).finally(() => (job.data = delivered));
-}
-
-/** The schema's output. It is a promise only if the schema is asynchronous. @internal */
-export function validated<Payload, Data>({ name, schema }: JobSettings<Payload, Data>, payload: unknown): Data | Promise<Data> {
-  const output = (validation: Validation<Data>): Data => {
-    if (!validation.issues) return validation.value;
-    throw new InvalidError(`invalid payload for ${name}: ${validation.issues.map(describeIssue).join("; ")}`, { code: "invalid_payload" });
-  };
-  const validation = schema!["~standard"].validate(payload);
-  return types.isPromise(validation) ? validation.then(output) : output(validation);
-}
-
-function describeIssue({ message, path = [] }: Issue): string {
-  const field = path.map((step) => String(typeof step === "object" ? step.key : step)).join(".");
-  return field ? `${field}: ${message}` : message;
 }

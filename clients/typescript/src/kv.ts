@@ -132,7 +132,7 @@ export class Kv {
   /** Resolves to `undefined` if the key does not exist. */
   async get<T = unknown>(namespace: string, key: string): Promise<KeyValue<T> | undefined> {
     const path = `/api/v1/kv/${segment("namespace", namespace)}/${segment("key", key)}`;
-    const { body } = await this.#transport.send<KeyValue<T> & { found: boolean }>({ method: "GET", path, accepts: having("found") });
+    const { body } = await this.#transport.send<KeyValue<T> & { found: boolean }>({ method: "GET", path, accepts: having("found"), needsPermit: true });
     const { found, value, version, expiresAt, updatedAt } = body;
     return found ? { key, value, version, expiresAt, updatedAt } : undefined;
   }

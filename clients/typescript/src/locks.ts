@@ -129,7 +129,7 @@ export class Lock {
 
   #release(options?: Partial<Call>): Promise<unknown> {
     this.#kept?.abort();
-    return this.#inTurn(() => this.#send({ op: "release" }, options));
+    return this.#inTurn(() => this.#send({ op: "release" }, { ...options, needsPermit: true }));
   }
 
   /** @internal Renews it until it is released or lost. */
@@ -209,7 +209,7 @@ export class Locks {
     // A handler that is already cancelled takes the lock to clean up.
     const cancelled = job?.signal.aborted ? undefined : job?.signal;
     const operation = { op: "acquire", name: text("name", name), ttlSeconds, limit, owner };
-    const permit = await send(this.#transport, operation).catch((error: unknown) => {
+    const permit = await send(this.#transport, operation, { needsPermit: true }).catch((error: unknown) => {
       // A caller that has chosen the owner can ask again, or may hold the permit already.
       if (error instanceof UnavailableError && error.mayHaveTakenEffect && !options.owner) void this.#giveBack(operation);
       throw error;

@@ -6,6 +6,7 @@ import { integer, json, messageHeaders, type MessageHeaders, type PushOptions, t
 import type { Job } from "./job.js";
 import { checkOptions } from "./known-options.js";
 import type { Settings } from "./options.js";
+import { redacted, revealsValue } from "./redaction.js";
 import { inProducerSpan, isTraced } from "./tracing.js";
 
 const SPREAD_PARTITIONS = 1024;
@@ -86,15 +87,23 @@ export function messageFields(settings: Settings, message: OutgoingMessage, trac
   return `${optional}"queue":${JSON.stringify(queue)},"partition":${JSON.stringify(partition)},"payload":${encodePayload(settings, message.data)}`;
 }
 
+/** Stands for a payload that has been encoded already. @internal */
+export class EncodedPayload {
+  constructor(readonly json: string) {}
+}
+
 /** @internal */
 export function encodePayload({ encode }: Settings, data: unknown): string {
+  if (data instanceof EncodedPayload) return data.json;
   if (!encode) return json("payload", data);
+  let encoded: string | undefined;
   try {
-    const encoded = encode(data);
+    encoded = encode(data);
     JSON.parse(text("result", encoded));
     return encoded;
   } catch (cause) {
-    throw new InvalidError(`the encode option did not return JSON text: ${describe(cause)}`, { cause });
+    const reason = redacted(describe(cause), [data, encoded]);
+    throw new InvalidError(`the encode option did not return JSON text: ${reason}`, { cause: revealsValue(cause, [data, encoded]) ? undefined : cause });
   }
 }
 

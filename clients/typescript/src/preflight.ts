@@ -1,7 +1,6 @@
 // Asks the broker what an enqueue must know first: its queue's separator. That request also creates the queue.
 
 import { copy, ForbiddenError, InvalidError, type QueenError } from "./errors.js";
-import { sendJobsCall } from "./features.js";
 import { now } from "./time.js";
 import { having, type Transport } from "./transport.js";
 
@@ -49,7 +48,7 @@ export class Preflight {
   async #refresh(state: QueueState, { queue, key, partition }: Destination): Promise<void> {
     const body = JSON.stringify({ queue, partition: key === undefined ? partition : `${key}/${partition}` });
     const ask = async (): Promise<void> => {
-      const { separator } = await sendJobsCall<QueueState>(this.transport!, "enqueue", { path: "/api/v1/jobs/prepare", body, accepts: having("separator") });
+      const { separator } = (await this.transport!.send<QueueState>({ path: "/api/v1/jobs/prepare", body, accepts: having("separator") })).body;
       Object.assign(state, { separator, expiresAt: now() + SEPARATOR_TTL_MS });
     };
     // A shared request can be forbidden because of another job's partition.

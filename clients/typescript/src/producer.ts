@@ -2,9 +2,10 @@
 
 import { copy, ForbiddenError, FullError, InvalidError, type QueenError, rejection, UnavailableError } from "./errors.js";
 import type { Item } from "./outgoing.js";
+import { byTopic, pauseSlot, Repeats } from "./repeats.js";
 import { coalesced, now } from "./time.js";
 import { detached } from "./tracing.js";
-import { listOf, type Progress, type Transport } from "./transport.js";
+import { listOf, Paused, type Progress, type Transport, unavailable, type Yielding } from "./transport.js";
 import { VersionCheck } from "./version.js";
 
 const REQUEST_BYTES_MAX = 1 << 20;
@@ -75,12 +76,22 @@ export class Producer {
   readonly #dispatchSoon = coalesced(() => detached(() => this.#dispatch()));
   /** Each returns true if its condition holds and it has resolved its promise. */
   #watchers: (() => boolean)[] = [];
+  readonly #repeats: Repeats<Entry>;
   #requests = 0;
+  /** The entries that are in a request, or wait to be repeated. */
   readonly #sending = { count: 0, bytes: 0 };
   #queuedBytes = 0;
 
   constructor(transport: Transport) {
     this.#transport = transport;
+    this.#repeats = new Repeats({
+      countMax: transport.settings.batchSize,
+      bytes: (entry) => entry.bytes,
+      deadline: (entry) => entry.deadline,
+      prune: (entries) => this.#prune(entries),
+      // The order of the deadlines is that of the calls.
+      send: (entries) => this.#storeOrPause(this.#hold(entries.sort((a, b) => a.deadline - b.deadline)), "always"),
+    });
   }
 
   push(item: Item, signal: AbortSignal | undefined): Promise<Pushed> {
@@ -136,7 +147,7 @@ export class Producer {
   }
 
   drained(): Promise<void> {
-    return this.#when(() => this.#requests === 0 && this.#queue.size === 0);
+    return this.#when(() => this.#sending.count === 0 && this.#queue.size === 0);
   }
 
   #when(condition: () => boolean): Promise<void> {
@@ -166,7 +177,7 @@ export class Producer {
       batchBytes += entry.bytes;
     }
     if (batch.length > 0) void this.#run(batch, batchBytes);
-    if (this.#requests === 0 && this.#queue.size === 0) busy.delete(this);
+    if (this.#sending.count === 0 && this.#queue.size === 0) busy.delete(this);
     if (this.#watchers.length > 0) this.#watchers = this.#watchers.filter((check) => !check());
   }
 
@@ -178,39 +189,77 @@ export class Producer {
     this.#requests += 1;
     this.#sending.count += batch.length;
     this.#sending.bytes += bytes;
-    await this.#store(batch);
-    for (const entry of batch) this.#holders.delete(entry.key);
+    // Without a limit on requests, a push that pauses holds up no other.
+    await this.#storeOrPause(batch, this.#transport.settings.batchSize === 1 ? undefined : "afterError");
+    const left = this.#release(batch);
+    // One queue can make the broker refuse the whole request.
+    for (const group of byTopic(left, (entry) => entry.item.queue)) this.#repeats.add({ ...group, calls: this.#hold(group.calls) });
+    if (left.length > 0) await pauseSlot();
     this.#requests -= 1;
-    this.#sending.count -= batch.length;
-    this.#sending.bytes -= bytes;
     this.#dispatchSoon();
   }
 
-  /** Settles every entry, with as many requests as that takes. */
-  async #store(candidates: Entry[]): Promise<void> {
+  #hold(entries: Entry[]): Entry[] {
+    for (const entry of entries) this.#holders.set(entry.key, entries);
+    return entries;
+  }
+
+  /** Frees the room of the settled entries, and the partitions that have no others. Returns the others. */
+  #release(entries: Entry[]): Entry[] {
+    for (const entry of entries) {
+      if (!entry.isSettled) continue;
+      this.#holders.delete(entry.key);
+      this.#sending.count -= 1;
+      this.#sending.bytes -= entry.bytes;
+    }
+    const left = this.#hold(entries.filter((entry) => !entry.isSettled));
+    if (left.length < entries.length) this.#dispatchSoon();
+    return left;
+  }
+
+  /** Fails the waiting entries whose deadline has passed, and returns those that still wait. */
+  #prune(entries: Entry[]): Entry[] {
+    const time = now();
+    const expired = this.#hold(entries).filter((entry) => !entry.isSettled && entry.deadline <= time);
+    if (expired.length > 0) this.#fail(expired, unavailable(expired[0]!.progress?.failure, false));
+    return this.#release(entries);
+  }
+
+  /** Leaves the entries unsettled that have to be repeated after a pause. */
+  async #storeOrPause(entries: Entry[], yields: Yielding): Promise<void> {
+    try {
+      await this.#store(entries, yields);
+    } catch (error) {
+      if (!(error instanceof Paused)) throw error;
+    }
+  }
+
+  /** Settles every entry, with as many requests as that takes. `Paused` ends all of them, so that no later half overtakes an earlier one. */
+  async #store(candidates: Entry[], yields: Yielding): Promise<void> {
     const entries = candidates.filter((entry) => !entry.isSettled);
     if (entries.length === 0) return;
     // Calls whose deadlines are close give up together, so that an outage does not cause one request for each.
     const deadline = Math.min(entries.at(-1)!.deadline, entries[0]!.deadline + this.#transport.settings.timeoutMs / 20);
-    const progress = { isWanted: () => !entries.some((entry) => entry.isSettled), isUncertain: false };
+    const progress = { isWanted: () => !entries.some((entry) => entry.isSettled), isUncertain: false, failure: entries[0]!.progress?.failure };
     for (const entry of entries) entry.progress = progress;
     let results: ItemResult[];
     try {
       const body = `{"items":[${entries.map((entry) => entry.item.json).join(",")}]}`;
       const accepts = (body: unknown) => listOf(entries.length, "status")(body) && (body as ItemResult[]).every(({ status }) => STATUSES.includes(status));
       const versionCheck = entries.some((entry) => entry.item.hasHeaders) ? VersionCheck.lenient : VersionCheck.none;
-      const call = { path: "/api/v1/push", headers: ITEM_ERRORS, body, accepts, progress, versionCheck, deadline: () => deadline };
+      const call = { path: "/api/v1/push", headers: ITEM_ERRORS, body, accepts, progress, versionCheck, yields, deadline: () => deadline };
       const reply = await this.#transport.send<ItemResult[]>(call);
       progress.isUncertain = reply.isRepeated;
       for (const entry of entries) entry.mayBeStored ||= reply.isRepeated;
       results = reply.body;
     } catch (thrown) {
-      const error = thrown as QueenError;
+      const error = thrown instanceof Paused ? thrown.error : (thrown as QueenError);
       for (const entry of entries) entry.mayBeStored ||= error.mayHaveTakenEffect;
-      if (error instanceof InvalidError || error instanceof ForbiddenError) return this.#isolate(entries, error);
+      if (thrown instanceof Paused) throw thrown;
+      if (error instanceof InvalidError || error instanceof ForbiddenError) return this.#isolate(entries, error, yields);
       if (!(error instanceof UnavailableError)) this.#fail(entries, error);
       else if (now() >= deadline) this.#fail(entries.filter((entry) => entry.deadline <= deadline), error);
-      return this.#store(entries);
+      return this.#store(entries, yields);
     }
     const refused = new Map<string, Refused>();
     entries.forEach((entry, index) => {
@@ -225,8 +274,8 @@ export class Producer {
       }
     });
     const full = [...refused.values()].filter(({ error }) => error instanceof FullError);
-    if (full.length > 0) await this.#store(this.#keepFitting(full));
-    for (const { entries, error } of refused.values()) if (!(error instanceof FullError)) await this.#isolate(entries, error);
+    if (full.length > 0) await this.#store(this.#keepFitting(full), yields);
+    for (const { entries, error } of refused.values()) if (!(error instanceof FullError)) await this.#isolate(entries, error, yields);
   }
 
   /** Returns the entries that the caps have room for. Fails the others, and all those behind them. */
@@ -246,10 +295,10 @@ export class Producer {
   }
 
   /** Sends the halves of a refused list in order, until the messages that caused the refusal are alone. */
-  async #isolate(entries: Entry[], error: QueenError): Promise<void> {
+  async #isolate(entries: Entry[], error: QueenError, yields: Yielding): Promise<void> {
     if (entries.length === 1) return this.#fail(entries, error);
-    await this.#store(entries.slice(0, entries.length >> 1));
-    await this.#store(entries.slice(entries.length >> 1));
+    await this.#store(entries.slice(0, entries.length >> 1), yields);
+    await this.#store(entries.slice(entries.length >> 1), yields);
   }
 
   /** The broker may still store a failed message, or the caller repeat it. Those behind it must not get there first. */

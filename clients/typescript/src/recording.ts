@@ -25,7 +25,7 @@ export class RecordingClient extends Client {
   /** Every job so far, also those that a broker would drop as duplicates or replace by a debounce. */
   readonly enqueued: EnqueuedJob[] = [];
 
-  constructor(options: Pick<ClientOptions, "middleware" | "encode" | "logger"> = {}) {
+  constructor(options: Pick<ClientOptions, "middleware" | "encode" | "decode" | "logger"> = {}) {
     super("http://recording.invalid", { ...options, fetch: (url, init) => Promise.resolve(this.#respond(url as string, init?.body as string | undefined)) });
   }
 

@@ -11,7 +11,6 @@ export interface JobReport {
   queue: string;
   partition: string;
   transactionId: string;
-  /** Brokers before 0.8 send neither this nor `messageId`. */
   kind?: string | null;
   messageId?: string | null;
   /** With `dead_letter` and `history`, the message itself is no longer stored. */
@@ -53,10 +52,10 @@ export interface GroupReport {
   keyDelays: number | null;
   lastError: { error: string; attempt: number | null; at: string } | null;
   deadLetterId: string | null;
-  /** The number of failures that are retried. Brokers before 0.6 send neither this nor `blockedBy`. */
+  /** The number of failures that are retried. */
   retryLimit?: number;
   blockedBy?: BlockingJob | null;
-  /** The latest value of `job.progress`. Brokers before 0.8 do not send it. */
+  /** The latest value of `job.progress`. */
   progress?: { value: unknown; at: string } | null;
 }
 
@@ -130,7 +129,7 @@ export async function trace(transport: Transport, job: Job, eventType: string, d
     checkOptions("trace", options, TRACE_OPTIONS);
     const about = { transactionId, partitionId, messageId, consumerGroup, worker: CONSUMER_NAME };
     const body = json("data", { ...about, eventType, data, traceNames: options.names });
-    await transport.send({ path: "/api/v1/traces", body, accepts: having("traceId"), repeat: "unsent" });
+    await transport.send({ path: "/api/v1/traces", body, accepts: having("traceId"), repeat: "unsent", needsPermit: true });
     return true;
   } catch (error) {
     transport.log(`cannot record a trace of message ${JSON.stringify(transactionId)}: ${describe(error)}`);

@@ -4,17 +4,39 @@ import { copy, ForbiddenError, InvalidError, JobFailedError, NoResultError, type
 import { now, sleepUntil } from "./time.js";
 import { detached } from "./tracing.js";
 import { isObject, listOf, type Transport } from "./transport.js";
+import type { Writes } from "./writes.js";
 
 export const RESULTS = "queen-results";
 const PAUSE_MIN_MS = 10;
 const PAUSE_MAX_MS = 250;
 const KEYS_MAX = 200;
+/** The broker's default limit for a KV value. */
+const VALUE_BYTES_DEFAULT = 65_536;
 /** When the broker is first asked whether a job has failed or was cancelled, and how often afterwards. */
 const OUTCOME_AFTER_MS = 250;
 const OUTCOME_INTERVAL_MS = 1000;
 
 export function resultKey(group: string, messageId: string): string {
   return `${group}/${messageId}`;
+}
+
+/** The bytes of a job's result, of the largest value among its other writes of keys, and of all its other writes. @internal */
+export type WriteSizes = { result: number; largestKey: number; others: number };
+
+/** The result is the last of the keys. @internal */
+export function sizesOf({ pushes, keys, timers }: Writes): WriteSizes {
+  const valueBytes = (write: string): number => Buffer.byteLength(write.slice(write.indexOf(',"value":')));
+  const otherKeys = keys.slice(0, -1);
+  const largestKey = otherKeys.reduce((most, write) => (write.startsWith('{"op":"put"') ? Math.max(most, valueBytes(write)) : most), 0);
+  const others = [...pushes, ...otherKeys, ...(timers?.values() ?? [])].reduce((sum, write) => sum + Buffer.byteLength(write), 0);
+  return { result: valueBytes(keys.at(-1)!), largestKey, others };
+}
+
+/** Whether the broker has refused a commit for good because of its result. The refusal does not name the write. @internal */
+export function isResultRefused(error: QueenError, { result, largestKey, others }: WriteSizes): boolean {
+  if (!(error instanceof InvalidError) || error.code === "job_cancelled") return false;
+  if (error.code === "kv_value_too_large") return result >= largestKey;
+  return others === 0 || (error.status === 413 && result > Math.max(others, VALUE_BYTES_DEFAULT));
 }
 
 interface Waiter {

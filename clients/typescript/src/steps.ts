@@ -1,12 +1,13 @@
 // Writes the progress and the checkpoints of a running job, under its lease.
 
 import { randomUUID } from "node:crypto";
-import { describe, type QueenError, UnavailableError } from "./errors.js";
-import { requireJobs, sendJobsCall } from "./features.js";
+import { describe, FullError, type QueenError } from "./errors.js";
+import { requireJobs } from "./features.js";
 import type { Delivery, Message, Steps, Workplace } from "./job.js";
 import type { Lane } from "./lease.js";
 import { Lock } from "./locks.js";
-import { commitAlone, loneCall } from "./transaction.js";
+import type { ProgressWriter } from "./progress.js";
+import { commitAlone } from "./transaction.js";
 import { type Call, isObject, listOf, type Transport } from "./transport.js";
 import { encodeWrites } from "./writes.js";
 
@@ -23,7 +24,8 @@ export function runningCall(entries: JobPlace[], checkpoints?: true): Call {
   return { path: "/api/v1/jobs/running", body: JSON.stringify({ entries, checkpoints }), accepts };
 }
 
-export function leasedSteps(transport: Transport, lane: Lane, { workplace, message, writes: open }: Delivery): Steps {
+export function leasedSteps(transport: Transport, writer: ProgressWriter, lane: Lane, delivery: Delivery): Steps {
+  const { workplace, message, writes: open } = delivery;
   const place = placeOf(workplace, message);
   const field = (name: string, value: string): string => `"job":${JSON.stringify({ ...place, leaseId: lane.lease.id }).slice(0, -1)},"${name}":${value}}`;
   const refuseProgress = (error: unknown): void => transport.settings.warnOnce(`cannot store the progress of a job: ${describe(error)}`);
@@ -31,16 +33,13 @@ export function leasedSteps(transport: Transport, lane: Lane, { workplace, messa
   let writing: Promise<void> | undefined;
   const writeProgress = async (): Promise<void> => {
     for (let written: string | undefined; written !== newest && !open.isClosed; ) {
+      let value: string | undefined;
+      const report = { isWanted: () => !open.isClosed, length: () => newest.length, body: () => `{${field("progress", (value = newest))}}` };
       try {
-        await requireJobs(transport, "progress");
-        const value = newest;
-        const progress = { isWanted: () => !open.isClosed, isUncertain: false };
-        // A rollback means a lost lease or a cancellation, which the worker learns by itself.
-        await transport.send({ ...loneCall(`{${field("progress", value)}}`), repeat: "never", progress });
-        written = value;
+        if (await writer.write(report)) written = value;
       } catch (error) {
         // `writing` stays set, so that the job makes no further attempt.
-        if (!(error instanceof UnavailableError)) return refuseProgress(error);
+        return refuseProgress(error);
       }
       await new Promise((resolve) => setTimeout(resolve, PROGRESS_INTERVAL_MS).unref());
     }
@@ -59,9 +58,10 @@ export function leasedSteps(transport: Transport, lane: Lane, { workplace, messa
       await (writes.guards ? Lock.unchanging(writes.guards, send) : send([])).catch((error: QueenError) => {
         if (error.code === "job_cancelled") lane.withdraw(place.offset);
         if (error.code === "rejected_ack") lane.cancel("its lease has ended");
+        if (error instanceof FullError) delivery.noRoom = error;
         throw error;
       });
     },
-    lastCheckpoint: async () => (await sendJobsCall<{ entries: [{ checkpoint?: unknown }] }>(transport, "a checkpoint", runningCall([place], true))).entries[0].checkpoint,
+    lastCheckpoint: async () => (await transport.send<{ entries: [{ checkpoint?: unknown }] }>({ ...runningCall([place], true), needsPermit: true })).body.entries[0].checkpoint,
   };
 }

@@ -49,7 +49,7 @@ export function bodyOf(list: "kv" | "timers", operations: string[]): string {
 
 /** Sends a transaction at once, in a request of its own. Returns the result of its last operation. */
 export async function commitAlone<T>(transport: Transport, body: string, attemptTimeoutMs?: number): Promise<T> {
-  return lastResult((await transport.send<TransactionResult<T>>({ ...loneCall(body), attemptTimeoutMs, versionCheck: VersionCheck.strict })).body);
+  return lastResult((await transport.send<TransactionResult<T>>({ ...loneCall(body), attemptTimeoutMs, needsPermit: true, versionCheck: VersionCheck.strict })).body);
 }
 
 /** It throws after a rollback. */

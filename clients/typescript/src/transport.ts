@@ -8,6 +8,7 @@ import { parseExact } from "./exact-json.js";
 import { type Connector, connectorFor, type Exchange, type HttpResponse, usesFetch } from "./http.js";
 import { findLeader } from "./leader.js";
 import type { Settings, TlsOptions } from "./options.js";
+import { Permits } from "./permits.js";
 import { type Known, Probe } from "./probe.js";
 import { now, sleepUntil } from "./time.js";
 import { VersionCheck, versionOf } from "./version.js";
@@ -27,6 +28,8 @@ const OVERDUE_STEP_MS = 100;
 /** The routes that a follower always forwards. */
 const LEADER_ROUTES = /^\/api\/v1\/(?:push|pop\/|ack|transaction)/;
 const TIMER_SLACK_MS = 10;
+/** Far below the usual limit of 1,024 file descriptors. */
+const PERMITS = 128;
 const SEARCH_INTERVAL_MS = 5000;
 /** A request that is too large stays so, whoever refuses it. These responses need not be JSON. */
 const TOO_LARGE = [413, 414, 431];
@@ -77,6 +80,13 @@ export interface Call {
   deadline?: () => number;
   /** Default: `always`. With `unsent`, the call ends at the first attempt that may have taken effect. */
   repeat?: "always" | "unsent" | "never";
+  /**
+   * Throws `Paused` instead of pausing, so that the caller can repeat the call with others. With `afterError`, that needs
+   * an error response: if no node responds, no other call could succeed either. The pause after a 429 is always taken here.
+   */
+  yields?: Yielding;
+  /** For a call that each running job can make: only so many such attempts run at once. */
+  needsPermit?: boolean;
   attemptTimeoutMs?: number;
   pauseMaxMs?: number;
   /** The length of a long poll. */
@@ -94,6 +104,15 @@ export interface Call {
   /** Called just before an attempt is written to its connection. */
   onWrite?: () => void;
   onFailure?: (reason: string) => void;
+}
+
+export type Yielding = "afterError" | "always" | undefined;
+
+/** Every URL has failed once for a call that yields. */
+export class Paused extends Error {
+  constructor(readonly error: UnavailableError) {
+    super(error.message);
+  }
 }
 
 export interface Reply<T> {
@@ -159,6 +178,7 @@ export class Transport {
   readonly settings: Settings;
   readonly #endpoints: Endpoint[];
   readonly #probe: Probe<Endpoint>;
+  readonly #permits = new Permits(PERMITS);
   route: Route | undefined;
   /** Whether the response to the latest poll said so. */
   canEndPolls = false;
@@ -197,6 +217,7 @@ export class Transport {
     const deadline = call.deadline ?? (() => end);
     let failure: Failure | undefined;
     let mayHaveTakenEffect = false;
+    let yields = call.yields === "always";
     let staleTokens = this.#tokensFetched;
     let [failures, pauses, resumeAt] = [0, 0, 0];
     /** Where this call goes alone, for as long as the client stays at `from`. */
@@ -210,15 +231,25 @@ export class Transport {
         await sleepUntil(Math.min(Math.max(resumeAt, endpoint.notBefore), deadline()), stop);
         continue;
       }
+      const permits = call.needsPermit ? this.#permits : undefined;
+      const turn = permits?.take();
+      if (turn) await turn;
       const sentAt = now();
       const left = deadline() - sentAt;
-      if (stop?.aborted || left <= 0 || progress?.isWanted() === false) break;
+      const isOver = stop?.aborted || left <= 0 || progress?.isWanted() === false;
+      // While the call waited for its permit, the client may have moved, or been asked to pause.
+      if (isOver || (turn && (this.#current !== current || sentAt < endpoint.notBefore))) {
+        permits?.giveBack();
+        if (isOver) break;
+        continue;
+      }
       const token = this.#currentToken();
       // A node that hangs leaves time for the others.
       const share = Math.max(left / Math.max(this.#endpoints.length - failures, 1), Math.min(left, ATTEMPT_MIN_MS));
       const fullMs = call.attemptTimeoutMs ?? this.settings.attemptTimeoutMs;
       const popKey = call.popKeys?.next();
       const outcome = await this.#attempt(call, endpoint, token, Math.min(fullMs, share), popKey);
+      permits?.giveBack();
       if ("body" in outcome) this.#failures = 0;
       if ("body" in outcome) return { body: outcome.body as T, text: outcome.text, sentAt, isRepeated: mayHaveTakenEffect };
       failure = outcome;
@@ -248,11 +279,13 @@ export class Transport {
       staleTokens = this.#tokensFetched;
       if (repeat === "never" || (repeat === "unsent" && mayHaveTakenEffect)) break;
       if (failure.isLeft) continue;
+      yields ||= call.yields !== undefined && failure.status !== undefined && failure.status !== 429;
       if (failure.status === 429 || ++failures % this.#endpoints.length === 0) {
+        if (yields && failure.status !== 429) throw new Paused(unavailable(failure, mayHaveTakenEffect));
         resumeAt = now() + pauseMs(pauses++, pauseMaxMs);
       }
     }
-    throw unavailable(failure, mayHaveTakenEffect);
+    throw unavailable(failure ?? progress?.failure, mayHaveTakenEffect);
   }
 
   /** Keeps the current URL, unless it has asked for a pause and another is free sooner. A 429 is repeated where it came from. */

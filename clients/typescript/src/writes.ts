@@ -92,7 +92,7 @@ export class Transaction {
   /** Like `client.enqueue`. If the partition already has the ID of a job without a delay, the transaction is rolled back. */
   enqueue<Payload, Result, Data>(definition: JobDefinition<Payload, Result, Data>, payload: NoInfer<Payload>, options: EnqueueOptions = {}): void {
     const { pushes, isJob } = this.open();
-    const draft = draftOf("enqueue", definition, payload, options);
+    const draft = draftOf(this.#settings, "enqueue", definition, payload, options);
     const timer = this.#timerCall();
     // A job that waits for its queue's separator keeps its place among the pushes.
     const place = pushes.length;

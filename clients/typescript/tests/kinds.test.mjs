@@ -109,7 +109,7 @@ describe("enqueue", limits, () => {
   });
 
   it("refuses what a cluster before version 14 lacks or would ignore", async (t) => {
-    const old = ({ path }) => (path === "/health" ? Response.json({ raft: { kinds: 13, clusterVersion: 13 } }) : refuse(404, { error: "no such route" }));
+    const old = ({ path }) => (path === "/health" ? Response.json({ raft: { kinds: 14, clusterVersion: 13 } }) : refuse(400, { error: "upgrade", code: "cluster_version" }));
     const { client, queue, requests } = setup(t, { intercept: old });
     const [debounce, writes] = [{ delayMs: 5, debounce: "n", maxWaitMs: 50 }, client.transaction()];
     writes.pushLater(queue, 1, debounce);

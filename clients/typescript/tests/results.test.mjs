@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { describe, it } from "node:test";
 import { DeadLetter, JobFailedError, NoResultError } from "queen-client";
 import { background, direct, fill, work } from "./host.mjs";
-import { limits, range, setup } from "./support.mjs";
+import { limits, payloads, range, setup } from "./support.mjs";
 
 const KEPT = { resultTtlSeconds: 600 };
 
@@ -37,12 +37,13 @@ describe("a result", limits, () => {
     assert.deepEqual([exhausted, declined].map(({ reason }) => reason.message.split("\n")[0]), ["always", "declined"]);
   });
 
-  it("fails its job if it cannot be stored", async (t) => {
-    const [test, values] = [direct(t), [NaN, "x".repeat(2 << 20)]];
-    await test.client.configure(test.queue, { retryDelay: 0 });
-    const pushes = await fill(test, 2);
-    background(test, (job) => values[job.data], KEPT);
-    for (const pushed of pushes) await assert.rejects(test.client.result(pushed, "g"), JobFailedError);
+  it("makes its job a dead letter at once if it can never be stored", async (t) => {
+    const test = direct(t);
+    const values = [NaN, { file: new ArrayBuffer(1) }, new Date(NaN), () => 1, "x".repeat(70_000), "x".repeat(2 << 20)];
+    const [pushes, runs] = [await fill(test, values.length), []];
+    background(test, (job) => (runs.push(job.data), job.push(`${job.queue}-out`, 1), values[job.data]), KEPT);
+    for (const pushed of pushes) await assert.rejects(test.client.result(pushed, "g"), { name: "JobFailedError", message: /^the result cannot be stored: / });
+    assert.deepEqual([runs.sort(), await payloads(`${test.queue}-out`)], [range(values.length), []]);
   });
 
   it("is not stored without resultTtlSeconds", async (t) => {
