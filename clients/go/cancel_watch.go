@@ -1,26 +1,25 @@
 package queen
 
 import (
-	"net/http"
 	"slices"
 	"time"
 )
 
 const (
-	// watchInterval is also the age from which a job is asked about.
+	// watchInterval is also the age of a lease from which its jobs are asked about.
 	watchInterval   = time.Second
 	watchTimeout    = 3 * time.Second
 	watchPause      = time.Minute
 	watchEntriesMax = 1000
 )
 
-// watchCancels asks once a second whether the long jobs of the client's workers have been cancelled.
+// watchCancels asks once a second whether the jobs that the client's workers have held for long are cancelled, running or not.
 // A renewal would tell that much later. It runs from the first worker until the client is closed.
 func (c *Client) watchCancels() {
 	for next := time.Now(); sleep(c.transport.alive, time.Until(next)); {
 		var jobs []jobPlace
 		for worker := range c.consumers.Range {
-			jobs = append(jobs, worker.(*consumer).longJobs()...)
+			jobs = append(jobs, worker.(*consumer).heldJobs()...)
 		}
 		next = time.Now().Add(watchInterval / 4)
 		for some := range slices.Chunk(jobs, watchEntriesMax) {
@@ -30,11 +29,14 @@ func (c *Client) watchCancels() {
 	}
 }
 
-func (c *consumer) longJobs() (jobs []jobPlace) {
+func (c *consumer) heldJobs() (jobs []jobPlace) {
 	for _, l := range c.allLanes() {
+		if time.Since(l.receivedAt) < watchInterval || time.Now().Before(c.watchAt) || l.ctx.Err() != nil {
+			continue
+		}
 		l.withdrawal.Lock()
-		if time.Since(l.beganAt) >= watchInterval && time.Now().After(c.watchAt) && !l.hasWithdrawn() {
-			for _, job := range l.batch {
+		for _, job := range l.unfinished {
+			if !l.withdrawn[job.Offset] {
 				jobs = append(jobs, l.placeOf(job))
 			}
 		}
@@ -55,7 +57,7 @@ func (c *Client) askCancelled(jobs []jobPlace) {
 				job.lane.withdraw(job.Offset)
 			}
 		}
-	case !err.isAboutContent() && err.Status != http.StatusNotFound:
+	case !err.isAboutContent() && err.kind != ErrNotFound:
 		// The worker's own requests report an outage or a bad token, and the next read follows in a second.
 	case others > 0:
 		c.askCancelled(jobs[:others])

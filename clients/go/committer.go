@@ -26,6 +26,8 @@ type txCall struct {
 	// sending is set during an attempt, and isUncertain after one that may have committed.
 	sending     *sharedAttempt
 	isUncertain bool
+	// isReleased means that later calls may have its targets.
+	isReleased bool
 }
 
 // committer sends the transactions that have neither an ack nor a guard, in shared requests (rule T1).
@@ -35,13 +37,27 @@ type committer struct {
 
 	mu      sync.Mutex
 	order   txOrder
+	repeats repeats[*txCall]
 	senders int
 	// isSenderDue is true while a sender has yet to take its first batch.
 	isSenderDue bool
 }
 
 func newCommitter(t *transport) *committer {
-	return &committer{transport: t, batchSize: min(t.BatchSize, transactionsMax), order: txOrder{taken: map[target]int{}}}
+	c := &committer{transport: t, batchSize: min(t.BatchSize, transactionsMax), order: txOrder{taken: map[target]int{}}}
+	c.repeats = repeats[*txCall]{
+		mu: &c.mu, transport: t, countMax: c.batchSize,
+		measure: func(call *txCall) (int, time.Time) { return len(call.body), call.deadline },
+		prune: func(calls []*txCall) []*txCall {
+			left := c.keepWanted(calls)
+			if len(left) < len(calls) {
+				c.dispatch()
+			}
+			return left
+		},
+		send: func(calls []*txCall) { c.store(calls, yieldAlways) },
+	}
+	return c
 }
 
 // commit returns the result of the last operation.
@@ -87,6 +103,7 @@ func (c *committer) leave(call *txCall) {
 	}
 	err.addEnd(call.ctx)
 	call.fail(&err)
+	c.repeats.wake()
 	// Only a call with several targets can hold back one that has no other reason to wait.
 	if c.order.waiting = without(c.order.waiting, call); len(call.targets) > 1 {
 		c.dispatch()
@@ -113,62 +130,77 @@ func (c *committer) send() {
 			c.senders--
 			return
 		}
-		c.store(batch)
+		left, isPaused := c.store(batch, c.transport.firstYielding())
+		if len(left) > 0 {
+			c.repeats.add("", left)
+		}
+		if isPaused {
+			pauseSender(c.transport.alive, &c.mu)
+		}
 	}
 }
 
-// store sends calls until each is decided or no longer wanted. It releases the mutex meanwhile.
-func (c *committer) store(calls []*txCall) {
-	pauses := backoff{longest: pauseMax}
+// store sends calls until each is decided or no longer wanted, and returns those that have to be
+// repeated after a pause. isPaused tells that their whole request has failed. It releases the mutex meanwhile.
+func (c *committer) store(calls []*txCall, yields yielding) (left []*txCall, isPaused bool) {
 	for calls = c.keepWanted(calls); len(calls) > 0; calls = c.keepWanted(calls) {
 		c.dispatch()
-		outcomes, err := c.post(calls)
+		outcomes, sent, err := c.post(calls, yields)
 		switch {
 		case err == nil:
 			for index, call := range calls {
 				call.settle(outcomes[index])
 			}
-			if calls = c.keepWanted(calls); len(calls) > 0 {
-				c.pause(pauses.next(calls[0].err, 1))
-			}
+			return c.keepWanted(calls), false
+		case sent.isPaused:
+			return c.keepWanted(calls), true
 		case err.kind == ErrUnavailable || err.kind == errWithdrawn:
 			// Some callers have left, and the others continue without them.
 		case len(calls) > 1 && err.kind != ErrUnauthorized:
-			for index := range calls {
-				c.store(calls[index : index+1])
-			}
-			return
+			return c.storeEach(calls, yields), false
 		default:
 			for _, call := range calls {
 				call.fail(err)
 			}
 		}
 	}
+	return nil, false
+}
+
+// storeEach sends each call alone. A call stays behind an earlier one for its target that has to be repeated.
+func (c *committer) storeEach(calls []*txCall, yields yielding) (left []*txCall) {
+	blocked := map[target]bool{}
+	for _, call := range calls {
+		if !slices.ContainsFunc(call.targets, func(it target) bool { return blocked[it] }) {
+			if waiting, _ := c.store([]*txCall{call}, yields); len(waiting) == 0 {
+				continue
+			}
+			pauseSender(c.transport.alive, &c.mu)
+		}
+		for _, it := range call.targets {
+			blocked[it] = true
+		}
+		left = append(left, call)
+	}
+	return left
 }
 
 // keepWanted releases the calls that are not sent again, and returns the others.
 func (c *committer) keepWanted(calls []*txCall) []*txCall {
 	return slices.DeleteFunc(calls, func(call *txCall) bool {
-		isUnwanted := call.isUnwanted()
-		if isUnwanted {
+		if !call.isReleased && call.isUnwanted() {
+			call.isReleased = true
 			c.order.release(call)
 		}
-		return isUnwanted
+		return call.isReleased
 	})
 }
 
-func (c *committer) pause(length time.Duration) {
-	c.dispatch()
-	c.mu.Unlock()
-	defer c.mu.Lock()
-	sleep(c.transport.alive, length)
-}
-
-// post repeats one request until it has a response or a final refusal, or until a caller has left.
-func (c *committer) post(calls []*txCall) (outcomes []txOutcome, err *Error) {
+// post repeats one request until it has a response or a final refusal, or until it yields or a caller has left.
+func (c *committer) post(calls []*txCall, yields yielding) (outcomes []txOutcome, sent reply, err *Error) {
 	c.mu.Unlock()
 	ctx, r := context.Background(), c.requestFor(calls)
-	if len(calls) == 1 {
+	if r.yields = yields; len(calls) == 1 {
 		outcomes = make([]txOutcome, 1)
 		ctx, r.path, r.body = context.WithoutCancel(calls[0].ctx), transactionPath, calls[0].body
 		r.accept = into(&outcomes[0].decision, outcomes[0].decision.hasResult)
@@ -188,12 +220,12 @@ func (c *committer) post(calls []*txCall) (outcomes []txOutcome, err *Error) {
 			return outcomes != nil
 		}
 	}
-	_, err = c.transport.call(ctx, r)
+	sent, err = c.transport.call(ctx, r)
 	c.mu.Lock()
 	for _, call := range calls {
 		call.sending = nil
 	}
-	return outcomes, err
+	return outcomes, sent, err
 }
 
 // requestFor returns a request that records its attempts in the calls, and lasts as long as any of them.

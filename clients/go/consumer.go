@@ -23,6 +23,7 @@ type consumer struct {
 	stopping, jobs context.Context
 	stop           context.CancelFunc
 	acks, commits  *line
+	progress       *line
 	leases         sync.WaitGroup
 	// changed wakes the goroutine that polls.
 	changed chan struct{}
@@ -90,6 +91,7 @@ func newConsumer(ctx context.Context, w *Worker) *consumer {
 	c.ackStart = `{"consumerGroup":` + string(mustEncode(c.group)) + `,"acknowledgments":[`
 	c.acks = c.newLine(c.transport.BatchSize, c.sendAcks, w.client.acks)
 	c.commits = c.newLine(transactionsMax, c.sendCommits, nil)
+	c.progress = c.newLine(transactionsMax, c.sendProgress, nil)
 	return c
 }
 
@@ -259,7 +261,7 @@ func (c *consumer) endPop(p pop, response *popped, sentAt time.Time) {
 		}
 	}
 	for _, lane := range lease.lanes {
-		lane.isCareful = lane.jobs[0].Attempt > 1
+		lane.isCareful, lane.unfinished = lane.jobs[0].Attempt > 1, lane.jobs
 		c.slots.add(lane)
 		lane.first, lane.last = lane.jobs[0].Offset, lane.jobs[len(lane.jobs)-1].Offset
 		for _, other := range c.lanes[lane.partition] {

@@ -6,11 +6,15 @@ import (
 	"encoding/json"
 	"errors"
 	"iter"
+	"maps"
+	"math"
 	"net/http"
 	"net/url"
 	"slices"
 	"strconv"
 	"time"
+
+	"queen.invalid/queen.git/clients/go/internal/faithful"
 )
 
 const lettersPageMax = 1000
@@ -26,6 +30,8 @@ type FailedMessage struct {
 	Headers   map[string]string
 	Error     string `json:"errorMessage"`
 	FailedAt  time.Time
+	// Offset is the position of its message in the partition.
+	Offset int64
 }
 
 // DeadLetters returns up to 100 of a queue's dead letters after skipping offset of them, the most recent first.
@@ -33,7 +39,8 @@ func (c *Client) DeadLetters(ctx context.Context, queue string, offset int) ([]F
 	if err := checkNames(queue); err != nil {
 		return nil, err
 	}
-	return c.lettersPage(ctx, url.Values{"queue": {queue}}, offset)
+	page, err := c.lettersPage(ctx, url.Values{"queue": {queue}}, offset)
+	return page.Messages, err
 }
 
 // A DeadLetterFilter selects the dead letters of a queue. The other fields are optional.
@@ -63,69 +70,104 @@ func (f DeadLetterFilter) query() url.Values {
 	return query
 }
 
-// AllDeadLetters yields every match, the most recent first, and ends after an error.
-// [Client.ReplayAll] replays them in order.
+// AllDeadLetters yields the current matches, and ends after an error. The oldest failure comes first,
+// so that replaying them one by one keeps the order of each partition (rule J4).
 func (c *Client) AllDeadLetters(ctx context.Context, filter DeadLetterFilter) iter.Seq2[FailedMessage, error] {
 	return func(yield func(FailedMessage, error) bool) {
-		if err := c.checkFilter(ctx, filter); err != nil {
+		if err := c.visitLetters(ctx, filter, func(letter FailedMessage) bool { return yield(letter, nil) }); err != nil {
 			yield(FailedMessage{}, err)
-			return
-		}
-		query := filter.query()
-		query.Set("limit", strconv.Itoa(lettersPageMax))
-		for {
-			letters, err := c.newestLetters(ctx, query)
-			if err != nil {
-				yield(FailedMessage{}, err)
-			}
-			if len(letters) == 0 {
-				return
-			}
-			for _, letter := range letters {
-				if !yield(letter, nil) {
-					return
-				}
-			}
-			query.Set("to", letters[len(letters)-1].FailedAt.Format(time.RFC3339Nano))
 		}
 	}
 }
 
-// newestLetters never splits the dead letters that failed at the same time (rule J4).
-func (c *Client) newestLetters(ctx context.Context, query url.Values) ([]FailedMessage, error) {
-	var letters []FailedMessage
-	for offset := 0; ; {
+func (c *Client) visitLetters(ctx context.Context, filter DeadLetterFilter, visit func(FailedMessage) bool) error {
+	if err := c.checkFilter(ctx, filter); err != nil {
+		return err
+	}
+	query := filter.query()
+	query.Set("limit", strconv.Itoa(lettersPageMax))
+	page, err := c.lettersPage(ctx, query, 0)
+	if err == nil && len(page.Messages) < page.Total {
+		if len(page.Messages) > 0 {
+			// With a fixed end, a copy that fails again is not visited.
+			setTime(query, "to", page.Messages[0].FailedAt.Add(time.Microsecond))
+		}
+		page, err = c.oldestLetters(ctx, query, page.Total, len(page.Messages))
+	}
+	for err == nil && len(page.Messages) < page.Total {
+		// The page may lack some letters of its newest time, so they are left for the next one.
+		next, count := page.Messages[0].FailedAt, len(page.Messages)
+		letters := slices.DeleteFunc(page.Messages, func(it FailedMessage) bool { return it.FailedAt.Equal(next) })
+		if len(letters) == 0 {
+			letters, err = c.lettersAt(ctx, maps.Clone(query), next)
+			next = next.Add(time.Microsecond)
+		}
+		if err != nil || !visitOldestFirst(letters, visit) {
+			return err
+		}
+		setTime(query, "from", next)
+		page, err = c.oldestLetters(ctx, query, page.Total-len(letters), 2*count)
+	}
+	if err == nil {
+		visitOldestFirst(page.Messages, visit)
+	}
+	return err
+}
+
+func setTime(query url.Values, name string, at time.Time) {
+	query.Set(name, at.Format(time.RFC3339Nano))
+}
+
+// visitOldestFirst reports whether the caller wants more. The broker orders the letters of one time by their IDs.
+func visitOldestFirst(letters []FailedMessage, visit func(FailedMessage) bool) bool {
+	slices.SortFunc(letters, func(a, b FailedMessage) int {
+		return cmp.Or(a.FailedAt.Compare(b.FailedAt), cmp.Compare(a.Offset, b.Offset))
+	})
+	return !slices.ContainsFunc(letters, func(it FailedMessage) bool { return !visit(it) })
+}
+
+// oldestLetters returns the last page of the matches. total and count are guesses, because others may
+// delete, and because the broker cuts a large page.
+func (c *Client) oldestLetters(ctx context.Context, query url.Values, total, count int) (lettersPage, error) {
+	for count = min(max(count, 1), lettersPageMax); ; {
+		offset := max(total-count, 0)
 		page, err := c.lettersPage(ctx, query, offset)
+		if err != nil || page.Total == 0 || (len(page.Messages) > 0 && offset+len(page.Messages) >= page.Total) {
+			return page, err
+		}
+		total, count = page.Total, cmp.Or(len(page.Messages), count)
+	}
+}
+
+// lettersAt returns all matches of one time, which can fill several pages.
+func (c *Client) lettersAt(ctx context.Context, query url.Values, at time.Time) (letters []FailedMessage, err error) {
+	setTime(query, "from", at)
+	setTime(query, "to", at.Add(time.Microsecond))
+	for total := math.MaxInt; len(letters) < total; {
+		page, err := c.lettersPage(ctx, query, len(letters))
 		if err != nil {
 			return nil, err
 		}
-		if len(page) == 0 {
-			return letters, nil
+		if len(letters) > 0 && page.Total != total {
+			// A deletion has shifted the offsets.
+			letters, page.Messages = nil, nil
 		}
-		offset += len(page)
-		for _, letter := range page {
-			// A new dead letter shifts the offsets, which repeats a row.
-			if len(letters) == 0 || letter.isOlder(letters[len(letters)-1]) {
-				letters = append(letters, letter)
-			}
-		}
-		oldest := letters[len(letters)-1].FailedAt
-		if at := slices.IndexFunc(letters, func(it FailedMessage) bool { return it.FailedAt.Equal(oldest) }); at > 0 {
-			return letters[:at], nil
-		}
+		letters, total = append(letters, page.Messages...), page.Total
 	}
+	return letters, nil
 }
 
-func (m FailedMessage) isOlder(other FailedMessage) bool {
-	return cmp.Or(m.FailedAt.Compare(other.FailedAt), cmp.Compare(m.LetterID, other.LetterID)) < 0
+// A lettersPage has the most recent failure first. Total counts all matches.
+type lettersPage struct {
+	Messages []FailedMessage
+	Total    int
 }
 
-func (c *Client) lettersPage(ctx context.Context, query url.Values, offset int) ([]FailedMessage, error) {
-	var page struct{ Messages []FailedMessage }
+func (c *Client) lettersPage(ctx context.Context, query url.Values, offset int) (page lettersPage, err error) {
 	path := "/api/v1/dlq?" + query.Encode() + "&offset=" + strconv.Itoa(offset)
 	accept := into(&page, func() bool { return page.Messages != nil })
-	_, err := c.transport.send(ctx, request{method: http.MethodGet, path: path, accept: accept})
-	return page.Messages, err
+	_, err = c.transport.send(ctx, request{method: http.MethodGet, path: path, accept: accept})
+	return page, err
 }
 
 // Replay appends a copy of a dead letter's message to its partition, and deletes the dead letter.
@@ -136,6 +178,10 @@ func (c *Client) Replay(ctx context.Context, letterID string) error {
 // Repair is like [Client.Replay], with a new payload. The copy keeps its ID, and goes only to the group that failed.
 func (c *Client) Repair(ctx context.Context, letterID string, payload any) error {
 	if err := c.requireJobs(ctx, "Repair"); err != nil {
+		return err
+	}
+	// The payload's own type stands for that of its kind.
+	if err := refusalOf("payload", faithful.CheckOwnType(payload, c.unmarshal)); err != nil {
 		return err
 	}
 	return c.replay(ctx, letterID, map[string]any{"payload": payload, "failedGroupOnly": true})

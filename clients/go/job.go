@@ -1,6 +1,7 @@
 package queen
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -10,6 +11,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"queen.invalid/queen.git/clients/go/internal/faithful"
 )
 
 // A Delivery is a message under a lease. The writes of its [Tx] are committed with its ack, if the handler returns nil.
@@ -36,6 +39,8 @@ type Delivery struct {
 	lane           *lane
 	recorded       *recordedSteps
 	newestProgress atomic.Pointer[json.RawMessage]
+	// noRoom is set if a cap has refused the writes of a checkpoint.
+	noRoom atomic.Pointer[Error]
 }
 
 // A Job is a delivery with its decoded payload.
@@ -45,9 +50,22 @@ type Job[T any] struct {
 }
 
 // SetResult sets the value that [Result] returns if the handler succeeds. The default is null.
+// If the worker stores results, one that cannot be stored makes the job a dead letter.
 func (d *Delivery) SetResult(value any) error {
+	if !d.storesResult() {
+		return d.add(nil, func() {})
+	}
 	text, err := encode(value)
+	if err != nil {
+		// This error names the field, and quotes no value.
+		err = unstorable(cmp.Or(checkValue(d.client, "result", value), err))
+	}
 	return d.add(err, func() { d.result.Store((*json.RawMessage)(&text)) })
+}
+
+// storesResult is true for the job of a unit test.
+func (d *Delivery) storesResult() bool {
+	return d.lane == nil || d.lane.resultTTL(d) > 0
 }
 
 var errGoexit = errors.New("the handler has ended its goroutine")
@@ -57,7 +75,7 @@ type handler func(context.Context, []*Delivery) error
 
 func decodeJob[T any](delivery *Delivery) (*Job[T], error) {
 	job := &Job[T]{Delivery: delivery}
-	if err := delivery.client.unmarshal(delivery.JSON, &job.Data); err != nil {
+	if err := faithful.Decode(delivery.JSON, &job.Data, delivery.client.unmarshal); err != nil {
 		return nil, fmt.Errorf("the payload cannot be decoded: %w", err)
 	}
 	return job, nil

@@ -128,7 +128,7 @@ func (h *JobHandle[R]) send(ctx context.Context, method string, query url.Values
 		call = request{method: method, path: "/api/v1/jobs/resolve?" + query.Encode()}
 	}
 	call.accept = into(&found, func() bool { return found.Partition != "" })
-	if err := h.client.transport.callJobs(ctx, "a job handle", call); err != nil {
+	if _, err := h.client.transport.call(ctx, call); err != nil {
 		return found, err
 	}
 	h.found.Store(found.Partition)

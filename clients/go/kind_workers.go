@@ -21,12 +21,15 @@ type KindHandler struct {
 // Handle pairs the kind with its handler, for [NewKindWorker]. The handler's error has the same meaning as in [NewWorker].
 func (k Kind[P, R]) Handle(handle func(context.Context, *Job[P]) (R, error)) KindHandler {
 	return KindHandler{k.Name, k.Queue, k.ResultTTL, decoding(func(ctx context.Context, job *Job[P]) error {
-		if err := k.validate(job.Data); err != nil {
+		if err := k.validate(job.Data, job.JSON); err != nil {
 			return err
 		}
 		result, err := handle(ctx, job)
 		if err != nil || k.ResultTTL == 0 {
 			return err
+		}
+		if err := checkValue(job.client, "result", result); err != nil {
+			return unstorable(err)
 		}
 		return job.SetResult(result)
 	}), k.check()}

@@ -3,14 +3,19 @@ package queen
 import (
 	"cmp"
 	"context"
+	"errors"
 	"strings"
 	"time"
+
+	"queen.invalid/queen.git/clients/go/internal/faithful"
+	"queen.invalid/queen.git/clients/go/internal/redact"
 )
 
 // debounceDelaysMax is the default for the longest wait of a debounced job, in delays.
 const debounceDelaysMax = 10
 
 // A Kind defines jobs with the payload P and the result R. Producers and handlers share it.
+// A payload that JSON would change is refused at the enqueue, and such a result makes its job a dead letter.
 // Only Name and Queue are required. Its calls need cluster version 14.
 type Kind[P, R any] struct {
 	// Name is the header "kind" of each job. Queue is created with the preset "jobs" if it does not exist.
@@ -103,17 +108,40 @@ func (k Kind[P, R]) check() error {
 	return checkNames(k.Name, k.Queue)
 }
 
-func (k Kind[P, R]) validate(payload P) error {
+// validate takes the payload's JSON, if the caller has that.
+func (k Kind[P, R]) validate(payload P, text []byte) error {
 	if k.Validate != nil {
 		if err := k.Validate(payload); err != nil {
+			if text == nil {
+				// A payload without JSON has no values to search for.
+				text, _ = encode(payload)
+			}
+			err = redact.Error(err, text)
 			return invalid("invalid payload for %s: %v", k.Name, err).withCode("invalid_payload").withCause(err)
 		}
 	}
 	return nil
 }
 
+// checkValue refuses a payload or a result that its reader would not get as it is.
+func checkValue[T any](client *Client, what string, value T) error {
+	return refusalOf(what, faithful.Check(value, client.unmarshal))
+}
+
+func refusalOf(what string, err error) error {
+	if err == nil {
+		return nil
+	} else if errors.As(err, new(faithful.EncodingError)) {
+		return invalid("cannot encode the value as JSON: %v", err).withCause(err)
+	}
+	return invalid("invalid %s: %v", what, err).withCode("invalid_payload").withCause(err)
+}
+
 func (k Kind[P, R]) draft(ctx context.Context, client *Client, payload P, options EnqueueOptions) (job draft, err error) {
-	if err := cmp.Or(k.check(), k.validate(payload)); err != nil {
+	if err := cmp.Or(k.check(), k.validate(payload, nil)); err != nil {
+		return job, err
+	}
+	if err := checkValue(client, "payload for "+k.Name, payload); err != nil {
 		return job, err
 	}
 	read := func(part string, from func(P) string) (value string) {

@@ -307,9 +307,9 @@ func TestAClusterBeforeVersion14IsRefused(t *testing.T) {
 	requests := &tap{answer: func(request string) (int, string) {
 		switch {
 		case strings.HasPrefix(request, "/health"):
-			return http.StatusOK, `{"raft":{"kinds":13,"clusterVersion":13}}`
+			return http.StatusOK, `{"raft":{"kinds":14,"clusterVersion":13}}`
 		case strings.Contains(request, "/jobs/"):
-			return http.StatusNotFound, `{"error":"no such route"}`
+			return http.StatusBadRequest, `{"error":"upgrade","code":"cluster_version"}`
 		}
 		return 0, ""
 	}}

@@ -155,7 +155,7 @@ func (t *transport) readKeys(ctx context.Context, keys []Key, shared *sharedAtte
 		}
 		return len(response.Results) == len(keys)
 	})
-	_, err := t.send(ctx, request{path: "/api/v1/kv", body: mustEncode(operations), accept: accept, shared: shared})
+	_, err := t.send(ctx, request{path: "/api/v1/kv", body: mustEncode(operations), accept: accept, shared: shared, needsPermit: shared == nil})
 	return response.Results, err
 }
 

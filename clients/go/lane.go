@@ -55,8 +55,9 @@ type lane struct {
 	// withdrawn has the offsets that were cancelled in the broker.
 	withdrawn map[uint64]bool
 	batch     []*Delivery
-	beganAt   time.Time
-	interrupt context.CancelCauseFunc
+	// unfinished has the running jobs, and those that wait behind them.
+	unfinished []*Delivery
+	interrupt  context.CancelCauseFunc
 }
 
 func (l *lease) addLane(partitionID, partition string) *lane {
@@ -210,6 +211,9 @@ func (l *lane) settle(batch []*Delivery, added writes, err error) bool {
 		// The handler of a cancelled batch may have returned before its last job.
 		l.note("the job was cancelled, and will be delivered again", first, context.Cause(l.ctx))
 		return false
+	case err != nil && first.noRoom.Load() != nil && outermost(err) == nil:
+		l.flush()
+		return l.waitForRoom(1, first.noRoom.Load())
 	case err != nil:
 		l.flush()
 		return l.reject(len(batch), err)
@@ -247,7 +251,7 @@ func (l *lane) begin(interrupt context.CancelCauseFunc) []*Delivery {
 		}
 		count++
 	}
-	l.batch, l.beganAt, l.interrupt = l.jobs[:count], time.Now(), interrupt
+	l.batch, l.unfinished, l.interrupt = l.jobs[:count], l.jobs, interrupt
 	return l.batch
 }
 
@@ -267,7 +271,7 @@ func (l *lane) finish() bool {
 	l.withdrawal.Lock()
 	defer l.withdrawal.Unlock()
 	isWithdrawn := l.hasWithdrawn()
-	l.batch = nil
+	l.batch, l.unfinished = nil, l.jobs[len(l.batch):]
 	return isWithdrawn
 }
 

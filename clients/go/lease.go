@@ -14,8 +14,9 @@ import (
 // sent the request, and compares no times with the broker.
 type lease struct {
 	*consumer
-	id    string
-	lanes []*lane
+	id         string
+	lanes      []*lane
+	receivedAt time.Time
 	// ctx ends when the lease is lost, or has no more lanes.
 	ctx     context.Context
 	end     context.CancelCauseFunc
@@ -48,7 +49,7 @@ type renewal struct {
 }
 
 func (c *consumer) newLease(id string, sentAt time.Time) *lease {
-	l := &lease{consumer: c, id: id, sentAt: sentAt, renewed: make(chan struct{})}
+	l := &lease{consumer: c, id: id, receivedAt: time.Now(), sentAt: sentAt, renewed: make(chan struct{})}
 	l.ctx, l.end = context.WithCancelCause(c.jobs)
 	return l
 }

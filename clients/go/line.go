@@ -10,16 +10,22 @@ import (
 // transactionsMax is the API's limit for one request.
 const transactionsMax = 256
 
-// ticket is one attempt of an ack or a commit.
+// ticket is one attempt of an ack, a commit or a write of progress.
 type ticket struct {
 	lane *lane
 	body []byte
 	// repeats has the same retry for the other jobs of an unordered batch.
-	repeats   [][]byte
-	freesSlot bool
+	repeats             [][]byte
+	freesSlot, hasError bool
 	// timeout is set for a guarded commit, which is sent alone.
 	timeout time.Duration
-	done    chan struct{}
+	// isAlone is set if it has a request of its own, outside the line.
+	isAlone bool
+	// isApart is set for the repetition of an ack with an error. The broker refuses a whole request if it cannot encrypt one.
+	isApart bool
+	// isWanted is set for progress.
+	isWanted func() bool
+	done     chan struct{}
 
 	acked ackResult
 	err   *Error
@@ -125,6 +131,9 @@ func (l *line) take(countMax int) []*ticket {
 	// A request frees no more slots than it can pop for.
 	count, size := 0, 0
 	for count < min(len(l.waiting), countMax, popPartitionsMax) && (count == 0 || size+l.waiting[count].size() < requestBytesMax) {
+		if l.waiting[count].isApart != l.waiting[0].isApart {
+			break
+		}
 		count, size = count+1, size+l.waiting[count].size()
 	}
 	batch := slices.Clone(l.waiting[:count])
@@ -187,12 +196,12 @@ func sendAndPop[T any](c *consumer, tickets []*ticket, plainPath, popRoute strin
 		var sent reply
 		key := newID()
 		call := request{path: c.popPath(popRoute, next.partitions), body: body, popKey: func() string { return key }}
-		call.takesSpares, call.mayWait = !c.options.NoSpareLeases, next.mayWait
+		call.takesSpares, call.mayWait, call.needsPermit = !c.options.NoSpareLeases, next.mayWait, tickets[0].isAlone
 		sent, err = c.attempt(call, tickets[0].timeout, into(&response, func() bool { return isComplete(&response.Result) }))
 		response.endPop(c, next, key, sent.sentAt, err)
 		result = response.Result
 	} else {
-		_, err = c.attempt(request{path: plainPath, body: body}, tickets[0].timeout, into(&result, func() bool { return isComplete(&result) }))
+		_, err = c.attempt(request{path: plainPath, body: body, needsPermit: tickets[0].isAlone}, tickets[0].timeout, into(&result, func() bool { return isComplete(&result) }))
 	}
 	for _, t := range tickets {
 		t.err, t.isShared = err, err != nil && (pops || len(tickets) > 1)

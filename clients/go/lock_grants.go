@@ -9,7 +9,7 @@ import (
 // the caller has left can be released (rule L1).
 func (c *Client) acquire(ctx context.Context, lock *Lock, fields map[string]any) (*permit, error) {
 	if ctx.Err() != nil {
-		return lock.operate(ctx, "acquire", fields, request{})
+		return lock.operate(ctx, "acquire", fields, request{needsPermit: true})
 	}
 	var (
 		attempt sharedAttempt
@@ -23,7 +23,7 @@ func (c *Client) acquire(ctx context.Context, lock *Lock, fields map[string]any)
 		defer c.acquisitions.Delete(lasting.Done())
 		defer cancel()
 		defer context.AfterFunc(c.transport.alive, cancel)()
-		granted, err = lock.operate(lasting, "acquire", fields, request{stop: ctx, shared: &attempt})
+		granted, err = lock.operate(lasting, "acquire", fields, request{stop: ctx, shared: &attempt, needsPermit: true})
 		select {
 		case handOver <- struct{}{}:
 			if err == nil {

@@ -153,7 +153,7 @@ func (l *Lock) Release(ctx context.Context) error {
 	}
 	defer giveBack()
 	held := l.permit.Load()
-	_, err = l.operate(ctx, "release", map[string]any{"slot": held.Slot, "token": held.Token}, request{})
+	_, err = l.operate(ctx, "release", map[string]any{"slot": held.Slot, "token": held.Token}, request{needsPermit: true})
 	return err
 }
 

@@ -1,6 +1,7 @@
 package queen
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"runtime"
@@ -47,6 +48,8 @@ type Receipt struct {
 	isSending, isUncertain bool
 	// attempt is that of its latest request.
 	attempt *sharedAttempt
+	// failure is that of its latest request, while it waits to be repeated.
+	failure *Error
 	// number counts the submitted pushes.
 	number uint64
 }
@@ -61,9 +64,10 @@ type producer struct {
 	// waiting has the pushes for which the buffer has no room, in order.
 	waiting      []*Receipt
 	count, bytes int
-	// buffered has the pushes that are in no request. It has an entry for each partition that is ready or in a request.
+	// buffered has the pushes that are in no request. It has an entry for each partition that is ready, in a request, or waiting for a repetition.
 	buffered map[partitionKey][]*Receipt
 	ready    []partitionKey
+	repeats  repeats[*Receipt]
 	// requests counts the senders that have a batch.
 	senders, requests int
 	nearUntil         time.Time
@@ -78,6 +82,11 @@ func newProducer(t *transport) *producer {
 	p := &producer{transport: t, buffered: map[partitionKey][]*Receipt{}}
 	p.drained.L = &p.mu
 	p.pacer = pacer{mu: &p.mu, dispatch: p.dispatch, limit: stallAfter}
+	p.repeats = repeats[*Receipt]{
+		mu: &p.mu, transport: t, countMax: t.BatchSize, prune: p.prune, idle: p.drained.Broadcast,
+		measure: func(r *Receipt) (int, time.Time) { return len(r.json), r.deadline },
+		send:    func(batch []*Receipt) { p.store(batch, shipment{batch, yieldAlways}) },
+	}
 	return p
 }
 
@@ -183,6 +192,7 @@ func (p *producer) withdraw(r *Receipt, cause error) {
 	}
 	p.fail(r, newError(ErrUnavailable, "the push was withdrawn: %v", cause).withCause(cause))
 	p.remove(r)
+	p.repeats.wake()
 	p.dispatch()
 }
 
@@ -208,7 +218,7 @@ func without[T comparable](all []T, one T) []T {
 func (p *producer) close() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for p.isClosed = true; p.senders > 0; {
+	for p.isClosed = true; p.senders > 0 || p.repeats.isRunning(); {
 		p.drained.Wait()
 	}
 }
@@ -225,17 +235,19 @@ func (p *producer) send() {
 		startedAt := p.pacer.start()
 		p.requests++
 		p.dispatch()
-		if p.store(batch, batch); time.Since(startedAt) < nearWithin {
+		isPaused := p.store(batch, shipment{batch, p.transport.firstYielding()})
+		if time.Since(startedAt) < nearWithin {
 			p.nearUntil = startedAt.Add(nearFor)
 		}
 		p.mu.Unlock()
 		runtime.Gosched()
 		p.mu.Lock()
-		for _, key := range keys {
-			if len(p.buffered[key]) > 0 {
-				p.ready = append(p.ready, key)
-			} else {
-				delete(p.buffered, key)
+		if isPaused {
+			p.postpone(batch)
+			pauseSender(p.transport.alive, &p.mu)
+		} else {
+			for _, key := range keys {
+				p.release(key)
 			}
 		}
 		p.dispatch()
@@ -244,6 +256,57 @@ func (p *producer) send() {
 	if p.senders--; p.senders == 0 {
 		p.drained.Broadcast()
 	}
+}
+
+// release lets a partition's later pushes be sent.
+func (p *producer) release(key partitionKey) {
+	if len(p.buffered[key]) > 0 {
+		p.ready = append(p.ready, key)
+	} else {
+		delete(p.buffered, key)
+	}
+}
+
+// postpone lets the unsettled pushes wait by queue, because one queue can make the broker refuse a whole request.
+func (p *producer) postpone(batch []*Receipt) {
+	byQueue := map[string][]*Receipt{}
+	for _, r := range p.prune(batch) {
+		byQueue[r.key.queue] = append(byQueue[r.key.queue], r)
+	}
+	for queue, pushes := range byQueue {
+		p.repeats.add(queue, pushes)
+	}
+}
+
+// prune fails the waiting pushes whose deadline has passed, and returns the unsettled ones.
+// It releases the partitions that have none.
+func (p *producer) prune(pushes []*Receipt) (left []*Receipt) {
+	now, blocked := time.Now(), map[partitionKey]*Error{}
+	for _, r := range pushes {
+		if !r.isSettled && !now.Before(r.deadline) {
+			blocked[r.key] = cmp.Or(r.failure, notSent())
+			p.fail(r, blocked[r.key])
+		}
+	}
+	for key, err := range blocked {
+		p.failBehind(key, err, pushes)
+	}
+	if !slices.ContainsFunc(pushes, func(r *Receipt) bool { return r.isSettled }) {
+		return pushes
+	}
+	isHeld := map[partitionKey]bool{}
+	for _, r := range pushes {
+		if isHeld[r.key] = isHeld[r.key] || !r.isSettled; !r.isSettled {
+			left = append(left, r)
+		}
+	}
+	for key, held := range isHeld {
+		if !held {
+			p.release(key)
+		}
+	}
+	p.dispatch()
+	return left
 }
 
 func (p *producer) take() (batch []*Receipt, keys []partitionKey) {
@@ -271,23 +334,33 @@ type itemResult struct {
 	Room int
 }
 
+// A shipment is a batch on its way, which may take several requests.
+type shipment struct {
+	batch  []*Receipt
+	yields yielding
+}
+
 // store settles a part of a batch, with as many requests as that takes. It releases the mutex during each.
-func (p *producer) store(part, batch []*Receipt) {
+// If one yields, no further one is sent, so that no later push overtakes an earlier one.
+func (p *producer) store(part []*Receipt, s shipment) (isPaused bool) {
 	for {
 		if part = slices.DeleteFunc(slices.Clone(part), func(r *Receipt) bool { return r.isSettled }); len(part) == 0 {
-			return
+			return false
 		}
 		// Calls whose deadlines are close give up together, so that an outage does not cause one request for each.
 		deadline := slices.MinFunc(part, func(a, b *Receipt) int { return a.deadline.Compare(b.deadline) }).deadline
 		deadline = deadline.Add(p.transport.Deadline / 20)
-		results, err := p.post(part, deadline)
+		results, sent, err := p.post(part, deadline, s.yields)
 		switch {
 		case err == nil:
-			p.resolve(part, results, batch)
-			return
+			return p.resolve(part, results, s)
+		case sent.isPaused:
+			for _, r := range s.batch {
+				r.failure = err
+			}
+			return true
 		case err.isAboutContent():
-			p.isolate(part, err, batch)
-			return
+			return p.isolate(part, err, s)
 		}
 		// A push that its caller has withdrawn holds back no other.
 		blocked := map[partitionKey]bool{}
@@ -299,12 +372,12 @@ func (p *producer) store(part, batch []*Receipt) {
 			}
 		}
 		for key := range blocked {
-			p.failBehind(key, err, batch)
+			p.failBehind(key, err, s.batch)
 		}
 	}
 }
 
-func (p *producer) post(part []*Receipt, deadline time.Time) ([]itemResult, *Error) {
+func (p *producer) post(part []*Receipt, deadline time.Time, yields yielding) ([]itemResult, reply, *Error) {
 	items := make([][]byte, len(part))
 	attempt := new(sharedAttempt)
 	for index, r := range part {
@@ -315,7 +388,7 @@ func (p *producer) post(part []*Receipt, deadline time.Time) ([]itemResult, *Err
 	isUnknown := func(it itemResult) bool {
 		return it.Status != "queued" && it.Status != "duplicate" && it.Status != "error"
 	}
-	call := request{path: pushPath, deadline: deadline, shared: attempt}
+	call := request{path: pushPath, deadline: deadline, shared: attempt, yields: yields}
 	if !slices.ContainsFunc(part, func(r *Receipt) bool { return r.hasHeaders }) {
 		call.check = checkNone
 	}
@@ -341,16 +414,16 @@ func (p *producer) post(part []*Receipt, deadline time.Time) ([]itemResult, *Err
 	}
 	p.mu.Unlock()
 	call.body = list(`{"items":[`, items, "]}")
-	_, err := p.transport.call(context.Background(), call)
+	sent, err := p.transport.call(context.Background(), call)
 	p.mu.Lock()
 	for _, r := range part {
 		r.isSending = false
 	}
-	return results, err
+	return results, sent, err
 }
 
 // resolve passes on the results, and sends again what was refused only because of other items.
-func (p *producer) resolve(part []*Receipt, results []itemResult, batch []*Receipt) {
+func (p *producer) resolve(part []*Receipt, results []itemResult, s shipment) (isPaused bool) {
 	refused, reasons := map[partitionKey][]*Receipt{}, map[partitionKey]itemResult{}
 	for index, r := range part {
 		if it := results[index]; it.Status == "error" {
@@ -366,31 +439,30 @@ func (p *producer) resolve(part []*Receipt, results []itemResult, batch []*Recei
 	for key, together := range refused {
 		err := rejection(reasons[key].Code, reasons[key].Error)
 		if err.kind != ErrFull {
-			p.isolate(together, err, batch)
+			isPaused = isPaused || p.isolate(together, err, s)
 			continue
 		}
 		// Each attempt has fewer messages than the one before.
 		room := max(min(reasons[key].Room, len(together)-1), 0)
 		fitting = append(fitting, together[:room]...)
 		p.failAll(together[room:], key, err)
-		p.failBehind(key, err, batch[slices.Index(batch, together[room]):])
+		p.failBehind(key, err, s.batch[slices.Index(s.batch, together[room]):])
 	}
-	p.store(fitting, batch)
+	return isPaused || p.store(fitting, s)
 }
 
 // isolate sends the halves of a refused part in order, until the messages that caused the refusal are alone.
-func (p *producer) isolate(part []*Receipt, err *Error, batch []*Receipt) {
+func (p *producer) isolate(part []*Receipt, err *Error, s shipment) (isPaused bool) {
 	if len(part) > 1 {
-		p.store(part[:len(part)/2], batch)
-		p.store(part[len(part)/2:], batch)
-		return
+		return p.store(part[:len(part)/2], s) || p.store(part[len(part)/2:], s)
 	}
 	// Every attempt of an invalid message is refused, also one whose response was lost.
 	r := part[0]
 	r.isUncertain = r.isUncertain && err.kind != ErrInvalid
 	if p.fail(r, err); r.isUncertain {
-		p.failBehind(r.key, err, batch)
+		p.failBehind(r.key, err, s.batch)
 	}
+	return false
 }
 
 // failBehind fails a partition's later pushes, which could otherwise overtake the failed one, or its repetition.

@@ -132,7 +132,7 @@ func (c *Client) Trace(ctx context.Context, job *Delivery, eventType string, dat
 	if err == nil {
 		var response struct{ TraceID string }
 		accept := into(&response, func() bool { return response.TraceID != "" })
-		_, err = c.transport.send(ctx, request{path: "/api/v1/traces", body: body, accept: accept, isUnsafe: true})
+		_, err = c.transport.send(ctx, request{path: "/api/v1/traces", body: body, accept: accept, isUnsafe: true, needsPermit: true})
 	}
 	if err != nil {
 		c.transport.Logger.Warn("queen: cannot record a trace", "queue", job.Queue, "id", job.ID, "error", err)

@@ -5,7 +5,9 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"maps"
+	"net/http"
 	"slices"
 	"sync"
 	"time"
@@ -15,12 +17,39 @@ const (
 	readPauseMin = 10 * time.Millisecond
 	readPauseMax = 250 * time.Millisecond
 	readKeysMax  = 200
+	// valueBytesDefault is the broker's default limit for a KV value.
+	valueBytesDefault = 65_536
 	// When the broker is first asked whether a job has failed or was cancelled, and how often afterwards.
 	outcomeAfter    = 250 * time.Millisecond
 	outcomeInterval = time.Second
 )
 
 func resultKey(group, messageID string) Key { return Key{"queen-results", group + "/" + messageID} }
+
+// unstorable makes a job a dead letter. Another run would return the same, and repeat the handler's side effects.
+func unstorable(reason error) error {
+	return DeadLetter(fmt.Errorf("the result cannot be stored: %w", reason))
+}
+
+// isResultRefused reports whether the broker has refused a commit for good because of its result,
+// which is the last key. The refusal does not name the write.
+func (w writes) isResultRefused(err *Error) bool {
+	result, largestKey, others := len(w.keys[len(w.keys)-1].Value), 0, 0
+	for _, write := range w.keys[:len(w.keys)-1] {
+		largestKey, others = max(largestKey, len(write.Value)), others+len(mustEncode(write))
+	}
+	for _, push := range w.pushes {
+		others += len(push)
+	}
+	for _, timer := range w.timers {
+		others += len(timer.json)
+	}
+	if err.Code == "kv_value_too_large" {
+		return result >= largestKey
+	}
+	isBodyTooLarge := err.Status == http.StatusRequestEntityTooLarge && result > max(others, valueBytesDefault)
+	return err.kind == ErrInvalid && (w.count() == 1 || isBodyTooLarge)
+}
 
 // Result waits until ctx ends for the value that the group's handler has given to [Delivery.SetResult].
 // The worker needs [WorkerOptions.ResultTTL]. The error is [ErrJobFailed] for a dead letter or a cancelled job.

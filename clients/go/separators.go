@@ -52,7 +52,7 @@ func (c *Client) separatorOf(ctx context.Context, queue, partition string, hasKe
 	// The wait for the turn counts, so that an outage does not add up the callers' deadlines.
 	call := request{path: "/api/v1/jobs/prepare", body: mustEncode(map[string]string{"queue": queue, "partition": partition}), deadline: began.Add(c.options.Deadline)}
 	call.accept = into(&response, func() bool { return json.Unmarshal(response.Separator, &text) == nil })
-	if err := c.transport.callJobs(ctx, "Enqueue", call); err != nil {
+	if _, err := c.transport.call(ctx, call); err != nil {
 		// Whatever became of this request, the job has not been sent.
 		err.MayHaveTakenEffect = false
 		return "", err

@@ -122,7 +122,7 @@ func (l *lane) reject(count int, cause error) bool {
 }
 
 func (l *lane) acknowledge(job *Delivery, fields ack, freesSlot bool, repeats ...[]byte) ackResult {
-	t := l.deliver(l.acks, job, ticket{body: mustEncode(fields), repeats: repeats, freesSlot: freesSlot})
+	t := l.deliver(l.acks, job, ticket{body: mustEncode(fields), repeats: repeats, freesSlot: freesSlot, hasError: fields.Error != ""})
 	switch {
 	case t.err != nil && t.err.kind != ErrUnavailable:
 		l.fail(t.err)
@@ -156,18 +156,25 @@ func (l *lane) commit(count int, added writes) bool {
 		// Another run would push the same ID.
 		return l.reject(count, DeadLetter(fmt.Errorf("a push of the handler is a duplicate: %w", t.err)))
 	case t.err.kind == ErrFull:
-		l.note("a cap has refused the job's writes, so it is tried again", last, t.err)
-		delay := refusalDelay << min(max(l.jobs[0].Attempt-1, 0), fullDoublingsMax)
-		return l.reject(count, &retry{delay: delay, refusal: t.err.text})
+		return l.waitForRoom(count, t.err)
 	case t.err.kind == ErrUnauthorized || t.err.Code == "cluster_version":
 		// No message is at fault, so none may use up its retries.
 		l.fail(t.err)
 	case t.err.kind == ErrForbidden:
 		return l.forbidden(count, t.err, l.resultTTL(last) > 0 && added.count() == 1)
+	case l.resultTTL(last) > 0 && added.isResultRefused(t.err):
+		return l.reject(count, unstorable(t.err))
 	default:
 		return l.reject(count, t.err)
 	}
 	return false
+}
+
+// waitForRoom returns a job whose writes a cap has refused, and uses no attempt (rule W19).
+func (l *lane) waitForRoom(count int, refusal *Error) bool {
+	l.note("a cap has refused the job's writes, so it is tried again", l.jobs[0], refusal)
+	delay := refusalDelay << min(max(l.jobs[0].Attempt-1, 0), fullDoublingsMax)
+	return l.reject(count, &retry{delay: delay, refusal: refusal.text})
 }
 
 func (c *consumer) committed() {
@@ -207,7 +214,7 @@ func (l *lane) deliver(line *line, job *Delivery, first ticket) *ticket {
 	began, pauses, isAlone := time.Now(), backoff{longest: min(l.options.Lease/4, pauseMax)}, first.timeout > 0
 	for {
 		t := &ticket{lane: l, body: first.body, repeats: first.repeats, freesSlot: freesSlot, timeout: first.timeout, isRepeated: isRepeated}
-		if isAlone {
+		if t.isAlone, t.isApart = isAlone, first.hasError && isRepeated; isAlone {
 			line.send([]*ticket{t})
 		} else {
 			line.submit(t)

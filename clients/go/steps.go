@@ -5,14 +5,9 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"time"
 )
 
-const (
-	progressInterval   = time.Second
-	progressBytesMax   = 4096
-	checkpointBytesMax = 65_536
-)
+const checkpointBytesMax = 65_536
 
 // A jobPlace names a running job in a request. With a LeaseID, it is the field "job" of a transaction.
 type jobPlace struct {
@@ -41,46 +36,13 @@ func (t *transport) readRunning(ctx context.Context, jobs []jobPlace, checkpoint
 	var response struct{ Entries []runningJob }
 	call.path, call.body = "/api/v1/jobs/running", mustEncode(map[string]any{"entries": jobs, "checkpoints": checkpoints})
 	call.accept = into(&response, func() bool { return len(response.Entries) == len(jobs) })
-	err := t.callJobs(ctx, "a checkpoint", call)
+	_, err := t.call(ctx, call)
 	return response.Entries, err
-}
-
-// Progress shows a value of up to 4,096 bytes of JSON in the job's lookup. It does not wait: the newest value is
-// written once a second, and a failure of that is logged. Its error is about the call, and does not fail the job.
-func (d *Delivery) Progress(value any) error {
-	text, err := d.stepValue(value, progressBytesMax)
-	if err == nil && d.lane == nil {
-		return d.add(nil, func() { d.recorded.Progress = append(d.recorded.Progress, text) })
-	}
-	if err == nil && d.newestProgress.Swap(&text) == nil {
-		go d.writeProgress()
-	}
-	return err
-}
-
-// writeProgress runs for as long as newestProgress is set.
-func (d *Delivery) writeProgress() {
-	var response decision
-	l, step := d.lane, d.lane.placeOf(d)
-	call := request{path: transactionPath, accept: into(&response, response.isComplete), isOnce: true, begin: d.isOpen}
-	for isDue := true; isDue && d.isOpen(); {
-		value := d.newestProgress.Load()
-		step.LeaseID, step.Progress = l.id, *value
-		err := l.client.requireJobs(l.requests, "progress")
-		if call.body = mustEncode(map[string]any{"job": step}); err == nil {
-			// A rollback means a lost lease or a cancellation, which the worker learns by itself.
-			_, err = l.transport.send(l.requests, call)
-		}
-		if err != nil && !errors.Is(err, ErrUnavailable) {
-			l.note("cannot store the job's progress", d, err)
-			return
-		}
-		isDue = sleep(l.ctx, progressInterval) && (err != nil || !d.newestProgress.CompareAndSwap(value, nil))
-	}
 }
 
 // Checkpoint commits the job's writes so far, with a value of up to 65,536 bytes of JSON for the group's next attempt.
 // If that commit fails, so does this attempt, even if the handler returns nil. The job's guards stay in force.
+// After [ErrFull], the job waits for room and uses no attempt.
 func (d *Delivery) Checkpoint(ctx context.Context, value any) error {
 	text, err := d.stepValue(value, checkpointBytesMax)
 	if err != nil {
@@ -95,6 +57,8 @@ func (d *Delivery) Checkpoint(ctx context.Context, value any) error {
 		d.lane.withdraw(d.Offset)
 	} else if failure.Code == "rejected_ack" {
 		d.lane.cancel(ErrLeaseLost)
+	} else if failure.kind == ErrFull {
+		d.noRoom.Store(failure)
 	}
 	return err
 }
@@ -125,7 +89,7 @@ func (d *Delivery) LastCheckpoint(ctx context.Context, value any) (bool, error) 
 	} else if d.lane == nil {
 		return true, d.client.decode(d.recorded.Checkpoints[len(d.recorded.Checkpoints)-1], value)
 	}
-	entries, err := d.lane.transport.readRunning(ctx, []jobPlace{d.lane.placeOf(d)}, true, request{})
+	entries, err := d.lane.transport.readRunning(ctx, []jobPlace{d.lane.placeOf(d)}, true, request{needsPermit: true})
 	if err != nil {
 		return false, err
 	} else if entries[0].Checkpoint == nil {

@@ -32,6 +32,8 @@ const (
 	continueAboveBytes = 1 << 20
 	// A proxy may never send 100 Continue.
 	continueTimeout = time.Second
+	// permitsMax is far below the usual limit of 1,024 file descriptors.
+	permitsMax = 128
 	// forever stands for no deadline.
 	forever = 100 * 365 * 24 * time.Hour
 )
@@ -53,6 +55,8 @@ type transport struct {
 	ownsTransport bool
 	// failures counts how often a failure has moved the client since its last success.
 	failures atomic.Int64
+	// permits has an element for each running attempt that needs one.
+	permits chan struct{}
 
 	mu      sync.Mutex
 	current int
@@ -92,6 +96,9 @@ type request struct {
 	timeout, pauseMax time.Duration
 	// isUnsafe ends the call at the first attempt that may have taken effect, and isOnce at the first attempt.
 	isUnsafe, isOnce bool
+	yields           yielding
+	// needsPermit is for a call that each running job can make: only so many such attempts run at once.
+	needsPermit bool
 	// stop ends the repetitions, but lets a running attempt finish.
 	stop context.Context
 	// begin is called before each attempt, and can withdraw the request. failed is called after each that fails.
@@ -122,6 +129,8 @@ type reply struct {
 	sentAt time.Time
 	// isRepeated tells whether an earlier attempt may have taken effect too.
 	isRepeated bool
+	// isPaused comes with the error of a call that has yielded.
+	isPaused bool
 }
 
 func isNodeURL(text string) bool {
@@ -134,7 +143,7 @@ func newTransport(urls []string, options Options) (*transport, error) {
 	if len(urls) == 0 {
 		return nil, invalid("at least one URL is required")
 	}
-	t := &transport{Options: options, openAt: make([]time.Time, len(urls)), consumer: consumerName()}
+	t := &transport{Options: options, openAt: make([]time.Time, len(urls)), consumer: consumerName(), permits: make(chan struct{}, permitsMax)}
 	for _, text := range urls {
 		if !isNodeURL(text) {
 			return nil, invalid("each URL must be like http://localhost:6632, without credentials or a query")
@@ -229,6 +238,7 @@ func (t *transport) call(ctx context.Context, r request) (reply, *Error) {
 	last, isUncertain := notSent(), false
 	pauses, resumeAt := backoff{longest: cmp.Or(r.pauseMax, pauseMax)}, time.Time{}
 	var way detour
+	yields := r.yields == yieldAlways
 	for stop.Err() == nil && ctx.Err() == nil && time.Now().Before(deadline) {
 		if t.alive.Err() != nil {
 			last = newError(ErrClosed, "the client is closed")
@@ -240,7 +250,11 @@ func (t *transport) call(ctx context.Context, r request) (reply, *Error) {
 			sleep(stop, min(wait, time.Until(deadline), 250*time.Millisecond))
 			continue
 		}
+		if r.needsPermit && !t.takePermit(stop, deadline, index, &way) {
+			continue
+		}
 		if r.begin != nil && !r.begin() {
+			t.returnPermit(r)
 			break
 		}
 		// A node that hangs leaves time for the others.
@@ -248,9 +262,10 @@ func (t *transport) call(ctx context.Context, r request) (reply, *Error) {
 		share = max(share, min(time.Until(deadline), lastAttempt))
 		sentAt, timeout := time.Now(), cmp.Or(r.timeout, t.Timeout)
 		var ending error
-		if last, ending = t.timedAttempt(ctx, index, r, min(timeout, share)); last == nil {
+		last, ending = t.timedAttempt(ctx, index, r, min(timeout, share))
+		if t.returnPermit(r); last == nil {
 			t.failures.Store(0)
-			return reply{sentAt, isUncertain}, nil
+			return reply{sentAt: sentAt, isRepeated: isUncertain}, nil
 		}
 		isUncertain = isUncertain || last.MayHaveTakenEffect
 		if r.failed != nil {
@@ -275,9 +290,17 @@ func (t *transport) call(ctx context.Context, r request) (reply, *Error) {
 		if r.isOnce || (r.isUnsafe && isUncertain) {
 			break
 		}
-		if ending != errNodeLeft {
-			resumeAt = time.Now().Add(pauses.next(last, len(t.urls)))
+		if ending == errNodeLeft {
+			continue
 		}
+		isThrottled := last.Status == http.StatusTooManyRequests
+		yields = yields || (r.yields == yieldAfterError && last.Status != 0 && !isThrottled)
+		pause := pauses.next(last, len(t.urls))
+		if pause > 0 && yields && !isThrottled {
+			last.MayHaveTakenEffect = isUncertain
+			return reply{isPaused: true}, last
+		}
+		resumeAt = time.Now().Add(pause)
 	}
 	if own, ok := ctx.Deadline(); ok && last.kind == ErrUnavailable && !time.Now().Before(own) {
 		<-ctx.Done()
@@ -285,6 +308,31 @@ func (t *transport) call(ctx context.Context, r request) (reply, *Error) {
 	last.addEnd(ctx)
 	last.MayHaveTakenEffect = isUncertain
 	return reply{}, last
+}
+
+// takePermit reports whether the call has a permit for an attempt at this URL.
+func (t *transport) takePermit(ctx context.Context, deadline time.Time, index int, way *detour) bool {
+	timer := time.NewTimer(time.Until(deadline))
+	defer timer.Stop()
+	select {
+	case t.permits <- struct{}{}:
+	case <-timer.C:
+		return false
+	case <-ctx.Done():
+		return false
+	}
+	// While the call waited, the client may have moved, or been asked to pause.
+	if chosen, openAt := t.choose(way); chosen != index || time.Now().Before(openAt) {
+		<-t.permits
+		return false
+	}
+	return true
+}
+
+func (t *transport) returnPermit(r request) {
+	if r.needsPermit {
+		<-t.permits
+	}
 }
 
 // errWithdrawn is the kind of error of a request whose confirm has returned false.
@@ -543,6 +591,11 @@ func (b *backoff) next(err *Error, urls int) time.Duration {
 			return 0
 		}
 	}
+	return b.longer()
+}
+
+// longer returns the next pause.
+func (b *backoff) longer() time.Duration {
 	b.pause = max(min(2*b.pause, b.longest), pauseMin)
 	return b.pause - rand.N(b.pause/2)
 }

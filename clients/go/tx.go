@@ -185,7 +185,7 @@ func (c *Client) commitAlone(ctx context.Context, w writes) error {
 		isComplete = response.isComplete
 	}
 	call := request{path: transactionPath, body: w.body(nil), accept: into(&response, isComplete), timeout: guardedTimeout(w.guards)}
-	call.check = checkStrict
+	call.check, call.needsPermit = checkStrict, true
 	if _, err := c.transport.send(ctx, call); err != nil {
 		return err
 	}

@@ -7,8 +7,8 @@ import (
 	"net/http"
 )
 
-// kindsMin is the raft.kinds of release 0.7.0.
-const kindsMin = 13
+// kindsMin is the raft.kinds of release 0.8.0.
+const kindsMin = 14
 
 // jobsVersion is the cluster version that has kinds of job.
 const jobsVersion = 14
@@ -16,22 +16,18 @@ const jobsVersion = 14
 // ackPartsVersion is the cluster version in which the acks of several workers can share a request.
 const ackPartsVersion = 14
 
-func tooOld(feature string) *Error {
-	return invalid("%s needs cluster version %d: upgrade every node to 0.8.0 or later", feature, jobsVersion).withCode("cluster_version")
-}
-
 // requireJobs refuses a cluster that would ignore a field of the feature. The job of a unit test has no cluster.
 func (c *Client) requireJobs(ctx context.Context, feature string) error {
 	if c.transport == nil || c.hasJobs.Load() {
 		return nil
 	}
 	var body struct{ Raft *struct{ ClusterVersion int } }
-	call := request{method: http.MethodGet, path: "/health", accept: into(&body, func() bool { return body.Raft != nil })}
+	call := request{method: http.MethodGet, path: "/health", accept: into(&body, func() bool { return body.Raft != nil }), needsPermit: true}
 	if _, err := c.transport.send(ctx, call); err != nil {
 		return err
 	}
 	if body.Raft.ClusterVersion < jobsVersion {
-		return tooOld(feature)
+		return invalid("%s needs cluster version %d: upgrade every node to 0.8.0 or later", feature, jobsVersion).withCode("cluster_version")
 	}
 	c.hasJobs.Store(true)
 	return nil
@@ -51,15 +47,6 @@ func (t *transport) rereadVersion() {
 	}
 }
 
-// callJobs calls a route that older nodes do not have.
-func (t *transport) callJobs(ctx context.Context, feature string, call request) *Error {
-	_, err := t.call(ctx, call)
-	if err != nil && err.kind == ErrNotFound && err.Code != "job_not_found" {
-		return tooOld(feature)
-	}
-	return err
-}
-
 // versionCheck is what a request needs to know about its node (rule R12).
 type versionCheck int
 
@@ -77,7 +64,7 @@ func (n *node) needsCheck(r request) bool {
 	return !isPassed && r.check != checkNone && r.path != "/health"
 }
 
-// checkVersion refuses a node that is older than 0.7.0, which would ignore some fields.
+// checkVersion refuses a node that is older than 0.8.0, which would ignore some fields.
 func (t *transport) checkVersion(ctx context.Context, index int, check versionCheck, token *token) *Error {
 	response, text, err := t.exchange(ctx, index, request{method: http.MethodGet, path: "/health"}, token)
 	if err != nil {
@@ -98,7 +85,7 @@ func (t *transport) checkVersion(ctx context.Context, index int, check versionCh
 	hasVersion := json.Unmarshal(text, &body) == nil && body.Raft.Kinds != nil
 	switch url := t.urls[index]; {
 	case hasVersion && *body.Raft.Kinds < kindsMin:
-		const text = "%s runs release %s (cluster version %d): upgrade the broker to 0.7.0 or later"
+		const text = "%s runs release %s (cluster version %d): upgrade the broker to 0.8.0 or later"
 		return invalid(text, url, cmp.Or(body.Version, "unknown"), *body.Raft.Kinds).withCode("cluster_version")
 	case hasVersion:
 		t.nodes[index].isSupported.Store(true)
