@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, Semaphore};
 use tokio::time::{sleep, timeout};
 
 use crate::background::Background;
@@ -26,6 +26,7 @@ use crate::lock;
 use crate::token::Tokens;
 use crate::transport::{Attempt, POLL_ID_HEADER, Reported, Request, Transport};
 use crate::worker::cancels::Watch;
+use crate::worker::progress;
 
 pub(crate) const PAUSE_MIN: Duration = Duration::from_millis(50);
 /// The limits for a `Retry-After`, which may come from any proxy.
@@ -33,6 +34,8 @@ pub(crate) const RETRY_AFTER_MIN: Duration = Duration::from_millis(100);
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(30);
 /// The timeout of an attempt that starts just before its call's deadline. With less, a healthy node would seem to fail.
 const LAST_ATTEMPT: Duration = Duration::from_secs(1);
+/// The most attempts at once of the calls that each running job can make, such as a checkpoint.
+const TURNS: usize = 128;
 
 pub(crate) struct Connection {
     this: Weak<Self>,
@@ -50,6 +53,8 @@ pub(crate) struct Connection {
     has_jobs: AtomicBool,
     pub(crate) separators: Separators,
     pub(crate) watch: Watch,
+    pub(crate) progress: progress::Writer,
+    turns: Semaphore,
 }
 
 struct Route {
@@ -82,7 +87,7 @@ impl Route {
     }
 
     fn record_failure(&mut self, index: usize, error: &Error) {
-        if let (Some(time), Some(wait)) = (self.open_at.get_mut(index), error.retry_after) {
+        if let (Some(time), Some(wait)) = (self.open_at.get_mut(index), error.node_pause()) {
             *time = Moment::now().plus(wait.clamp(RETRY_AFTER_MIN, RETRY_AFTER_MAX)).max(*time);
         }
         // Requests that fail together move on by one URL, not by one each.
@@ -156,6 +161,8 @@ impl Connection {
                 has_jobs,
                 separators,
                 watch,
+                progress: progress::Writer::default(),
+                turns: Semaphore::new(TURNS),
             }
         }))
     }
@@ -169,16 +176,17 @@ impl Connection {
         self.urls.get(lock(&self.route).current).map_or("", String::as_str)
     }
 
+    /// What remains of the current URL's `Retry-After`.
+    fn closed_for(&self) -> Duration {
+        let route = lock(&self.route);
+        route.wait_for(route.current)
+    }
+
     /// Waits for the end of the current URL's `Retry-After`.
     pub(crate) async fn ready(&self) {
-        loop {
-            let wait = {
-                let route = lock(&self.route);
-                route.wait_for(route.current)
-            };
-            if wait.is_zero() {
-                return;
-            }
+        while let wait = self.closed_for()
+            && !wait.is_zero()
+        {
             sleep(wait).await;
         }
     }
@@ -206,24 +214,55 @@ impl Connection {
         is_expected: impl Fn(&T) -> bool,
         is_wanted: impl Fn() -> bool,
     ) -> Result<T, Error> {
-        self.call_watched(deadline, request, is_expected, is_wanted, |_| true).await
+        self.call_watched(deadline, request, is_expected, is_wanted, |_, _| true).await
     }
 
-    /// As [`Connection::call_while`]. After each failed attempt, `goes_on` gets the error with
-    /// which the call would end, and can end it.
-    pub(crate) async fn call_watched<T: DeserializeOwned>(
+    /// As [`Connection::call_while`], for a request that others wait for. It ends where it would
+    /// pause, and its caller arranges the repetition (rule R14). `on_failure` gets the error of each
+    /// attempt, and can end the call.
+    pub(crate) async fn call_shared<T: DeserializeOwned>(
         &self,
         deadline: Moment,
         request: &Request,
         is_expected: impl Fn(&T) -> bool,
         is_wanted: impl Fn() -> bool,
-        goes_on: impl Fn(&Error) -> bool,
+        on_failure: impl Fn(&Error) -> bool,
+    ) -> Result<T, Error> {
+        // Without batching, requests have no limit, so none waits for this one.
+        let may_pause = self.options.batch_size == 1;
+        let goes_on =
+            |error: &Error, is_round_over: bool| on_failure(error) && (may_pause || !is_round_over);
+        self.call_watched(deadline, request, is_expected, is_wanted, goes_on).await
+    }
+
+    /// The pause after this one, before jitter. The first follows a pause of zero.
+    pub(crate) fn longer(&self, pause: Duration) -> Duration {
+        pause.saturating_mul(2).min(self.options.max_pause).max(PAUSE_MIN)
+    }
+
+    /// After each failed attempt, `goes_on` gets the error with which the call would end, and
+    /// whether it has no other URL to try at once. It can end the call.
+    async fn call_watched<T: DeserializeOwned>(
+        &self,
+        deadline: Moment,
+        request: &Request,
+        is_expected: impl Fn(&T) -> bool,
+        is_wanted: impl Fn() -> bool,
+        goes_on: impl Fn(&Error, bool) -> bool,
     ) -> Result<T, Error> {
         let (mut backoff, mut failed_urls) = (Backoff::default(), BTreeSet::new());
         let mut last = not_sent();
         // While the client stays at the first of these URLs, this call uses the second.
         let mut detour: Option<(usize, usize)> = None;
         while timeout(deadline.remaining(), self.ready()).await.is_ok() && !deadline.has_passed() {
+            let turn = if request.takes_turns {
+                let Ok(turn) = timeout(deadline.remaining(), self.turns.acquire()).await else {
+                    break;
+                };
+                turn.ok()
+            } else {
+                None
+            };
             let next_url = || match (lock(&self.route).current, detour) {
                 (current, Some((avoided, other))) if current == avoided => other,
                 (current, _) => current,
@@ -242,17 +281,22 @@ impl Connection {
                 Err(_) if is_withdrawn => break,
                 Err(error) => error,
             };
+            drop(turn);
             failed_urls.extend(chosen);
             detour = chosen.and_then(|failed| self.detour_after(failed, &error, detour));
             let may_have_taken_effect = error.may_have_taken_effect || last.may_have_taken_effect;
             last = Error { may_have_taken_effect, ..error };
             let is_final =
                 !last.is_transient() || (may_have_taken_effect && !request.is_repeatable);
-            if !goes_on(&last) || is_final {
+            let pause = backoff.pause(self, &last);
+            let is_round_over = !pause.is_zero()
+                || failed_urls.len() == self.urls.len()
+                || !self.closed_for().is_zero();
+            if !goes_on(&last, is_round_over) || is_final {
                 break;
             }
             tracing::debug!("{last}; retrying");
-            sleep(backoff.pause(self, &last).min(deadline.remaining())).await;
+            sleep(pause.min(deadline.remaining())).await;
         }
         Err(last)
     }
@@ -428,14 +472,14 @@ pub(crate) struct Backoff {
 impl Backoff {
     /// Zero if another URL is left to try, or if [`Connection::ready`] does the waiting.
     pub(crate) fn pause(&mut self, connection: &Connection, error: &Error) -> Duration {
-        if error.retry_after.is_some() {
+        if error.node_pause().is_some() {
             return Duration::ZERO;
         }
         self.failures += 1;
         if error.status != Some(429) && !self.failures.is_multiple_of(connection.urls.len()) {
             return Duration::ZERO;
         }
-        self.pause = self.pause.saturating_mul(2).min(connection.options.max_pause).max(PAUSE_MIN);
+        self.pause = connection.longer(self.pause);
         crate::clock::jittered(self.pause)
     }
 }

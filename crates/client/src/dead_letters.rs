@@ -1,16 +1,26 @@
 //! Lists and replays dead letters. A replay deletes its dead letter, so a repetition pushes nothing twice.
 
-use std::collections::{BTreeMap, VecDeque};
+mod listing;
+
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use crate::client::Client;
 use crate::error::{Error, ErrorKind};
+use crate::payload::{check_numbers, invalid_payload};
 use crate::push::not_json;
 use crate::transport::Request;
+pub use listing::DeadLetterListing;
 
-const PAGE_MAX: usize = 1000;
+/// Dead letters, newest first.
+#[derive(Deserialize)]
+struct Page {
+    messages: Vec<DeadLetter>,
+    /// How many match the request, on all pages.
+    total: usize,
+}
 
 /// A message that a group has given up on.
 #[derive(Clone, Debug, Deserialize)]
@@ -23,6 +33,9 @@ pub struct DeadLetter {
     pub transaction_id: String,
     /// The message's partition.
     pub partition: String,
+    /// The message's position in its partition.
+    #[serde(default)]
+    pub offset: i64,
     /// The group in which it failed.
     pub consumer_group: String,
     /// The last error.
@@ -76,49 +89,18 @@ impl<'a> DeadLetters<'a> {
 
     /// A page of up to 100 dead letters, newest first, after skipping `offset` of them.
     pub async fn list(self, offset: usize) -> Result<Vec<DeadLetter>, Error> {
-        self.page(Request::get(&["dlq"]), offset).await
+        Ok(self.page(Request::get(&["dlq"]), offset).await?.messages)
     }
 
-    /// Every dead letter, newest first. [`DeadLetters::replay_all`] replays them in order.
+    /// Every dead letter that exists at the first read, oldest failure first. Replaying each of
+    /// them in turn thus keeps the order of a partition.
     pub fn iterate(self) -> DeadLetterListing<'a> {
-        DeadLetterListing { letters: self, before: None, unread: VecDeque::new() }
+        DeadLetterListing::new(self)
     }
 
-    /// The next dead letters. Those that failed at the same time are never split (rule J4).
-    async fn older(self, before: Option<&str>) -> Result<Vec<DeadLetter>, Error> {
-        let mut request = Request::get(&["dlq"]).with("limit", PAGE_MAX);
-        if let Some(before) = before {
-            request = request.with("to", before);
-        }
-        let mut letters = Vec::<DeadLetter>::new();
-        let mut offset = 0;
-        loop {
-            let mut page = self.page(request.clone(), offset).await?;
-            if page.is_empty() {
-                return Ok(letters);
-            }
-            offset += page.len();
-            if let Some(last) = letters.last() {
-                // A new dead letter shifts the offsets, which repeats a row.
-                page.retain(|it| (&it.failed_at, &it.id) < (&last.failed_at, &last.id));
-            }
-            letters.append(&mut page);
-            let oldest = letters.last().map(|it| &it.failed_at);
-            let complete = letters.partition_point(|it| Some(&it.failed_at) != oldest);
-            if complete > 0 {
-                letters.truncate(complete);
-                return Ok(letters);
-            }
-        }
-    }
-
-    async fn page(self, request: Request, offset: usize) -> Result<Vec<DeadLetter>, Error> {
-        #[derive(Deserialize)]
-        struct Response {
-            messages: Vec<DeadLetter>,
-        }
+    async fn page(self, request: Request, offset: usize) -> Result<Page, Error> {
         let request = self.select(request).await?.with("offset", offset);
-        Ok(self.client.connection.call::<Response>(&request).await?.messages)
+        self.client.connection.call(&request).await
     }
 
     /// Appends a dead letter to its partition again, for the group that failed it.
@@ -128,9 +110,11 @@ impl<'a> DeadLetters<'a> {
 
     /// As [`DeadLetters::replay`], with a new payload. The copy keeps its ID and its headers.
     pub async fn repair(self, id: &str, data: &(impl Serialize + ?Sized)) -> Result<(), Error> {
-        let data = serde_json::to_string(data).map_err(|error| not_json(&error))?;
+        let json = serde_json::to_string(data).map_err(|error| not_json(&error))?;
+        check_numbers(data, &json, "payload")
+            .map_err(|reason| invalid_payload(format!("invalid payload: {reason}")))?;
         self.client.connection.require_jobs().await?;
-        self.replay_with(id, format!(r#"{{"failedGroupOnly":true,"payload":{data}}}"#)).await
+        self.replay_with(id, format!(r#"{{"failedGroupOnly":true,"payload":{json}}}"#)).await
     }
 
     async fn replay_with(self, id: &str, body: String) -> Result<(), Error> {
@@ -193,27 +177,5 @@ impl<'a> DeadLetters<'a> {
         let request = request.with("queue", self.queue).with("consumerGroup", self.group);
         let request = request.with_some("key", self.key).with_some("error", self.error);
         Ok(request.with_some("where", self.filter))
-    }
-}
-
-/// Reads the pages of [`DeadLetters::iterate`] as they are needed.
-#[derive(Debug)]
-#[must_use]
-pub struct DeadLetterListing<'a> {
-    letters: DeadLetters<'a>,
-    before: Option<String>,
-    unread: VecDeque<DeadLetter>,
-}
-
-impl DeadLetterListing<'_> {
-    /// The next dead letter, or `None` at the end. After an error, it can be called again.
-    pub async fn next(&mut self) -> Result<Option<DeadLetter>, Error> {
-        if self.unread.is_empty() {
-            self.unread = self.letters.older(self.before.as_deref()).await?.into();
-            if let Some(last) = self.unread.back() {
-                self.before = Some(last.failed_at.clone());
-            }
-        }
-        Ok(self.unread.pop_front())
     }
 }

@@ -199,7 +199,7 @@ impl Connection {
         }
         let body = json!({"queue": queue, "partition": partition});
         let request = Request::post(&["jobs", "prepare"]).json(&body);
-        let response: Response = Box::pin(self.call_jobs(deadline, &request)).await?;
+        let response: Response = Box::pin(self.call_until(deadline, &request, |_| true)).await?;
         let separator = response.separator.map(Arc::from);
         *known = Some((separator.clone(), Moment::now().plus(SEPARATOR_TTL)));
         Ok(separator)

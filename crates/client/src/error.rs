@@ -161,6 +161,17 @@ impl Error {
         self.kind == ErrorKind::Unavailable
     }
 
+    /// Whether one queue can have caused this transient refusal, as an encrypted one does on a node
+    /// without a key.
+    pub(crate) fn may_concern_one_queue(&self) -> bool {
+        self.status == Some(503) && self.code.as_deref() == Some("retry")
+    }
+
+    /// How long no call may be sent to the node.
+    pub(crate) fn node_pause(&self) -> Option<Duration> {
+        self.retry_after.filter(|_| !self.may_concern_one_queue())
+    }
+
     /// Whether one item of the request can have caused the refusal.
     pub(crate) fn is_about_content(&self) -> bool {
         matches!(self.kind, ErrorKind::Invalid | ErrorKind::Forbidden)

@@ -20,7 +20,7 @@ use crate::transport::Request;
 
 /// How often a wait for a result asks whether a delayed job has been pushed or cancelled.
 const RESOLVE_INTERVAL: Duration = Duration::from_secs(1);
-pub(crate) const NOT_FOUND: &str = "job_not_found";
+const NOT_FOUND: &str = "job_not_found";
 
 /// The state of a job in one consumer group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -184,7 +184,7 @@ impl<R> JobHandle<R> {
     }
 
     async fn call<T: DeserializeOwned>(&self, request: &Request) -> Result<T, Error> {
-        self.client.connection.call_jobs(self.client.connection.deadline(), request).await
+        self.client.connection.call(request).await
     }
 }
 

@@ -1,17 +1,19 @@
 //! Kinds of job: the definitions that producers and handlers share.
 
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 
 use crate::enqueue::NewJob;
 use crate::error::Error;
-use crate::push::Push;
+use crate::payload::{self, Decoder, invalid_payload};
+use crate::push::{Push, not_json};
 use crate::timers::When;
-use crate::worker::handler::JobError;
+use crate::worker::handler::{Handler, JobError};
 use crate::worker::job::Job;
 use crate::worker::routes::KindHandler;
 
@@ -29,13 +31,23 @@ pub struct JobKind<P, R = ()> {
     steps: Vec<Step<P, R>>,
     validator: Validator<P>,
     result_ttl: Option<Duration>,
+    payload_decoder: OnceLock<Decoder<P>>,
+    result_decoder: Option<Decoder<R>>,
 }
 
 impl<P: 'static, R> JobKind<P, R> {
     /// Defines a kind. Its jobs have `name` as their header `kind`.
     pub fn new(name: impl Into<String>, queue: impl Into<String>) -> Self {
         let (name, queue) = (name.into(), queue.into());
-        Self { name, queue, steps: Vec::new(), validator: Arc::new(|_| Ok(())), result_ttl: None }
+        Self {
+            name,
+            queue,
+            steps: Vec::new(),
+            validator: Arc::new(|_| Ok(())),
+            result_ttl: None,
+            payload_decoder: OnceLock::new(),
+            result_decoder: None,
+        }
     }
 
     fn with(mut self, step: impl Fn(&P, &mut NewJob<R>) + Send + Sync + 'static) -> Self {
@@ -93,6 +105,22 @@ impl<P: 'static, R> JobKind<P, R> {
         Self { result_ttl: Some(ttl), ..self }
     }
 
+    /// Decodes the JSON of each payload and each stored result, and compares the copy with the
+    /// value. A payload that changes is refused at the enqueue, and such a result makes its job a
+    /// dead letter.
+    ///
+    /// Without this, payloads are compared only once [`JobKind::handle`] has been called on this
+    /// definition, because a producer's type need not implement `Deserialize`. NaN and infinity are
+    /// always refused.
+    pub fn round_trip(self) -> Self
+    where
+        P: DeserializeOwned,
+        R: DeserializeOwned,
+    {
+        self.payload_decoder.get_or_init(payload::decoder);
+        Self { result_decoder: Some(payload::decoder()), ..self }
+    }
+
     /// A job of this kind. If the payload is invalid, the call that gets the job fails.
     pub fn job(&self, payload: &P) -> NewJob<R>
     where
@@ -100,10 +128,14 @@ impl<P: 'static, R> JobKind<P, R> {
     {
         let message = Push::new(&self.queue, payload).header(KIND_HEADER, &self.name);
         let mut job = NewJob::new(message);
+        let survives = || {
+            let Ok(json) = &job.message.payload else { return Ok(()) };
+            payload::check(payload, json.get(), "payload", self.payload_decoder.get().copied())
+                .map_err(|reason| format!("invalid payload for {}: {reason}", self.name))
+        };
         // The steps may rely on a valid payload.
-        if let Err(reason) = (self.validator)(payload) {
-            let code = Some("invalid_payload".to_owned());
-            job.message.payload = Err(Error { code, ..Error::invalid(reason) });
+        if let Err(reason) = (self.validator)(payload).and_then(|()| survives()) {
+            job.message.payload = Err(invalid_payload(reason));
             return job;
         }
         self.steps.iter().for_each(|step| step(payload, &mut job));
@@ -117,18 +149,59 @@ impl<P: 'static, R> JobKind<P, R> {
         R: Serialize,
         F: Future<Output = Result<R, JobError>> + Send + 'static,
     {
-        let shared = Arc::new((Arc::clone(&self.validator), handler));
-        let run = move |job: Job| {
-            let shared = Arc::clone(&shared);
-            async move {
-                let ((validator, handler), payload) = (&*shared, job.data()?);
-                validator(&payload)?;
-                job.set_result(&handler(job.clone(), payload).await?);
-                Ok::<(), JobError>(())
-            }
-        };
+        self.payload_decoder.get_or_init(payload::decoder);
         let Self { name, queue, result_ttl, .. } = self;
-        let (kind, queue) = (name.clone(), queue.clone());
-        KindHandler { kind, queue, result_ttl: *result_ttl, handler: Arc::new(run) }
+        let validator = Arc::clone(&self.validator);
+        let handler = typed_handler(validator, handler, result_ttl.is_some(), self.result_decoder);
+        KindHandler { kind: name.clone(), queue: queue.clone(), result_ttl: *result_ttl, handler }
     }
+}
+
+/// What a handler returns. Through it, the result's type is `'static` because the future is, which
+/// spares [`JobKind::handle`] that bound.
+trait Returned {
+    type Value: Serialize;
+
+    fn into_result(self) -> Result<Self::Value, JobError>;
+}
+
+impl<R: Serialize> Returned for Result<R, JobError> {
+    type Value = R;
+
+    fn into_result(self) -> Self {
+        self
+    }
+}
+
+fn typed_handler<P, F>(
+    validator: Validator<P>,
+    handler: impl Fn(Job, P) -> F + Send + Sync + 'static,
+    is_result_stored: bool,
+    decoder: Option<Decoder<<F::Output as Returned>::Value>>,
+) -> Arc<dyn Handler>
+where
+    P: DeserializeOwned + Send + 'static,
+    F: Future<Output: Returned> + Send + 'static,
+{
+    let shared = Arc::new((validator, handler));
+    Arc::new(move |job: Job| {
+        let shared = Arc::clone(&shared);
+        async move {
+            let ((validator, handler), payload) = (&*shared, job.data()?);
+            validator(&payload)?;
+            let result = handler(job.clone(), payload).await.into_result()?;
+            if is_result_stored {
+                job.keep_result(checked_result(&result, decoder));
+            } else {
+                job.set_result(&result);
+            }
+            Ok::<(), JobError>(())
+        }
+    })
+}
+
+fn checked_result<R: Serialize>(result: &R, decoder: Option<Decoder<R>>) -> Result<Value, Error> {
+    let value = serde_json::to_value(result).map_err(|error| not_json(&error))?;
+    payload::check(result, &value.to_string(), "result", decoder).map_err(Error::invalid)?;
+    Ok(value)
 }

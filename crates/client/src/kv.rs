@@ -73,7 +73,7 @@ impl Kv<'_> {
         }
         let body = json!([{"op": "get", "ns": self.namespace, "key": key}]);
         let Response { results: [row] } =
-            self.client.connection.call(&Request::post(&["kv"]).json(&body)).await?;
+            self.client.connection.call(&Request::post(&["kv"]).json(&body).in_turn()).await?;
         let Some(version) = row.version.filter(|_| row.found) else { return Ok(None) };
         let value = serde_json::from_value(row.value)
             .map_err(|error| Error::invalid(format!("the key has another type: {error}")))?;

@@ -6,6 +6,7 @@ mod batch;
 mod buffer;
 mod item;
 pub(crate) mod receipt;
+mod repeater;
 mod unread;
 
 use std::pin::pin;
@@ -19,6 +20,7 @@ use tokio::time::timeout;
 use crate::connection::{Connection, not_sent};
 use crate::error::Error;
 use crate::push::Push;
+use crate::repeats::Repeats;
 use crate::{lock, new_id};
 use buffer::Buffer;
 use item::{Item, Key, behind};
@@ -32,6 +34,8 @@ pub(crate) struct Producer {
     /// The free bytes of the buffer.
     room: Arc<Semaphore>,
     buffer: Mutex<Buffer>,
+    /// Each element has the first items of one partition, whose others stay in the buffer.
+    repeats: Repeats<Vec<Item>>,
     unread: Arc<Mutex<UnreadFailures>>,
 }
 
@@ -43,6 +47,7 @@ impl Producer {
             entrance: tokio::sync::Mutex::new(()),
             room,
             buffer: Mutex::default(),
+            repeats: Repeats::default(),
             unread: Arc::default(),
         }
     }
@@ -185,7 +190,8 @@ impl Sender {
                 return;
             }
             self.producer.add_sender();
-            batch::send(&self.producer, items).await;
+            let open = batch::send(&self.producer, items, None).await;
+            repeater::add(&self.producer, open, &mut self.keys);
         }
     }
 }

@@ -195,7 +195,7 @@ pub fn spread_partition(id: &str, key: Option<&str>, partitions: Option<NonZeroU
 }
 
 pub(crate) fn parse_payload<'a, T: Deserialize<'a>>(payload: &'a RawValue) -> Result<T, Error> {
-    serde_json::from_str(payload.get())
+    crate::payload::decode(payload.get(), "payload")
         .map_err(|error| Error::invalid(format!("invalid payload: {error}")))
 }
 

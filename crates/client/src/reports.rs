@@ -235,7 +235,8 @@ impl Client {
                 "messageId": message.id, "consumerGroup": job.group(), "worker": consumer_name(),
                 "eventType": event_type, "data": data, "traceNames": names,
             });
-            self.connection.call::<Response>(&Request::new("POST", &["traces"]).json(&body)).await
+            let request = Request::new("POST", &["traces"]).json(&body).in_turn();
+            self.connection.call::<Response>(&request).await
         };
         let log = |error: &Error| tracing::warn!("cannot record a trace of {message}: {error}");
         sent.await.inspect_err(log).is_ok()

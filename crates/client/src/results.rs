@@ -15,10 +15,10 @@ use crate::clock::{self, Moment};
 use crate::connection::Connection;
 use crate::error::{Error, ErrorKind};
 use crate::kv::Expiry;
-use crate::lock;
 use crate::producer::receipt::Pushed;
 use crate::transaction::Transaction;
 use crate::transport::Request;
+use crate::{lock, payload};
 
 const NAMESPACE: &str = "queen-results";
 const PAUSE_MIN: Duration = Duration::from_millis(10);
@@ -75,10 +75,10 @@ impl Client {
         }
         let text = self.results.wait(key(group, message_id), place, limit).await?;
         let mismatch = |error| Error::invalid(format!("the result has another type: {error}"));
-        match serde_json::from_str(&text).map_err(mismatch)? {
+        match payload::decode(&text, "result").map_err(mismatch)? {
             Stored { error: Some(error), .. } => Err(Error::new(ErrorKind::JobFailed, error)),
             Stored { value, .. } => {
-                serde_json::from_str(value.map_or("null", RawValue::get)).map_err(mismatch)
+                payload::decode(value.map_or("null", RawValue::get), "result").map_err(mismatch)
             }
         }
     }
@@ -95,6 +95,34 @@ pub(crate) fn write(
         Err(error) => json!({"error": error}),
     };
     Transaction::new().put(NAMESPACE, &key(group, message_id), &value, Expiry::After(ttl))
+}
+
+/// Whether the result in a commit's body has caused its refusal, and always will.
+pub(crate) fn is_refused(body: &str, error: &Error) -> bool {
+    #[derive(Deserialize)]
+    struct Body<'a> {
+        #[serde(borrow)]
+        kv: Vec<Operation<'a>>,
+    }
+    #[derive(Deserialize)]
+    struct Operation<'a> {
+        ns: String,
+        #[serde(borrow)]
+        value: Option<&'a RawValue>,
+    }
+    let Ok(Body { kv }) = serde_json::from_str(body) else { return false };
+    let result = kv.iter().rfind(|it| it.ns == NAMESPACE).and_then(|it| it.value);
+    let Some(result) = result.map(RawValue::get) else { return false };
+    // The limits are settings of the broker, and its error does not name the write.
+    let is_largest = kv.iter().filter_map(|it| it.value).all(|it| it.get().len() <= result.len());
+    let is_most_of_body = result.len() > body.len() / 2;
+    match (error.code.as_deref(), error.status) {
+        (Some("kv_value_too_large"), _) => is_largest,
+        (Some("too_large"), _) | (None, Some(413)) => is_most_of_body,
+        // It is nested too deeply.
+        (Some("kv_bad_request"), _) => serde_json::from_str::<Value>(result).is_err(),
+        _ => false,
+    }
 }
 
 fn key(group: &str, message_id: &str) -> String {

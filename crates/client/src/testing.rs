@@ -85,7 +85,7 @@ pub fn take_writes(job: &Job) -> Result<Writes, Error> {
     let (items, keys, timers) = (parse(items)?, parse(keys)?, parse(timers)?);
     let items = items.iter().filter_map(|push| push.pointer("/items/0"));
     let jobs = items.chain(&timers).filter_map(Enqueued::of).collect();
-    let progress = lock(&job.notes().progress).0.take();
+    let progress = lock(&job.notes().progress).value.take();
     let checkpoint = lock(&job.notes().checkpoint).clone();
     Ok(Writes { pushes, keys, timers, result: job.take_result()?, jobs, progress, checkpoint })
 }

@@ -72,6 +72,14 @@ pub(crate) struct Outcome {
     pub(crate) body: Box<RawValue>,
 }
 
+impl Outcome {
+    pub(crate) fn decision<T: DeserializeOwned>(&self, url: &str) -> Result<T, Error> {
+        let body = self.body.get();
+        let decided = (self.status == 200).then(|| serde_json::from_str(body).ok()).flatten();
+        decided.ok_or_else(|| Error::from_response(url, self.status, body.as_bytes()))
+    }
+}
+
 pub(crate) fn batch_body<'a>(bodies: impl Iterator<Item = &'a str>) -> String {
     format!(r#"{{"transactions":[{}]}}"#, bodies.collect::<Vec<_>>().join(","))
 }
@@ -391,7 +399,10 @@ impl Connection {
         let timeout_max = transaction.attempt_max();
         let _turns = transaction.fix_guards().await;
         let body = transaction.into_body(None, Some(new_id()))?;
-        let request = Request { timeout_max, ..Request::post(&["transaction"]).text(body) };
+        // The renewal of a guard waits for this call, so it must not wait for a turn.
+        let takes_turns = timeout_max.is_none();
+        let request =
+            Request { timeout_max, takes_turns, ..Request::post(&["transaction"]).text(body) };
         self.call::<Response<T>>(&request.checking(VersionCheck::Strict)).await?.into_results()
     }
 }

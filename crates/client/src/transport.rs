@@ -102,6 +102,8 @@ pub struct Request {
     /// How long the broker may hold it.
     pub(crate) poll_length: Duration,
     pub(crate) version_check: VersionCheck,
+    /// Whether each attempt waits for one of a limited number of turns.
+    pub(crate) takes_turns: bool,
 }
 
 impl Request {
@@ -121,7 +123,13 @@ impl Request {
             timeout_max: None,
             poll_length: Duration::ZERO,
             version_check: VersionCheck::Lenient,
+            takes_turns: false,
         }
+    }
+
+    /// For a call that every running job can make at once. Each would otherwise open a connection.
+    pub(crate) fn in_turn(self) -> Self {
+        Self { takes_turns: true, ..self }
     }
 
     /// Adds a query parameter.

@@ -33,6 +33,7 @@ pub(crate) mod notes;
 mod pipeline;
 mod poll;
 mod pop_keys;
+pub(crate) mod progress;
 mod refusals;
 pub(crate) mod routes;
 mod serve;

@@ -187,7 +187,7 @@ async fn call(driver: &Arc<Driver>, command: &Command) -> Result<Value, Error> {
         }
         "runTimer" => {
             let message_id = client.timers().run(queue, &command.key).await?;
-            return Ok(json!({"status": if message_id.is_some() { "fired" } else { "absent" }}));
+            return Ok(json!({"status": if message_id.is_some() { "due" } else { "absent" }}));
         }
         "find" => {
             let id = command.id.as_deref().unwrap_or("");

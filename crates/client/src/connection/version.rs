@@ -1,25 +1,23 @@
-//! Refuses a node that is older than 0.7.0, which would ignore some fields (rule R12).
+//! Refuses a node that is older than 0.8.0, which would ignore some fields (rule R12).
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::{Connection, Mode};
 use crate::clock::Moment;
 use crate::error::{Error, ErrorKind};
-use crate::job_handle::NOT_FOUND;
 use crate::lock;
 use crate::transport::{Attempt, Reported, Request, VersionCheck};
 
-/// The `raft.kinds` of release 0.7.0.
-const KINDS_MIN: u64 = 13;
+/// The `raft.kinds` of release 0.8.0.
+const KINDS_MIN: u64 = 14;
 /// The cluster version of kinds of job.
 const JOBS_VERSION: u64 = 14;
 const TOO_OLD: &str = "cluster_version";
 
 impl Connection {
-    /// Precedes a request whose new fields a node of 0.7.0 would ignore (rule D8).
+    /// Precedes a request whose fields need the cluster version of jobs (rule D8).
     pub(crate) async fn require_jobs(&self) -> Result<(), Error> {
         if !self.has_jobs.load(Relaxed) {
             let health: Value = Box::pin(self.call(&Request::health())).await?;
@@ -29,21 +27,6 @@ impl Connection {
             self.has_jobs.store(true, Relaxed);
         }
         Ok(())
-    }
-
-    /// Calls a route below `/jobs`, which a node of 0.7.0 does not have.
-    pub(crate) async fn call_jobs<T: DeserializeOwned>(
-        &self,
-        deadline: Moment,
-        request: &Request,
-    ) -> Result<T, Error> {
-        self.call_until(deadline, request, |_| true).await.map_err(|error| {
-            match (error.kind, error.code.as_deref()) {
-                (_, Some(NOT_FOUND)) => error,
-                (ErrorKind::NotFound, _) | (_, Some(TOO_OLD)) => lacks_jobs(),
-                _ => error,
-            }
-        })
     }
 
     /// Whether the node has yet to pass this check.
@@ -115,7 +98,7 @@ fn shows_version(url: &str, health: &[u8]) -> Result<bool, Error> {
     let release = health.get("version").and_then(Value::as_str).unwrap_or("unknown");
     let text = format!(
         "{url} runs release {release} (cluster version {kinds}): \
-         upgrade the broker to 0.7.0 or later"
+         upgrade the broker to 0.8.0 or later"
     );
     Err(Error { code: Some(TOO_OLD.to_owned()), ..Error::invalid(text) })
 }

@@ -1,14 +1,18 @@
-//! Sends a batch of pushes until each has its result. A refused batch is split, to find the items that are at fault.
+//! Sends a batch of pushes until each has its result or must pause. A refused batch is split, to find the items that are at fault.
 //!
 //! The broker refuses all items of a partition if a cap has no room for some. Those that fit are sent again, and the others fail at once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use serde::Deserialize;
 
 use super::Producer;
-use super::item::{Item, Key, behind};
+use super::item::{Item, Key, Setback, behind};
+use crate::clock::Moment;
 use crate::error::{Error, ErrorKind};
 use crate::lock;
 use crate::transport::{Request, VersionCheck};
@@ -37,15 +41,24 @@ struct Batch {
     sending: Vec<Item>,
     /// The last part is sent first.
     parts: Vec<Vec<Item>>,
+    /// The items that wait to be repeated, and those behind them.
+    open: BTreeMap<Key, Vec<Item>>,
 }
 
-pub(super) async fn send(producer: &Producer, items: Vec<Item>) {
-    let mut batch = Batch { sending: Vec::new(), parts: vec![items] };
+/// Returns the items to repeat, by partition. No attempt starts after `needed_at`, when other
+/// items need the caller.
+pub(super) async fn send(
+    producer: &Producer,
+    items: Vec<Item>,
+    needed_at: Option<Moment>,
+) -> BTreeMap<Key, Vec<Item>> {
+    let mut batch = Batch { sending: Vec::new(), parts: vec![items], open: BTreeMap::new() };
     while let Some(part) = batch.parts.pop() {
         batch.sending = part;
         batch.sending.retain(|item| !item.is_withdrawn());
         let items = &batch.sending;
         let Some(deadline) = items.iter().map(|item| item.deadline).min() else { continue };
+        let deadline = needed_at.map_or(deadline, |time| time.min(deadline));
         let mut request = Request::post(&["push"]).text(body(items));
         if !items.iter().any(|item| item.has_headers) {
             request.version_check = VersionCheck::None;
@@ -56,7 +69,13 @@ pub(super) async fn send(producer: &Producer, items: Vec<Item>) {
             results.len() == items.len() && results.iter().all(is_known)
         };
         let is_wanted = || !items.iter().any(Item::is_withdrawn);
-        let response = producer.connection.call_while(deadline, &request, is_complete, is_wanted);
+        let was_tried = AtomicBool::new(false);
+        let on_failure = |_: &Error| {
+            was_tried.store(true, Relaxed);
+            true
+        };
+        let response =
+            producer.connection.call_shared(deadline, &request, is_complete, is_wanted, on_failure);
         let (response, part) = (response.await, std::mem::take(&mut batch.sending));
         match response {
             Ok(results) => {
@@ -71,9 +90,25 @@ pub(super) async fn send(producer: &Producer, items: Vec<Item>) {
                 }
                 batch.parts.push(fitting);
             }
-            Err(error) => batch.fail(producer, part, &error),
+            Err(error) if was_tried.into_inner() => {
+                batch.fail(producer, part, &error);
+                if error.is_transient() {
+                    batch.set_aside(producer, Some(&Arc::new(error)));
+                }
+            }
+            // A deadline or a withdrawal has prevented the attempt. An earlier failure says more.
+            Err(error) => {
+                let earlier =
+                    part.iter().find_map(|it| Some(Arc::clone(&it.setback.as_ref()?.error)));
+                // Each item knows already whether it may be stored.
+                let earlier =
+                    earlier.map(|it| Error { may_have_taken_effect: false, ..(*it).clone() });
+                batch.fail(producer, part, &earlier.unwrap_or(error));
+                batch.set_aside(producer, None);
+            }
         }
     }
+    std::mem::take(&mut batch.open)
 }
 
 impl Batch {
@@ -113,6 +148,26 @@ impl Batch {
             item.fail(&blocked);
         }
     }
+
+    /// Moves the next part to `open`, and behind it the later items of its partitions.
+    /// `error` is that of its attempt, if it has had one.
+    fn set_aside(&mut self, producer: &Producer, error: Option<&Arc<Error>>) {
+        for mut item in self.parts.pop().unwrap_or_default() {
+            if let Some(error) = error {
+                let pause = item.setback.as_ref().map_or(Duration::ZERO, |it| it.pause);
+                let pause = producer.connection.longer(pause);
+                item.setback = Some(Setback { error: Arc::clone(error), pause, is_new: true });
+            } else if let Some(setback) = &mut item.setback {
+                setback.is_new = false;
+            }
+            self.open.entry(Arc::clone(&item.key)).or_default().push(item);
+        }
+        for part in self.parts.iter_mut().rev() {
+            for item in std::mem::take(part) {
+                self.open.get_mut(&item.key).unwrap_or(part).push(item);
+            }
+        }
+    }
 }
 
 impl Drop for Batch {
@@ -120,7 +175,8 @@ impl Drop for Batch {
         for item in &mut self.sending {
             item.may_be_stored = true;
         }
-        fail_at_shutdown(self.sending.drain(..).chain(self.parts.drain(..).flatten()));
+        let unsent = self.parts.drain(..).chain(std::mem::take(&mut self.open).into_values());
+        fail_at_shutdown(self.sending.drain(..).chain(unsent.flatten()));
     }
 }
 

@@ -8,11 +8,11 @@ use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use super::item::{Item, Key};
 use crate::error::Error;
 
-const REQUEST_BYTES_MAX: usize = 1 << 20;
+pub(super) const REQUEST_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Default)]
 pub(super) struct Buffer {
-    /// The unsent items of each partition that is ready or in a request.
+    /// The unsent items of each partition that is ready, in a request, or waits for a repetition.
     partitions: HashMap<Key, VecDeque<Item>>,
     /// The partitions that are in no request, oldest first.
     ready: VecDeque<Key>,
@@ -83,13 +83,18 @@ impl Buffer {
     /// Removes a sender that was dropped with these partitions. Returns the items that no other one will send.
     pub(super) fn lose_sender(&mut self, keys: &[Key]) -> Vec<Item> {
         self.senders -= 1;
+        self.strand(keys)
+    }
+
+    /// Removes these partitions, and all others if no sender is left. Returns their items.
+    pub(super) fn strand(&mut self, keys: &[Key]) -> Vec<Item> {
         let stranded = if self.senders == 0 { std::mem::take(&mut self.ready) } else { [].into() };
         let items = |key| self.partitions.remove(key);
         keys.iter().chain(&stranded).filter_map(items).flatten().collect()
     }
 
-    /// Takes back the partitions in `keys`, and replaces them with those of the next batch. An empty batch ends the sender.
-    pub(super) fn next_batch(&mut self, keys: &mut Vec<Key>, batch_size: usize) -> Vec<Item> {
+    /// Takes back partitions whose items in a request have their results.
+    pub(super) fn release(&mut self, keys: &mut Vec<Key>) {
         for key in keys.drain(..) {
             if self.partitions.get(&key).is_some_and(|items| !items.is_empty()) {
                 self.ready.push_back(key);
@@ -97,6 +102,11 @@ impl Buffer {
                 self.partitions.remove(&key);
             }
         }
+    }
+
+    /// Takes back the partitions in `keys`, and replaces them with those of the next batch. An empty batch ends the sender.
+    pub(super) fn next_batch(&mut self, keys: &mut Vec<Key>, batch_size: usize) -> Vec<Item> {
+        self.release(keys);
         let (mut batch, mut bytes) = (Vec::new(), 0);
         while let Some(key) = self.ready.pop_front() {
             let Some(items) = self.partitions.get_mut(&key).filter(|items| !items.is_empty())

@@ -1,6 +1,7 @@
 //! An encoded push, from the call to its result.
 
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -13,6 +14,15 @@ use crate::push::Push;
 /// A queue and one of its partitions.
 pub(super) type Key = Arc<(String, String)>;
 
+/// Why an item waits to be repeated.
+pub(super) struct Setback {
+    pub(super) error: Arc<Error>,
+    /// The pause after this error, before jitter.
+    pub(super) pause: Duration,
+    /// Whether the item has yet to pause.
+    pub(super) is_new: bool,
+}
+
 #[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 pub(super) struct Item {
     pub(super) key: Key,
@@ -21,6 +31,7 @@ pub(super) struct Item {
     pub(super) has_headers: bool,
     pub(super) deadline: Moment,
     pub(super) may_be_stored: bool,
+    pub(super) setback: Option<Setback>,
     /// Its position among all items that have entered the buffer.
     pub(super) number: u64,
     /// Its share of the buffer, which it holds until it has a result.
@@ -43,6 +54,7 @@ impl Item {
             json,
             deadline,
             may_be_stored: false,
+            setback: None,
             number: 0,
             room: None,
             is_withdrawable: false,

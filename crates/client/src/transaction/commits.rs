@@ -3,21 +3,24 @@
 //!
 //! Tasks send them, so a caller that is dropped or not polled delays no other call.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use serde_json::value::RawValue;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tracing::{Instrument, Span};
 
-use super::order::{Encoded, KeyOrder};
+use super::order::{Encoded, KeyOrder, REQUEST_BYTES_MAX};
 use super::{Outcome, Response, TRANSACTIONS_MAX, Transaction, batch_body};
-use crate::clock::{self, Moment};
-use crate::connection::{Connection, PAUSE_MIN, not_sent};
+use crate::clock::Moment;
+use crate::connection::{Connection, not_sent};
 use crate::error::{Error, ErrorKind};
+use crate::repeats::{Repeats, Waiting};
 use crate::transport::{Request, VersionCheck};
 use crate::{lock, new_id};
 
@@ -26,6 +29,8 @@ type Decision = Response<Box<RawValue>>;
 pub(crate) struct Commits {
     connection: Arc<Connection>,
     line: Mutex<Line>,
+    /// Each element is a group. Its calls count as taken, so their followers wait.
+    repeats: Repeats<Vec<Call>>,
 }
 
 #[derive(Default)]
@@ -36,6 +41,10 @@ struct Line {
 
 struct Call {
     number: u64,
+    /// The number of the first call of its first request. A group is repeated together.
+    group: u64,
+    /// The pause before its latest attempt.
+    pause: Duration,
     body: String,
     deadline: Moment,
     span: Span,
@@ -76,7 +85,7 @@ impl Progress {
 
 impl Commits {
     pub(crate) fn new(connection: Arc<Connection>) -> Self {
-        Self { connection, line: Mutex::default() }
+        Self { connection, line: Mutex::default(), repeats: Repeats::default() }
     }
 
     /// Dropping the future withdraws the transaction, unless it has been sent.
@@ -100,7 +109,16 @@ impl Commits {
         let (reply, mut result) = oneshot::channel();
         let (deadline, progress) = (self.connection.deadline(), Arc::<Mutex<Progress>>::default());
         let (bytes, span) = (body.len(), Span::current());
-        let call = Call { number, body, deadline, span, reply, progress: Arc::clone(&progress) };
+        let call = Call {
+            number,
+            group: number,
+            pause: Duration::ZERO,
+            body,
+            deadline,
+            span,
+            reply,
+            progress: Arc::clone(&progress),
+        };
         lock(&self.line).order.admit(number, names, Encoded { call, bytes, has_pushes });
         self.add_sender(&caller.runtime);
         let result = match timeout(deadline.remaining(), &mut result).await {
@@ -121,7 +139,7 @@ impl Commits {
             line.senders += 1;
             // A runtime that has shut down drops the sender at once, which takes the lock.
             drop(line);
-            runtime.spawn(Sender { commits: Arc::clone(self), taken: Some(Vec::new()) }.run());
+            runtime.spawn(Sender::new(self, Role::NewCalls).run());
         }
     }
 }
@@ -145,35 +163,43 @@ impl Drop for Caller<'_> {
     }
 }
 
-/// A task that sends one batch after another, until no call is ready.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Role {
+    NewCalls,
+    Repeats,
+}
+
+/// A task that sends one batch after another, until no call is left for it.
 struct Sender {
     commits: Arc<Commits>,
+    role: Role,
     /// The numbers of its batch, or `None` after its end.
-    taken: Option<Vec<u64>>,
+    taken: Option<BTreeSet<u64>>,
 }
 
 impl Sender {
+    fn new(commits: &Arc<Commits>, role: Role) -> Self {
+        Self { commits: Arc::clone(commits), role, taken: Some(BTreeSet::new()) }
+    }
+
     async fn run(mut self) {
-        while let Some(batch) = self.next_batch() {
+        while let Some(batch) = self.next_batch().await {
             let mut parts = VecDeque::from([batch]);
-            let mut pause = PAUSE_MIN;
+            let mut open = Vec::new();
             while let Some(mut calls) = parts.pop_front() {
-                // A call that may have taken effect is repeated with the others, so that none of
-                // them overtakes it.
-                let is_awaited = calls.iter().any(|call| !call.reply.is_closed());
-                let is_over = |call: &mut Call| {
-                    call.reply.is_closed() && !(is_awaited && lock(&call.progress).is_uncertain())
-                };
-                calls.extract_if(.., is_over).for_each(|call| self.end(&call));
+                self.end_abandoned(&mut calls);
                 self.commits.add_sender(&Handle::current());
                 let Some(deadline) = calls.iter().map(|it| it.deadline).max() else { continue };
-                let (outcomes, must_pause) = match self.send(&calls, deadline).await {
-                    Ok(outcomes) => (outcomes, true),
+                let has_failed = AtomicBool::new(false);
+                let mut was_sent = true;
+                let outcomes = match self.send(&calls, deadline, &has_failed).await {
+                    Ok(outcomes) => outcomes,
                     Err(error) if error.is_transient() => {
-                        (calls.iter().map(|it| Err(lock(&it.progress).expiry())).collect(), false)
+                        was_sent = has_failed.into_inner();
+                        calls.iter().map(|it| Err(lock(&it.progress).expiry())).collect()
                     }
                     Err(error) if calls.len() == 1 || error.kind == ErrorKind::Unauthorized => {
-                        (calls.iter().map(|_| Err(error.clone())).collect(), false)
+                        calls.iter().map(|_| Err(error.clone())).collect()
                     }
                     // A refusal of the whole request says nothing about any one call.
                     Err(_) => {
@@ -182,35 +208,90 @@ impl Sender {
                     }
                 };
                 let decided = calls.into_iter().zip(outcomes);
-                let open: Vec<Call> = decided.filter_map(|(it, to)| self.decide(it, to)).collect();
-                if must_pause && !open.is_empty() {
-                    self.commits.add_sender(&Handle::current());
-                    sleep(clock::jittered(pause).min(deadline.remaining())).await;
-                    pause = self.longer(pause);
+                let undecided = decided.filter_map(|(it, to)| self.decide(it, to));
+                // After a withdrawal, the others need no pause.
+                if was_sent {
+                    open.extend(undecided);
+                } else {
+                    parts.push_front(undecided.collect());
                 }
-                parts.push_front(open);
+                if !open.is_empty() && !parts.is_empty() {
+                    let numbers = open.iter().map(|it| it.number).collect();
+                    let behind = lock(&self.commits.line).order.with_followers(numbers);
+                    for part in &mut parts {
+                        open.extend(part.extract_if(.., |it| behind.contains(&it.number)));
+                    }
+                }
             }
+            self.repeat_later(open);
+            self.commits.add_sender(&Handle::current());
         }
     }
 
-    fn longer(&self, pause: Duration) -> Duration {
-        pause.saturating_mul(2).min(self.commits.connection.options.max_pause).max(PAUSE_MIN)
-    }
-
-    fn next_batch(&mut self) -> Option<Vec<Call>> {
-        let mut line = lock(&self.commits.line);
-        let batch =
-            line.order.take(self.commits.connection.options.batch_size.min(TRANSACTIONS_MAX));
+    async fn next_batch(&mut self) -> Option<Vec<Call>> {
+        let count_max = self.commits.connection.options.batch_size.min(TRANSACTIONS_MAX);
+        self.taken = Some(BTreeSet::new());
+        let batch = if self.role == Role::Repeats {
+            let (mut count, mut bytes) = (0, 0);
+            let fits = |group: &Vec<Call>| {
+                let is_first = count == 0;
+                count += group.len();
+                bytes += group.iter().map(|it| it.body.len() + 1).sum::<usize>();
+                is_first || (count <= count_max && bytes <= REQUEST_BYTES_MAX)
+            };
+            self.commits.repeats.next(fits).await.into_iter().flatten().collect()
+        } else {
+            let mut line = lock(&self.commits.line);
+            let mut batch = line.order.take(count_max);
+            line.senders -= usize::from(batch.is_empty());
+            if let Some((first, others)) = batch.split_first_mut() {
+                for call in others {
+                    call.group = first.group;
+                }
+            }
+            batch
+        };
         self.taken = (!batch.is_empty()).then(|| batch.iter().map(|call| call.number).collect());
-        line.senders -= usize::from(batch.is_empty());
         self.taken.as_ref().map(|_| batch)
     }
 
-    /// Repeats one request until the deadline, until a call is withdrawn, or until all have left.
+    /// Removes the calls whose callers have left. One that may have taken effect is still repeated
+    /// with the others of its group, so that none of them overtakes it.
+    fn end_abandoned(&self, calls: &mut Vec<Call>) {
+        let awaited: BTreeSet<u64> =
+            calls.iter().filter(|it| !it.reply.is_closed()).map(|it| it.group).collect();
+        let is_over = |call: &mut Call| {
+            call.reply.is_closed()
+                && !(awaited.contains(&call.group) && lock(&call.progress).is_uncertain())
+        };
+        calls.extract_if(.., is_over).for_each(|call| self.end(&call));
+    }
+
+    /// Hands calls to the sender of repeats, so that this one is free for others (rule R14).
+    fn repeat_later(&mut self, mut open: Vec<Call>) {
+        self.end_abandoned(&mut open);
+        let mut groups = BTreeMap::<u64, Vec<Call>>::new();
+        for mut call in open {
+            self.taken.as_mut().map(|taken| taken.remove(&call.number));
+            call.pause = self.commits.connection.longer(call.pause);
+            groups.entry(call.group).or_default().push(call);
+        }
+        let waiting = groups.into_values().filter_map(|calls| {
+            let pause = calls.first()?.pause;
+            let deadline = calls.iter().map(|it| it.deadline).max()?;
+            Some(Waiting::new(calls, pause, deadline))
+        });
+        if self.commits.repeats.add(waiting) {
+            tokio::spawn(Self::new(&self.commits, Role::Repeats).run());
+        }
+    }
+
+    /// Repeats one request until a pause is due, a call is withdrawn, or all have left.
     async fn send(
         &self,
         calls: &[Call],
         deadline: Moment,
+        has_failed: &AtomicBool,
     ) -> Result<Vec<Result<Decision, Error>>, Error> {
         let connection = &self.commits.connection;
         let each = |change: &dyn Fn(&Call, &mut Progress)| {
@@ -224,6 +305,7 @@ impl Sender {
             calls.iter().all(|it| !it.reply.is_closed() || lock(&it.progress).is_uncertain())
         };
         let goes_on = |error: &Error| {
+            has_failed.store(true, Relaxed);
             each(&|_, progress| drop(progress.fail(error.clone())));
             calls.iter().any(|it| !it.reply.is_closed())
         };
@@ -231,16 +313,16 @@ impl Sender {
         each(&|call, progress| progress.is_last = call.deadline == deadline);
         let outcomes = if let [call] = calls {
             let request = post(&["transaction"], call.body.clone());
-            let sent = connection.call_watched(deadline, &request, |_| true, is_wanted, goes_on);
+            let sent = connection.call_shared(deadline, &request, |_| true, is_wanted, goes_on);
             sent.instrument(call.span.clone()).await.map(|decision| vec![Ok(decision)])
         } else {
             let request =
                 post(&["transaction", "batch"], batch_body(calls.iter().map(|it| &*it.body)));
             let is_complete = |outcomes: &Vec<Outcome>| outcomes.len() == calls.len();
-            let sent = connection.call_watched(deadline, &request, is_complete, is_wanted, goes_on);
+            let sent = connection.call_shared(deadline, &request, is_complete, is_wanted, goes_on);
             sent.await.map(|outcomes| {
                 let url = connection.current_url();
-                outcomes.iter().map(|outcome| decision(url, outcome)).collect()
+                outcomes.iter().map(|outcome| outcome.decision(url)).collect()
             })
         };
         each(&|_, progress| {
@@ -272,9 +354,13 @@ impl Sender {
 impl Drop for Sender {
     /// A runtime drops its tasks when it shuts down. The client must still work on another one.
     fn drop(&mut self) {
-        let Some(mut ended) = self.taken.take() else { return };
+        let Some(taken) = self.taken.take() else { return };
+        let mut ended: Vec<u64> = taken.into_iter().collect();
+        if self.role == Role::Repeats {
+            ended.extend(self.commits.repeats.abandon().iter().flatten().map(|call| call.number));
+        }
         let mut line = lock(&self.commits.line);
-        line.senders -= 1;
+        line.senders -= usize::from(self.role == Role::NewCalls);
         // The last sender also fails the calls that no other one will send.
         while !ended.is_empty() || (line.senders == 0 && line.order.has_ready()) {
             ended.drain(..).for_each(|number| line.order.end(number));
@@ -283,10 +369,4 @@ impl Drop for Sender {
             }
         }
     }
-}
-
-/// What the transaction would have received in a request of its own.
-fn decision(url: &str, Outcome { status, body }: &Outcome) -> Result<Decision, Error> {
-    let decided = (*status == 200).then(|| serde_json::from_str(body.get()).ok()).flatten();
-    decided.ok_or_else(|| Error::from_response(url, *status, body.get().as_bytes()))
 }

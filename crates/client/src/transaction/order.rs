@@ -9,7 +9,7 @@ use std::collections::{BTreeSet, HashMap};
 
 use serde::Deserialize;
 
-const REQUEST_BYTES_MAX: usize = (1 << 20) - r#"{"transactions":[]}"#.len();
+pub(super) const REQUEST_BYTES_MAX: usize = (1 << 20) - r#"{"transactions":[]}"#.len();
 
 /// A key of a namespace, or a timer of a queue.
 #[derive(Clone, PartialEq, Eq, Hash, Deserialize)]
@@ -139,6 +139,17 @@ impl<T> KeyOrder<T> {
         }
         batch.sort_unstable_by_key(|(number, _)| *number);
         batch.into_iter().map(|(_, call)| call).collect()
+    }
+
+    /// These calls, and all that follow them directly or through others.
+    pub(super) fn with_followers(&self, mut next: Vec<u64>) -> BTreeSet<u64> {
+        let mut found = BTreeSet::new();
+        while let Some(number) = next.pop() {
+            if found.insert(number) {
+                next.extend(self.places.get(&number).into_iter().flat_map(|it| &it.followers));
+            }
+        }
+        found
     }
 
     pub(super) fn has_ready(&self) -> bool {

@@ -28,13 +28,25 @@ const REFUSAL_DELAY: Duration = Duration::from_secs(1);
 const FULL_DOUBLINGS_MAX: u64 = 6;
 
 /// The writes of a job whose handler has succeeded.
-pub(super) fn writes(worker: &Running, job: &Job) -> Result<Transaction, Error> {
+pub(super) fn writes(worker: &Running, job: &Job) -> Result<Transaction, JobError> {
     let mut writes = job.take_writes();
     if let Some(ttl) = worker.options.result_ttl_of(job) {
         let owner = (worker.options.group.as_str(), job.message().id.as_str());
-        writes.append(results::write(owner, Ok(job.take_result()?), ttl));
+        let result = job.take_result().map_err(|error| unstorable_result(&error))?;
+        writes.append(results::write(owner, Ok(result), ttl));
     }
     Ok(writes)
+}
+
+/// Another run would repeat the handler's side effects, and return the same result.
+fn unstorable_result(error: &Error) -> JobError {
+    JobError::DeadLetter(format!("the handler's result cannot be stored: {error}"))
+}
+
+/// Reports that a cap has refused the job's writes. Returns the delay of its retry (rule W19).
+pub(super) fn wait_for_room(worker: &Running, job: &Job, error: &Error) -> Duration {
+    worker.emit(&Event::WritesRefused { message: job.message(), error });
+    REFUSAL_DELAY * (1 << job.attempt().saturating_sub(1).min(FULL_DOUBLINGS_MAX))
 }
 
 /// The outcome of a message whose writes were not committed.
@@ -77,6 +89,12 @@ pub(super) async fn complete(
         Ok(body) => Commit(body.into()),
         Err(error) => return Ok(failed(error)),
     };
+    let refused = |error: Error| {
+        if results::is_refused(&commit.0, &error) {
+            return Err(Uncommitted::Outcome(unstorable_result(&error)));
+        }
+        failed(error)
+    };
     let mut retries = Retries::new(worker, job, ACK_PATIENCE);
     let response = loop {
         retries.ready().await;
@@ -95,7 +113,7 @@ pub(super) async fn complete(
                     forbidden(worker, job, error, is_only_result).map_err(Uncommitted::Outcome)
                 );
             }
-            Err(error) if error.is_about_content() => return Ok(failed(error)),
+            Err(error) if error.is_about_content() => return Ok(refused(error)),
             Err(error) if retries.again(&error).await? => {}
             Err(_) => return Ok(Ok(Settled::LeaseEnded)),
         }
@@ -117,11 +135,9 @@ pub(super) async fn complete(
             Err(Uncommitted::Outcome(JobError::DeadLetter(reason)))
         }
         Err(error) if error.kind == ErrorKind::Full => {
-            worker.emit(&Event::WritesRefused { message: job.message(), error: &error });
-            let doublings = job.attempt().saturating_sub(1).min(FULL_DOUBLINGS_MAX);
-            Err(Uncommitted::Full(REFUSAL_DELAY * (1 << doublings), error.message))
+            Err(Uncommitted::Full(wait_for_room(worker, job, &error), error.message))
         }
-        Err(error) => failed(error),
+        Err(error) => refused(error),
     })
 }
 

@@ -10,7 +10,6 @@ use futures_util::FutureExt;
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::RecvError;
 
-use super::cancels::Watched;
 use super::control::Control;
 use super::event::Event;
 use super::handler::{Handler, JobError};
@@ -86,7 +85,6 @@ pub(super) async fn run(
         Route::Skip => return Ok(()),
         Route::Unknown => return Err(JobError::retry(UNKNOWN_KIND_DELAY)),
     };
-    let _watched = Watched::new(&worker.connection, &job);
     if let Some((limit, started)) = worker.options.time_limit.zip(started) {
         // The lane is gone only if the worker has panicked.
         _ = started.send(job.start_time_limit(limit));

@@ -285,10 +285,15 @@ impl Job {
     }
 
     /// Sets the value that [`Client::result`](crate::Client::result) returns if the handler succeeds. It is stored only
-    /// by a worker with [`result_ttl`](crate::Worker::result_ttl). The default is null.
+    /// by a worker with [`result_ttl`](crate::Worker::result_ttl). The default is null. A result that
+    /// is too large, or cannot be written as JSON, then makes the job a dead letter.
     pub fn set_result(&self, value: &impl Serialize) {
-        let value = serde_json::to_value(value).map_err(|error| not_json(&error));
-        *lock(&self.0.result) = Some(value);
+        self.keep_result(serde_json::to_value(value).map_err(|error| not_json(&error)));
+    }
+
+    /// An error makes the job a dead letter, if its result is to be stored.
+    pub(crate) fn keep_result(&self, result: Result<Value, Error>) {
+        *lock(&self.0.result) = Some(result);
     }
 
     /// When the worker learned that a message of its batch was cancelled in the broker.

@@ -10,6 +10,7 @@ use std::sync::atomic::Ordering::SeqCst;
 
 use futures_util::FutureExt;
 
+use super::cancels::Watched;
 use super::claims::{Claim, Extent};
 use super::event::Event;
 use super::handler::JobError;
@@ -52,10 +53,11 @@ pub(super) fn start(
     }
     let is_suspect = popped.suspect && is_admitted;
     worker.slots.received(slots, popped.allows_spares && is_admitted && !is_suspect);
-    let lanes = partitions.into_iter().map(|lane| {
-        let is_redelivered = lane.1.first().is_some_and(|first| first.delivery_attempt > 1);
+    let lanes = partitions.into_iter().map(|(partition, messages)| {
+        let is_redelivered = messages.first().is_some_and(|first| first.delivery_attempt > 1);
         let slot = slots.pop().unwrap_or_else(|| worker.slots.one());
-        (lane, slot.enter(is_redelivered, is_suspect))
+        let watched = Watched::new(&worker.source, &lease, partition.clone(), &messages);
+        (partition, Lane { messages, slot: slot.enter(is_redelivered, is_suspect), watched })
     });
     let lanes = lanes.collect();
     worker.leases.send_modify(|count| *count += 1);
@@ -92,16 +94,21 @@ async fn wait_until_alone(worker: &Running, lease: &Lease) {
     }
 }
 
-type Lane = ((String, Vec<Message>), Slot);
+/// The messages of one partition.
+struct Lane {
+    messages: Vec<Message>,
+    slot: Slot,
+    watched: Watched,
+}
 
-async fn run_lease(worker: &Arc<Running>, lease: &Arc<Lease>, lanes: Vec<Lane>) {
+async fn run_lease(worker: &Arc<Running>, lease: &Arc<Lease>, lanes: Vec<(String, Lane)>) {
     let mut tasks = tokio::task::JoinSet::new();
-    for ((partition, messages), slot) in lanes {
+    for (partition, lane) in lanes {
         let (worker, lease) = (Arc::clone(worker), Arc::clone(lease));
         tasks.spawn(async move {
             let mut holdings = Holdings::default();
             let ended = {
-                let lane = pin!(run_lane(&worker, &lease, messages, slot, &mut holdings));
+                let lane = pin!(run_lane(&worker, &lease, lane, &mut holdings));
                 stop::unless_given_up(&worker, lane).await
             };
             let Some(leftover) = ended else {
@@ -168,8 +175,7 @@ impl Holdings<'_> {
 async fn run_lane<'a>(
     worker: &'a Arc<Running>,
     lease: &Arc<Lease>,
-    mut messages: Vec<Message>,
-    mut slot: Slot,
+    Lane { mut messages, mut slot, watched }: Lane,
     holdings: &mut Holdings<'a>,
 ) -> Option<Leftover> {
     let middleware = &worker.connection.options.middleware;
@@ -196,6 +202,7 @@ async fn run_lane<'a>(
         holdings.latest_job = Some(job.clone());
         let result =
             pipeline.beside(worker, pin!(process(worker, &job, extent, &mut holdings.claim))).await;
+        watched.pass(1 + count);
         let is_last = messages.len() == 0;
         let mut covered = job.followers() as u64;
         let result = match result {

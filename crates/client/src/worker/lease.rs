@@ -16,7 +16,6 @@ use serde::Deserialize;
 use serde_json::json;
 use tokio::sync::watch;
 
-use super::job::Message;
 use super::{LEASE_MAX, Running, wait_for};
 use crate::clock::Moment;
 use crate::connection::{Backoff, RETRY_AFTER_MIN};
@@ -127,8 +126,8 @@ impl Lease {
     }
 
     /// Cancels the job of a message that was cancelled in the broker.
-    pub(super) fn withdraw(&self, message: &Message) {
-        self.state.send_modify(|state| state.withdraw(&message.partition, message.offset));
+    pub(super) fn withdraw(&self, partition: &str, offset: u64) {
+        self.state.send_modify(|state| state.withdraw(partition, offset));
     }
 
     pub(super) fn close(&self) {

@@ -1,21 +1,20 @@
 //! The progress and the checkpoints of a running job (rules D5 and D6).
 
-use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::sync::{Arc, Mutex, OnceLock};
 
 use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::{Value, json};
 
 use super::job::Job;
+use super::progress::{self, Latest};
 use crate::connection::Connection;
 use crate::error::{Error, ErrorKind};
-use crate::lock;
 use crate::push::not_json;
 use crate::transaction::set;
 use crate::transport::Request;
+use crate::{lock, payload};
 
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 const PROGRESS: (&str, usize) = ("progress", 4096);
 const CHECKPOINT: (&str, usize) = ("checkpoint", 65_536);
 
@@ -27,15 +26,23 @@ pub(crate) struct Source {
     pub(super) is_batch: bool,
 }
 
+impl Source {
+    /// The fields that name a job.
+    pub(super) fn place(&self, group: &str, partition: &str, offset: u64) -> Value {
+        json!({"queue": self.queue, "partition": partition, "consumerGroup": group, "offset": offset})
+    }
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Notes {
     /// `None` for the job of a test, which keeps its values here.
     pub(crate) source: Option<Arc<Source>>,
-    /// The newest value that has not been sent, and whether a task sends them.
-    pub(crate) progress: Mutex<(Option<Value>, bool)>,
+    pub(crate) progress: Mutex<Latest>,
     pub(crate) checkpoint: Mutex<Option<Value>>,
     /// True from the start of a checkpoint until its commit. The job has then given up its writes.
     has_lost_writes: tokio::sync::Mutex<bool>,
+    /// The error of a cap that has refused a checkpoint.
+    pub(super) no_room: OnceLock<Box<Error>>,
 }
 
 impl Notes {
@@ -61,40 +68,16 @@ impl Job {
             Ok(value) => value,
             Err(error) => return tracing::warn!("no progress for {}: {error}", self.message()),
         };
-        let (_, has_task) =
-            std::mem::replace(&mut *lock(&self.notes().progress), (Some(value), true));
-        if let Some(source) = self.notes().source.as_ref().filter(|_| !has_task)
-            && let Ok(background) = source.connection.background.handle()
-        {
-            background.spawn(self.clone().write_progress(Arc::clone(source)));
-        }
-    }
-
-    async fn write_progress(self, source: Arc<Source>) {
-        let (connection, progress) = (&source.connection, &self.notes().progress);
-        let next = || {
-            let (value, has_task) = &mut *lock(progress);
-            *has_task = value.is_some();
-            value.take().filter(|_| self.is_running() && !self.cancel_at().has_passed())
-        };
-        // Without the version, the task stays marked as running, so that the job warns only once.
-        if let Err(error) = connection.require_jobs().await {
-            return tracing::warn!("no progress for {}: {error}", self.message());
-        }
-        while let Some(value) = next() {
-            let body = json!({"job": self.noted(&source, PROGRESS.0, value.clone())});
-            let request = Request::post(&["transaction"]).json(&body);
-            match connection.attempt_aside::<Value>(&request, connection.options.timeout).await {
-                Err(error) if error.is_transient() => _ = lock(progress).0.get_or_insert(value),
-                Err(error) => return tracing::warn!("no progress for {}: {error}", self.message()),
-                Ok(_) => {}
-            }
-            tokio::time::sleep(PROGRESS_INTERVAL).await;
+        let latest = Latest { value: Some(value), is_taken: true };
+        let before = std::mem::replace(&mut *lock(&self.notes().progress), latest);
+        if let Some(source) = self.notes().source.as_ref().filter(|_| !before.is_taken) {
+            progress::submit(&source.connection, [self.clone()]);
         }
     }
 
     /// Commits the job's writes so far, with up to 64 KiB of JSON for the group's next attempt.
-    /// The guards of locks stay. If the commit fails, so does this attempt.
+    /// The guards of locks stay. If the commit fails, so does this attempt. If a cap has refused
+    /// it, the job waits for room instead, and uses no attempt.
     pub async fn checkpoint(&self, value: &impl Serialize) -> Result<(), Error> {
         let (value, notes) = (self.note(CHECKPOINT, value)?, self.notes());
         let Some(source) = &notes.source else {
@@ -114,7 +97,10 @@ impl Job {
         };
         match error.code.as_deref() {
             Some("rejected_ack") => self.lease().lose(self.partition()),
-            Some("job_cancelled") => self.lease().withdraw(self.message()),
+            Some("job_cancelled") => self.lease().withdraw(self.partition(), self.message().offset),
+            _ if error.kind == ErrorKind::Full => {
+                notes.no_room.get_or_init(|| Box::new(error.clone()));
+            }
             _ => {}
         }
         Err(error)
@@ -125,15 +111,14 @@ impl Job {
         self.refuse_batch(CHECKPOINT.0)?;
         let value = if let Some(source) = &self.notes().source {
             let body = json!({"entries": [self.place(source)], "checkpoints": true});
-            let request = Request::post(&["jobs", "running"]).json(&body);
-            let Running { mut entries } =
-                source.connection.call_jobs(source.connection.deadline(), &request).await?;
+            let request = Request::post(&["jobs", "running"]).json(&body).in_turn();
+            let Running { mut entries } = source.connection.call(&request).await?;
             entries.pop().and_then(|mut entry| entry.get_mut(CHECKPOINT.0).map(Value::take))
         } else {
             lock(&self.notes().checkpoint).clone()
         };
         let mismatch = |error| Error::invalid(format!("the checkpoint has another type: {error}"));
-        value.map(serde_json::from_value).transpose().map_err(mismatch)
+        value.map(|it| payload::decode(&it.to_string(), CHECKPOINT.0)).transpose().map_err(mismatch)
     }
 
     fn note(&self, (name, most): (&str, usize), value: &impl Serialize) -> Result<Value, Error> {
@@ -152,13 +137,12 @@ impl Job {
         Ok(())
     }
 
-    pub(super) fn place(&self, source: &Source) -> Value {
-        json!({"queue": source.queue, "partition": self.partition(), "consumerGroup": self.group(),
-            "offset": self.message().offset})
+    fn place(&self, source: &Source) -> Value {
+        source.place(self.group(), self.partition(), self.message().offset)
     }
 
     /// The field `job` of a transaction.
-    fn noted(&self, source: &Source, name: &str, value: Value) -> Value {
+    pub(super) fn noted(&self, source: &Source, name: &str, value: Value) -> Value {
         let mut job = self.place(source);
         set(&mut job, "leaseId", &*self.message().lease_id);
         set(&mut job, name, value);

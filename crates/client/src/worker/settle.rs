@@ -69,6 +69,10 @@ pub(super) async fn settle(
         job.lease().leave(job.partition());
     }
     let mut no_room = None;
+    if let (Err(JobError::Failed(_)), Some(error)) = (&result, job.notes().no_room.get()) {
+        result = Err(JobError::retry(commit::wait_for_room(worker, job, error)));
+        no_room = Some(error.message.clone());
+    }
     if result.is_ok() {
         match commit::writes(worker, job) {
             Ok(writes) if writes.is_empty() => {}
@@ -82,7 +86,7 @@ pub(super) async fn settle(
                     }
                 }
             }
-            Err(error) => result = Err(JobError::Failed(error.message)),
+            Err(outcome) => result = Err(outcome),
         }
     }
     // Read here, because a batch that has failed gets a retry too, for its first job only.

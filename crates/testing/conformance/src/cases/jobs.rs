@@ -49,7 +49,7 @@ fn cancelled_job(case: &mut Case<'_>) -> Result<()> {
     let mut driver = case.worker(json!({"prefetch": 3, "leaseSeconds": SHORT_LEASE}))?;
     driver.event("start", 1)?;
     case.cancel("p", "m2")?;
-    // Only a renewal reports a message that has not started.
+    // The worker learns of this cancel before it learns of the next.
     case.relay.wait_for("/extend", case.relay.seen("/extend").len() + 1)?;
     let cancelled = driver.call(json!({"op": "cancel", "partition": "p", "id": "m1"}))?;
     has(&cancelled, &json!({"heldBy": ["workers"]}))?;

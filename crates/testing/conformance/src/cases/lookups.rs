@@ -187,7 +187,10 @@ fn repair_in_order(case: &mut Case<'_>) -> Result<()> {
     case.drained()?;
     worker.stop()?;
     let completed = acks(case).into_iter().filter(|ack| ack["status"] == "completed");
-    same(completed.map(|ack| ack["transactionId"].clone()).collect::<Vec<_>>(), ["m1", "m2", "m3"])?;
+    same(
+        completed.map(|ack| ack["transactionId"].clone()).collect::<Vec<_>>(),
+        ["m1", "m2", "m3"],
+    )?;
 
     // The dead letters of one ack have one time, and the broker lists them by their IDs.
     let numbers: Vec<u64> = (10..10 + AT_ONCE).collect();

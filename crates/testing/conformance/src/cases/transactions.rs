@@ -8,8 +8,7 @@ use super::pushes::{answers, buffered};
 use super::{Case, Check, same};
 use crate::relay::{Action, Gate};
 
-pub(super) const CASES: &[(&str, Check)] =
-    &[
+pub(super) const CASES: &[(&str, Check)] = &[
     ("shared transactions", shared),
     ("lost response of shared transactions", lost_response),
     ("schedule and run", schedule_and_run),

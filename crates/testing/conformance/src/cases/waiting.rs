@@ -1,6 +1,7 @@
 //! Rule R14: a call that waits to be repeated holds up only the calls that must follow it.
 //!
-//! The refusals are real: a node without a key responds 503 to the writes of an encrypted queue.
+//! The refusals are real: a node without a key responds 503 to the writes of an encrypted queue,
+//! with the code `retry` and a `Retry-After`.
 
 use std::fs;
 
