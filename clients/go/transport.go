@@ -460,7 +460,9 @@ func (t *transport) checkedExchange(ctx context.Context, index int, r request, t
 		return nil
 	}
 	err = refusal(t.urls[index], response.StatusCode, text)
-	if wait := retryAfter(response.Header.Get("Retry-After")); wait > 0 && err.kind == ErrUnavailable {
+	// One queue can cause this response, so it must not close the URL for the others (rule R14).
+	isOwn := r.yields != yieldNever && err.Status == http.StatusServiceUnavailable && err.Code == "retry"
+	if wait := retryAfter(response.Header.Get("Retry-After")); wait > 0 && err.kind == ErrUnavailable && !isOwn {
 		t.mu.Lock()
 		t.openAt[index] = time.Now().Add(wait)
 		t.mu.Unlock()

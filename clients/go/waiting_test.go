@@ -34,6 +34,18 @@ func TestAWaitingCallEndsAtItsDeadlineWithTheBrokersReason(t *testing.T) {
 	ok(t, client.Close(t.Context()))
 }
 
+func TestTheRefusalOfAQueueClosesNoURL(t *testing.T) {
+	r := newRelay(t, queen.Options{Deadline: 30 * time.Second})
+	r.next("/push", func(exchange) (*http.Response, error) {
+		response, err := respond(http.StatusServiceUnavailable, `{"error":"no key","code":"retry"}`)
+		response.Header.Set("Retry-After", "3600")
+		return response, err
+	})
+	push(r.ctx, t, r.Client, r.queue, 1)
+	push(r.ctx, t, r.Client, r.queue, 2)
+	expect(t, len(r.seen("/push")), 3)
+}
+
 func TestTheCallsOfManyJobsHaveBoundedConnections(t *testing.T) {
 	const jobs = 300
 	var open, excess atomic.Int64

@@ -469,8 +469,11 @@ export class Transport {
     const body = status === 204 ? undefined : parse(text);
     warnings?.forEach((warning) => this.settings.warnOnce(warning.trim()));
     if (status >= 200 && status < 300 && (body !== undefined || status === 204) && call.accepts(body)) return { body, text };
-    endpoint.notBefore = Math.max(endpoint.notBefore, now() + retryAfterMs(retryAfter));
-    return failureOf(endpoint.url, status, body);
+    const failure = failureOf(endpoint.url, status, body);
+    // One queue can cause this response, so it must not close the URL for the others (rule R14).
+    const isOwn = call.yields !== undefined && status === 503 && failure.code === "retry";
+    if (!isOwn) endpoint.notBefore = Math.max(endpoint.notBefore, now() + retryAfterMs(retryAfter));
+    return failure;
   }
 
   log(message: string): void {

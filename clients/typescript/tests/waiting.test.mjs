@@ -13,6 +13,17 @@ describe("a call that waits to be repeated", limits, () => {
     await Promise.all([client.push(queue, 1), client.pushLater(queue, 1, { delayMs: 0 })].map((call) => assert.rejects(call, refusal)));
   });
 
+  it("closes no URL with the Retry-After of its queue's refusal", async (t) => {
+    let isRefusing = true;
+    const intercept = ({ text }) => (isRefusing && text?.includes("locked") ? refuse(503, { error: "no key", code: "retry" }, { "retry-after": "3600" }) : undefined);
+    const { client, queue, to } = setup(t, { intercept, timeoutMs: 30_000 });
+    const waiting = client.push(queue, "locked", { partition: "a" });
+    await until(() => to("push").length > 0);
+    await client.push(queue, "free", { partition: "b" });
+    isRefusing = false;
+    await waiting;
+  });
+
   it("lets other acks pass if it is a failure's ack", async (t) => {
     let isRefusing = true;
     const test = setup(t, { intercept: ({ path, text }) => (isRefusing && path.startsWith("ack") && text.includes("secret") ? refuse(503) : undefined) });
