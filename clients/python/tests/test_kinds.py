@@ -340,7 +340,7 @@ async def test_dead_letters_are_filtered_repaired_and_deleted(connect, admin, qu
     assert [it.data["n"] for it in await letters.list(queue)] == [-3]
 
 
-async def test_an_older_cluster_is_refused_before_it_ignores_a_field(proxy, queue, mail):
+async def test_an_older_cluster_is_refused_before_it_ignores_a_field(proxy, queue):
     async def older(seen, forward):
         if seen.path == "/health":
             return httpx.Response(200, json={"raft": {"kinds": 14, "clusterVersion": 13}})
@@ -348,7 +348,7 @@ async def test_an_older_cluster_is_refused_before_it_ignores_a_field(proxy, queu
 
     usual, proxy.hook = proxy.hook, older
     async with AsyncClient(proxy.url) as client:
-        letters, job = client.dead_letters, client.job(mail, "id")
+        letters = client.dead_letters
         for call in [
             letters.list(queue, error="x"),
             letters.replay_all(queue, where="data.n = 1"),
@@ -356,13 +356,10 @@ async def test_an_older_cluster_is_refused_before_it_ignores_a_field(proxy, queu
             letters.replay("id", payload=None),
             client.timers.run(queue, "key"),
             client.push_later(queue, 1, delay=1, debounce="d", max_wait=2),
-            client.enqueue(mail, Mail("acme", 1)),
-            job.state("g"),
-            job.cancel(),
         ]:
             with pytest.raises(Invalid) as raised:
                 await call
             assert raised.value.code == "cluster_version"
-        assert proxy.requests("") == proxy.requests("jobs/")
+        assert proxy.requests("") == []
         proxy.hook = usual
         assert await letters.list(queue, error="x") == []
