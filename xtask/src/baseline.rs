@@ -27,17 +27,18 @@ pub(crate) struct Release {
 }
 
 /// The only release that the current one can run beside.
-pub(crate) const LAST: Release = Release { commit: "c87b7ede", version: 13 };
+pub(crate) const LAST: Release = Release { commit: "5c63a8f8", version: 14 };
 /// The newest release from which an upgrade takes a full stop.
-pub(crate) const BEFORE_LAST: Release = Release { commit: "a7c11b46", version: 12 };
+pub(crate) const BEFORE_LAST: Release = Release { commit: "c87b7ede", version: 13 };
 /// Oldest first.
-pub(crate) const RELEASES: [Release; 8] = [
+pub(crate) const RELEASES: [Release; 9] = [
     Release { commit: "a530ce5", version: 6 },
     Release { commit: "931a046", version: 7 },
     Release { commit: "1a8b42e", version: 8 },
     Release { commit: "22effbb3", version: 9 },
     Release { commit: "0d7ee4e2", version: 10 },
     Release { commit: "cf84d292", version: 11 },
+    Release { commit: "a7c11b46", version: 12 },
     BEFORE_LAST,
     LAST,
 ];
