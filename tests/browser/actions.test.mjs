@@ -530,27 +530,6 @@ test("a dead letter is replayed with an edited payload, for its group only", asy
   assert.deepEqual([transactionId, headers, await pop("mended", "other")], ["m1", { kind: "mail" }, undefined]);
 });
 
-test("an older cluster gets neither a filter nor a payload that it would ignore", async (t) => {
-  await failedJob("older", "o1", "mail", 1, "broken");
-  const older = await open();
-  t.after(older.close);
-  await older.page.route("**/health", async (route) => {
-    const health = await (await route.fetch()).json();
-    await route.fulfill({ json: { ...health, raft: { ...health.raft, clusterVersion: 13 } } });
-  });
-  await older.go("dead-letters", "older");
-  await press("o1", older.page);
-  await press("Edit payload", older.page);
-  await press("Replay with this payload", older.page);
-  await older.page.getByRole("dialog").getByText("needs cluster version 14, but this cluster has version 13").waitFor();
-  await older.page.keyboard.press("Escape");
-  await filterLetters(older.page, "other", "");
-  await older.page.locator("main").getByText("needs cluster version 14").waitFor();
-  assert.equal(await older.page.getByRole("button", { name: /matching|o1/ }).count(), 0);
-  assert.deepEqual([await letterIds("older"), older.trouble], [["o1"], []]);
-  await older.page.unrouteAll({ behavior: "ignoreErrors" });
-});
-
 const pushedIds = async (name) => ((await queue(name)).error ? [] : (await messages(name)).map((row) => row.transactionId));
 
 test("Run now ends a one-time timer, unless another has taken its key", async () => {

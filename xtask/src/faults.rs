@@ -1,4 +1,4 @@
-//! `cargo xtask chaos`, `upgrade`, `defaults`, `flush`, `volumes` and `clocks`: the command lines
+//! `cargo xtask chaos`, `upgrade`, `flush`, `volumes` and `clocks`: the command lines
 //! of `queen-faults`, with the builds and packages that its tests need.
 
 use std::fs;
@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Result, ensure};
 use queen_faults::chaos::{self, ChaosOptions};
-use queen_faults::{clocks, defaults, flush, volumes};
+use queen_faults::{clocks, flush, volumes};
 use queen_testkit::ports::RAFT_PORTS;
 
 use crate::device::FileSystem;
@@ -89,7 +89,7 @@ pub(crate) fn need_cluster_tools() -> Result<()> {
 /// Test an upgrade under load: a rolling one from the last release, and a full stop from each older one
 #[derive(clap::Args)]
 pub(crate) struct UpgradeArgs {
-    /// Released commit: a530ce5, 931a046, 1a8b42e, 22effbb3, 0d7ee4e2, cf84d292, a7c11b46 or c87b7ede
+    /// Released commit: a530ce5, 931a046, 1a8b42e, 22effbb3, 0d7ee4e2, cf84d292, a7c11b46, c87b7ede or 5c63a8f8
     #[arg(long, value_name = "COMMIT")]
     release: Option<baseline::Release>,
     /// Use this binary of the release instead of building it
@@ -110,27 +110,6 @@ pub(crate) fn upgrade(args: UpgradeArgs) -> Result<()> {
         println!("upgrade from {} (version {})", release.commit, release.version);
         chaos::upgrade::run(release.way(), &baseline::binary(release, old.clone())?, &new, seed)?;
     }
-    Ok(())
-}
-
-/// Upgrade the setups that the last release accepted and this one refuses, as the changelog says
-#[derive(clap::Args)]
-pub(crate) struct DefaultsArgs {
-    /// Run only the scenarios whose name contains WORD
-    #[arg(long, value_name = "WORD", default_value = "", hide_default_value = true)]
-    only: String,
-    /// Test this broker binary instead of building one
-    #[arg(long, value_name = "PATH", value_parser = shell::existing_path)]
-    binary: Option<PathBuf>,
-}
-
-pub(crate) fn defaults(args: DefaultsArgs) -> Result<()> {
-    need_cluster_tools()?;
-    let new = args.binary.map_or_else(|| node::tested("queen"), Ok)?;
-    let old = baseline::binary_in(baseline::LAST, "dev", None)?;
-    let Tally { passed, failed } = defaults::run(&old, &new, &args.only)?;
-    println!("{passed} passed, {failed} failed");
-    ensure!(failed == 0 && passed > 0, "a scenario failed, or none has that name");
     Ok(())
 }
 

@@ -124,10 +124,6 @@ pub(super) fn table(is_slow: bool) -> Result<Vec<Check>> {
         let way = if release == LAST { "rolling" } else { "full-stop" };
         row!(suite, format!("{way} upgrade from {}", release.commit), Deadlines(100), [BROKER, &built],
             move |run| chaos::upgrade::run(release.way(), &old(run, release)?, &run.binary, run.seed));
-        if release == LAST {
-            row!(Faults, "refused setups", Deadlines(60), [BROKER, ROOT, NETWORK, &built],
-                move |run| queen_faults::defaults::run(&old(run, release)?, &run.binary, ""));
-        }
         if release.commit == volumes::FILLING_RELEASE {
             row!(Faults, "small volumes", Deadlines(80), [BROKER, ROOT, &built],
                 move |run| Ok(volumes::run(&run.binary, &old(run, release)?, [run.seed], "")));

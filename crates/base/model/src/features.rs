@@ -27,17 +27,6 @@ pub enum Feature {
     LinkedClusters,
     /// A cursor that moves back forgets that it had settled the cancelled messages above it.
     RewoundCancels,
-    /// The encrypted error texts of encrypted queues.
-    SealedErrors,
-    /// The rows of partitions that are read by offset.
-    OffsetReads,
-    /// The count of the occasions on which groups have read a part of a queue.
-    PartialReads,
-    /// Filters with integers that a double cannot hold.
-    ExactFilters,
-    /// The progress, checkpoints and tied results of jobs, the failure of a job that has no handler,
-    /// and the outcome of a timer that is run early.
-    Jobs,
 }
 
 impl Feature {
@@ -49,11 +38,6 @@ impl Feature {
             Self::StrippedRecords | Self::Truncations => 9,
             Self::LeasedCancels | Self::LinkedClusters => 10,
             Self::RewoundCancels => 12,
-            Self::SealedErrors
-            | Self::OffsetReads
-            | Self::PartialReads
-            | Self::ExactFilters
-            | Self::Jobs => 14,
         }
     }
 }

@@ -1,5 +1,4 @@
-//! What a node refuses under its default settings. `cargo xtask defaults` has the cases that need
-//! another machine.
+//! What a node refuses under its default settings.
 
 use std::io::Read;
 

@@ -139,7 +139,7 @@ pub(super) struct Node {
 
 impl Node {
     /// With several URLs or a tenant, this asks for the nodes' health. Otherwise nothing is sent yet.
-    /// A call fails if its node is older than 0.7.0.
+    /// A call fails if its node is older than 0.8.0.
     ///
     /// # Errors
     /// A URL or the token is invalid, a certificate for https is missing or invalid, or a node might
@@ -316,14 +316,9 @@ impl Node {
         )))
     }
 
-    /// Whether `/health` shows the cluster version of jobs by ID, repairs and filters of dead letters.
-    pub(super) fn has_jobs(&self) -> Result<bool, Failure> {
-        Ok(release::has_jobs(&self.health_body(call::TIMEOUT)?))
-    }
-
-    /// For a flag that a node of 0.7.0 would ignore.
+    /// For a request that a leader of 0.7.0 would not obey. A node of 0.8.0 can still have one.
     pub(super) fn require_jobs(&self, flag: &str) -> Result<(), Failure> {
-        if self.has_jobs()? {
+        if release::has_jobs(&self.health_body(call::TIMEOUT)?) {
             return Ok(());
         }
         Err(Failure::said(format!(

@@ -246,10 +246,8 @@ fn purge(Purge { scope, removal, keep_timers }: &Purge) -> Result<(), Failure> {
     }
     let node = Node::new(&removal.connection)?;
     let Scope { queue, partitions, .. } = scope;
-    let mut request =
-        Request { node: &node, queue, partitions, route: "purge", cancels_timers: false };
-    // A broker of 0.7.0 counts no timers, and refuses the field.
-    request.cancels_timers = !keep_timers && request.count()?.timers_left > 0;
+    let request =
+        Request { node: &node, queue, partitions, route: "purge", cancels_timers: !keep_timers };
     if !request.confirm(removal, "purge")? {
         return Ok(());
     }

@@ -83,20 +83,6 @@ export async function call(method, path, { body, signal, exact = false, accept =
 
 export const get = (path, options) => call("GET", path, options);
 
-/** The cluster version that added the filters and the repair of dead letters, and running a timer. */
-const REPAIR_VERSION = 14;
-let canRepair = false;
-
-/** Fails on an older cluster, whose nodes would ignore a filter or a payload. A cluster's version never falls. */
-export async function requireRepair(what, signal) {
-  if (canRepair) return;
-  const version = (await get("health", { signal, accept: [503] })).raft?.clusterVersion;
-  canRepair = version >= REPAIR_VERSION;
-  if (canRepair) return;
-  const found = version ? `this cluster has version ${version}. Upgrade all nodes first` : "the node does not report its version";
-  throw new Failure(0, `${what} needs cluster version ${REPAIR_VERSION}, but ${found}.`, { code: "cluster_version" });
-}
-
 /** JSON as a value; nothing for another text. */
 export function read(text, exact = false) {
   try {

@@ -1,6 +1,6 @@
 // Retrying, replaying, running and cancelling one job. Each action first says what else it affects.
 
-import { Failure, call, get, query, requireRepair, segment } from "./api.js";
+import { Failure, call, get, query, segment } from "./api.js";
 import { WAITS } from "./control.js";
 import { h } from "./dom.js";
 import { group as named } from "./format.js";
@@ -198,7 +198,6 @@ function runTimer(job) {
         : [`This pushes the job to ${job.queue} now, instead of at its due time. The timer then ends.`];
     },
     async send() {
-      await requireRepair("Running a timer", undefined);
       // The route fires whichever timer has the key, and the dialog may have been open for long.
       const { cron, txn } = await pendingTimer(job);
       // With one ID for each dialog, a second attempt after a lost response adds no job.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::{job_notes, job_queues};
 use queen_api::{Configured, Extended, GroupDeleted, LeaseExtension, QueueChange, Renewed};
-use queen_model::{Feature, Features, PassReason, Refusal};
+use queen_model::{PassReason, Refusal};
 use queen_planner::consume::Place;
 use queen_planner::retention::RetentionContext;
 use queen_planner_ingest::catalog::Catalog;
@@ -258,13 +258,11 @@ pub(super) fn mark_read_by_offset(
     ids: &[PartitionId],
     reply: Reply<()>,
 ) {
-    if Features::of(cx.plans.cluster_version(state)).has(Feature::OffsetReads) {
-        let (terms, plan) = (&cx.limits.retention_terms(), cx.plans.current());
-        let (overlay, engine) = (&mut cx.overlay, &cx.engine);
-        let mut context = RetentionContext { state, overlay, engine, terms, plan };
-        for id in ids {
-            context.mark_read_by_offset(draft, *id);
-        }
+    let (terms, plan) = (&cx.limits.retention_terms(), cx.plans.current());
+    let (overlay, engine) = (&mut cx.overlay, &cx.engine);
+    let mut context = RetentionContext { state, overlay, engine, terms, plan };
+    for id in ids {
+        context.mark_read_by_offset(draft, *id);
     }
     cx.plans.after_plan(draft, Ready::Done(Box::new(move || drop(reply.send(Ok(()))))));
 }

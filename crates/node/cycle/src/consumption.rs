@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use queen_model::{CursorSet, Effect, Feature, Features, INTERNAL_TENANT};
+use queen_model::{CursorSet, Effect, INTERNAL_TENANT};
 use queen_ops::kv::{Expiry, KvAction};
 use queen_planner_ingest::draft::Draft;
 use queen_planner_ingest::overlay::Subscription;
@@ -56,8 +56,7 @@ pub(super) fn record_declaration(
     queue: &Queue,
     group: &str,
 ) {
-    if counts_reads(cx, state)
-        && !state.has_steady_partial_readers(queue)
+    if !state.has_steady_partial_readers(queue)
         && reads_whole_queue(cx, state, queue, group) == Some(false)
     {
         let steady = PartialReads { count: OCCASIONS, ..PartialReads::first(Micros(0)) };
@@ -74,7 +73,7 @@ fn record_partial_read(cx: &mut Context, state: &State, draft: &mut Draft<'_>, q
     {
         put(cx, state, draft, queue, row(key, &now.0, Some(0)));
     }
-    if retention_s == 0 || !counts_reads(cx, state) {
+    if retention_s == 0 {
         return;
     }
     let key = queue.partial_reads_key();
@@ -89,10 +88,6 @@ fn record_partial_read(cx: &mut Context, state: &State, draft: &mut Draft<'_>, q
         let reads = PartialReads { latest: now, count: reads.count + 1, ..reads };
         put(cx, state, draft, queue, row(key, &reads, Some(version)));
     }
-}
-
-fn counts_reads(cx: &Context, state: &State) -> bool {
-    Features::of(cx.plans.cluster_version(state)).has(Feature::PartialReads)
 }
 
 /// The queues without a real reader in which this plan consumes, each with whether a group that reads

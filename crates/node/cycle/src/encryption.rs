@@ -8,7 +8,6 @@ use std::ops::Bound;
 
 use queen_api::{Ack, INTERNAL_TENANT};
 use queen_cipher::Vault;
-use queen_model::{Feature, Features};
 use queen_ops::kv::{Expiry, KvAction};
 use queen_planner_ingest::draft::Draft;
 use queen_planner_ingest::limits::{REASON_BYTES_MAX, shorten};
@@ -33,16 +32,10 @@ pub(super) fn key_status(vault: &Vault) -> KeyStatus {
 pub(super) fn seal_errors(cx: &Context, state: &State, vault: &Vault, command: &mut Command) {
     let seal = |tenant, ack: &mut Ack| {
         let Some(text) = ack.error.take() else { return };
-        let features = Features::of(cx.plans.cluster_version(state));
-        if ack.lacks_handler && !features.has(Feature::Jobs) {
-            // It becomes an ordinary request for a wait, which has no error.
-            ack.lacks_handler = false;
-            return;
-        }
         let queue = ack.partition_id.and_then(|id| cx.queue_of_partition(state, tenant, id));
         let is_encrypted = queue.is_some_and(|(_, view)| view.encryption_enabled);
         let text = if is_encrypted { shorten(&text, REASON_BYTES_MAX) } else { text };
-        ack.error = Some(vault.stored_error(text, is_encrypted, features));
+        ack.error = Some(vault.stored_error(text, is_encrypted));
     };
     match command {
         Command::Ack(acks, _) => acks.items.iter_mut().for_each(|ack| seal(acks.tenant, ack)),

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use queen_api::{CallError, Filter, FilterChange, FilterConflict, QUEUE_MODE, WantedFilter};
 use queen_lookup::{FilterRead, Reader};
-use queen_model::{Effect, Evaluated, ExtensionEffect, Feature, Features, Refusal};
+use queen_model::{Effect, Evaluated, ExtensionEffect, Refusal};
 use queen_planner_ingest::catalog::{Catalog, GroupTerms};
 use queen_planner_ingest::consume::Start;
 use queen_planner_ingest::draft::{Draft, Route};
@@ -77,20 +77,11 @@ fn plan_filter(
         let terms = GroupTerms { start: Start::End, since: draft.now(), conflation: false };
         return create_filtered(cx, state, draft, (queue, group), wanted, terms).map(|()| true);
     };
-    let filter = storable(cx, state, wanted);
-    if *stored.current() != filter {
-        let filter = stored.changed(filter, draft.now());
+    if *stored.current() != wanted.filter {
+        let filter = stored.changed(Arc::clone(&wanted.filter), draft.now());
         store_filter(cx, state, draft, (queue, group), filter);
     }
     Ok(false)
-}
-
-fn storable(cx: &Context, state: &State, wanted: &WantedFilter) -> Arc<Filter> {
-    if Features::of(cx.plans.cluster_version(state)).has(Feature::ExactFilters) {
-        wanted.filter.clone()
-    } else {
-        Arc::new(wanted.filter.rounded())
-    }
 }
 
 /// Checks the `where` of a pop, and creates its group if that is new. Without `terms`, the caller may not create it.
@@ -139,7 +130,7 @@ fn create_filtered(
     }
     let mut catalog = Catalog { state, overlay: &mut cx.overlay, plan: cx.plans.current() };
     catalog.register(draft, queue, group, terms)?;
-    let filter = GroupFilter::new(storable(cx, state, wanted), draft.now());
+    let filter = GroupFilter::new(Arc::clone(&wanted.filter), draft.now());
     store_filter(cx, state, draft, (queue, group), filter);
     Ok(())
 }

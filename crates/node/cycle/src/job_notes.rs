@@ -8,7 +8,7 @@
 use std::ops::Bound;
 
 use queen_api::{RefusalKind, Rollback};
-use queen_model::{Feature, Features, INTERNAL_TENANT};
+use queen_model::INTERNAL_TENANT;
 use queen_ops::job::JobNote;
 use queen_ops::kv::{Expiry, KvAction};
 use queen_planner::consume::Hold;
@@ -16,7 +16,6 @@ use queen_planner_ingest::draft::Draft;
 use queen_record::ids::{Micros, PartitionId, Tenant};
 use queen_state::{JOB_NOTES_NAMESPACE as NAMESPACE, NoteKey, Queue, State, StoredNote};
 
-use crate::transaction_outcome::of_refusal;
 use crate::{Context, acks, kv};
 
 /// The rows that one step of the sweep looks at.
@@ -62,9 +61,6 @@ pub(super) fn judge(
     (tenant, now): (Tenant, Micros),
     note: &JobNote,
 ) -> Result<NoteKey, Rollback> {
-    Features::of(cx.plans.cluster_version(state))
-        .require(Feature::Jobs, "a job's progress or checkpoint")
-        .map_err(|refusal| of_refusal(&refusal))?;
     let rollback =
         |reason, error| Rollback { reason, error: format!("transaction rolled back: {error}") };
     let lost = || rollback(RefusalKind::RejectedAck, acks::LEASE_LOST);

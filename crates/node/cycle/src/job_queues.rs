@@ -3,7 +3,7 @@
 //! A library prepares a queue once a minute. If the queue is deleted in between, its next push
 //! creates it without the preset. So a deleted queue with that preset leaves a KV row for a while.
 
-use queen_model::{Feature, Features, INTERNAL_TENANT};
+use queen_model::INTERNAL_TENANT;
 use queen_ops::kv::{Expiry, KvAction};
 use queen_planner_ingest::draft::Draft;
 use queen_record::hash::tx_hash;
@@ -28,7 +28,6 @@ pub(super) fn remember_deleted(
 ) {
     if queue.options.unordered_spread
         && state.key_rule(queue).separator.as_deref() == Some("/")
-        && Features::of(cx.plans.cluster_version(state)).has(Feature::Jobs)
     {
         let (key, expires) = (key(queue.tenant, &queue.name), Expiry::After(KEPT_S));
         let put = KvAction::Put { key, value: "true".into(), expires, expect: None };

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use queen_api::{CallError, Place};
 use queen_cycle::Command;
-use queen_model::{Feature, Link};
+use queen_model::Link;
 use queen_record::ids::PartitionId;
 
 use crate::{Node, Service};
@@ -15,18 +15,13 @@ const DEADLINE: Duration = Duration::from_secs(2);
 impl<N: Node> Service<N> {
     /// A failure does not fail the fetch: the reader's next one tries again.
     pub async fn mark_read_by_offset(&self, ids: Vec<PartitionId>) {
-        let (is_standby, features) = {
-            let state = self.data.state.read();
-            (state.link().is_some_and(Link::refuses_writes), state.features())
-        };
+        let is_standby = self.data.state.read().link().is_some_and(Link::refuses_writes);
         let marked = if is_standby {
             Ok(())
         } else if self.node.leader() == Place::Here {
             self.plan_read_by_offset(ids).await
-        } else if features.has(Feature::OffsetReads) {
-            self.relay_read_by_offset(&ids, DEADLINE).await
         } else {
-            Ok(())
+            self.relay_read_by_offset(&ids, DEADLINE).await
         };
         if let Err(error) = marked
             && !error.is_standby()

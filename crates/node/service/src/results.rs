@@ -3,7 +3,6 @@
 use bytes::Bytes;
 use queen_api::{CallError, KvAction, KvOp};
 use queen_cipher::QueueSealing;
-use queen_model::Feature;
 use queen_ops::job::{RESULTS_NAMESPACE, StoredResult};
 use queen_record::ids::{PartitionId, Tenant, Uuid};
 use queen_state::{LetterEntry, Queue, State};
@@ -47,9 +46,6 @@ impl<N: Node> Service<N> {
     ) -> Result<Bytes, CallError> {
         let (origin, sealing) = {
             let state = self.data.state.read();
-            if !state.features().has(Feature::Jobs) {
-                return Ok(value.clone());
-            }
             let partition = match acked {
                 [] => partition_of_letter(&state, tenant, key),
                 [only] => Some(*only),

@@ -211,7 +211,6 @@ impl<N: Node> Service<N> {
             self.check_growth(Some(ROW_COPIES * item.payload().len()))?;
             let stored = crate::prepare::sealed(sealing, &queue, item.payload())?;
             let error = cut_reason(item.error.as_deref().unwrap_or_default());
-            let features = self.data.state.read().features();
             let letter = DlqInsert {
                 id: Uuid::default(),
                 tenant,
@@ -223,7 +222,7 @@ impl<N: Node> Service<N> {
                 transaction_id: item.transaction_id.clone(),
                 payload: Bytes::copy_from_slice(&stored.data),
                 encrypted: stored.encrypted,
-                error: self.data.reader.vault().stored_error(error, stored.encrypted, features),
+                error: self.data.reader.vault().stored_error(error, stored.encrypted),
                 retries: item.retries.unwrap_or(0),
                 failed: Micros(0),
             };

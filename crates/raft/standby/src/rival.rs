@@ -3,7 +3,6 @@
 //! Both clusters of a pair can have `QUEEN_LINK_SOURCE`, so the settings do not say which one is
 //! meant. The one with the older data goes on.
 
-use queen_model::FLOOR_VERSION;
 use queen_state::State;
 
 use crate::protocol::NodeStatus;
@@ -22,11 +21,8 @@ pub(crate) fn oldest_queue_us(state: &State) -> Option<i64> {
 
 /// Whether the leader of the source is a primary with older data than this cluster.
 pub(crate) fn is_older_primary(theirs: &NodeStatus, own_oldest_us: Option<i64>) -> bool {
-    let has_older_data = match (theirs.oldest_queue_us, own_oldest_us) {
-        (Some(theirs), own) => own.is_none_or(|own| theirs < own),
-        // Release 0.7.0 reports only the time of its last entry.
-        (None, own) => own.is_none() && theirs.version <= FLOOR_VERSION && theirs.now_us > 0,
-    };
+    let has_older_data =
+        theirs.oldest_queue_us.is_some_and(|theirs| own_oldest_us.is_none_or(|own| theirs < own));
     theirs.accepts_writes && theirs.id.is_none() && has_older_data
 }
 
@@ -38,15 +34,12 @@ mod tests {
     fn of_two_primaries_at_most_one_stops() {
         let primary = |oldest_queue_us| NodeStatus {
             accepts_writes: true,
-            version: FLOOR_VERSION + 1,
-            now_us: 9,
             oldest_queue_us,
             ..NodeStatus::default()
         };
         let stops = |own, theirs| is_older_primary(&primary(theirs), own);
         assert!(stops(None, Some(1)) && stops(Some(2), Some(1)));
         assert!(!stops(Some(1), None) && !stops(Some(1), Some(2)) && !stops(None, None));
-        assert!(is_older_primary(&NodeStatus { version: FLOOR_VERSION, ..primary(None) }, None));
         assert!(!is_older_primary(&NodeStatus { accepts_writes: false, ..primary(Some(1)) }, None));
     }
 }

@@ -5,7 +5,6 @@ use std::borrow::Cow;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use queen_model::sealed_text::{END, PIECE_BYTES, START, is_sealed};
-use queen_model::{Feature, Features};
 
 use crate::envelope::Envelope;
 use crate::{CipherError, PayloadCipher, Vault};
@@ -19,14 +18,13 @@ const UNREADABLE: &str = "(encrypted)";
 impl Vault {
     /// An error text as it is to be stored. In an encrypted queue it is never plain: if it cannot
     /// be encrypted so that every member reads it, a note takes its place.
-    pub fn stored_error(&self, text: String, is_encrypted: bool, features: Features) -> String {
+    pub fn stored_error(&self, text: String, is_encrypted: bool) -> String {
         let text =
             if text.contains([START, END]) { text.replace([START, END], "\u{fffd}") } else { text };
         if !is_encrypted || text.is_empty() {
             return text;
         }
-        let is_readable = features.has(Feature::SealedErrors) && !self.keys_differ();
-        match self.cipher().filter(|_| is_readable).map(|cipher| seal(cipher, &text)) {
+        match self.cipher().filter(|_| !self.keys_differ()).map(|cipher| seal(cipher, &text)) {
             Some(Ok(sealed)) => sealed,
             Some(Err(error)) => {
                 tracing::error!("cannot encrypt an error text: {error}");
@@ -85,8 +83,6 @@ mod tests {
     use super::*;
     use crate::{EncryptionKey, VaultCounters};
 
-    const CURRENT: Features = Features::of(Feature::SealedErrors.version());
-
     fn vault() -> Vault {
         let (sealed, opened, failed) = (Counter::noop(), Counter::noop(), Counter::noop());
         let key = EncryptionKey::parse(&"ab".repeat(32)).unwrap();
@@ -96,7 +92,7 @@ mod tests {
     #[test]
     fn a_text_returns_whole_among_plain_words() {
         let (vault, text) = (vault(), "card 4111 ü ".repeat(100));
-        let stored = vault.stored_error(text.clone(), true, CURRENT);
+        let stored = vault.stored_error(text.clone(), true);
         assert!(!stored.contains("card 4111"));
         assert_eq!(vault.shown_error(&format!("last: {stored}.")), format!("last: {text}."));
         assert_eq!(Vault::without_key().shown_error(&stored), UNREADABLE);
@@ -104,18 +100,17 @@ mod tests {
 
     #[test]
     fn a_text_that_not_every_member_could_read_is_omitted() {
-        let (vault, before) = (vault(), Features::of(13));
-        assert_eq!(vault.stored_error("secret".into(), true, before), OMITTED);
-        assert_eq!(Vault::without_key().stored_error("secret".into(), true, CURRENT), OMITTED);
+        let vault = vault();
+        assert_eq!(Vault::without_key().stored_error("secret".into(), true), OMITTED);
         vault.set_keys_differ(true);
-        assert_eq!(vault.stored_error("secret".into(), true, CURRENT), OMITTED);
+        assert_eq!(vault.stored_error("secret".into(), true), OMITTED);
     }
 
     #[test]
     fn a_client_cannot_have_a_stolen_piece_decrypted() {
         let vault = vault();
-        let stolen = vault.stored_error("secret".into(), true, CURRENT);
-        let stored = vault.stored_error(stolen, false, CURRENT);
+        let stolen = vault.stored_error("secret".into(), true);
+        let stored = vault.stored_error(stolen, false);
         assert!(!vault.shown_error(&stored).contains("secret"));
     }
 }

@@ -9,7 +9,6 @@
 
 pub mod chaos;
 pub mod clocks;
-pub mod defaults;
 pub mod flush;
 pub mod volumes;
 

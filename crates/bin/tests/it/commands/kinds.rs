@@ -74,11 +74,11 @@ fn an_old_cluster_gets_no_flag_that_it_would_ignore() {
         "dlq replay 1 --payload 1",
         "timer run q t",
         "cancel q --id 1 --key acme -y",
+        "cancel q --id 1 -y",
     ] {
         assert!(cli(line).failed().contains("needs cluster version 14"), "{line}");
     }
     assert!(relay.seen("/api").is_empty());
-    assert!(cli("cancel q --id 1 -y").failed().contains("Only the partition Default"));
     assert_eq!(cli("cancel q --id 1 --partition acme -y").printed(), "cancelled 1 message\n");
 }
 

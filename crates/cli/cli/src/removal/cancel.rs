@@ -11,8 +11,6 @@ use crate::node::{Call, CallError, Connection, Node};
 use crate::output::print_line;
 use crate::scope::ScopeArgs;
 
-const DEFAULT_PARTITION: &str = "Default";
-
 /// The arguments of `queen cancel`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
@@ -53,13 +51,10 @@ struct Cancelled {
 pub(super) fn run(args: &Cancel) -> Result<(), Failure> {
     let Cancel { queue, partition, key, id, confirmation, connection } = args;
     let node = Node::new(connection)?;
-    if key.is_some() {
-        node.require_jobs("--key")?;
+    if partition.is_none() {
+        node.require_jobs("a search for the job")?;
     }
-    // An older cluster cannot search, and knows only messages.
-    let has_jobs = node.has_jobs()?;
-    let partition = partition.clone().or_else(|| (!has_jobs).then(|| DEFAULT_PARTITION.to_owned()));
-    let scope = ScopeArgs { key: key.clone(), partition, prefix: None };
+    let scope = ScopeArgs { key: key.clone(), partition: partition.clone(), prefix: None };
     let place = scope.describe(queue, None);
     confirmation.ask(&format!("this cancels job {id} in {place} for all groups"))?;
     let body = scope.in_body(json!({"queue": queue, "transactionId": id}));
@@ -69,14 +64,7 @@ pub(super) fn run(args: &Cancel) -> Result<(), Failure> {
     // A node under memory pressure refuses a search, but not a direct cancel.
     let reply = match scope.partition.as_ref().map(|_| node.call(&direct)) {
         None => node.call(&search),
-        Some(Err(error)) if is_missing(&error) && has_jobs => node.call(&search),
-        Some(Err(error)) if is_missing(&error) && args.partition.is_none() => {
-            return Err(Failure::said(format!(
-                "{}. Only the partition {DEFAULT_PARTITION} was searched: name another with \
-                 --partition. `queen job` shows the partition of an ID",
-                error.text
-            )));
-        }
+        Some(Err(error)) if is_missing(&error) => node.call(&search),
         Some(reply) => reply,
     };
     print_line(&reply.map_err(CallError::into_write_failure)?.read::<Cancelled>()?.line())

@@ -1,6 +1,6 @@
 // Dead letters: why, replay, repair, and removing those of a queue.
 
-import { call, get, query, read, requireRepair, segment } from "../api.js";
+import { call, get, query, read, segment } from "../api.js";
 import { isKnownQueue, pages, queueNames, share, typedQueue } from "../browse.js";
 import { h, show } from "../dom.js";
 import { attempt, decode } from "../envelope.js";
@@ -51,8 +51,6 @@ export function open(root, [queue = ""], life, given) {
   let errors;
   const load = async (offset = 0, signal) => {
     const what = asked;
-    // The bulk actions appear only with a list, so this check covers them too.
-    if (what.error || what.where) await requireRepair("A filter on the error or the message", signal);
     const answer = await get(`api/v1/dlq${query({ ...what, limit: LIMIT, offset })}`, { signal, exact: true });
     const end = offset + answer.messages.length;
     return {
@@ -266,7 +264,6 @@ function repair(row, changed) {
       cancel: close,
       send: async ({ payload }) => {
         if (read(payload) === undefined) return h("p", { class: "missing" }, "The payload is not valid JSON.");
-        await requireRepair("A replay with a new payload");
         // The payload is sent as text, so that long numbers keep their digits.
         return sendReplay(row, `{"payload":${payload}}`, close, changed);
       },

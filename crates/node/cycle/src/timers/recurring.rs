@@ -12,7 +12,7 @@
 
 use queen_api::CallError;
 use queen_clock::Calendar;
-use queen_model::{Feature, Features, Refusal, TimerSchedule};
+use queen_model::{Refusal, TimerSchedule};
 use queen_ops::timer::{TimerAction, TimerChange};
 use queen_planner_ingest::draft::Draft;
 use queen_planner_ingest::timer::{self, Pending};
@@ -84,10 +84,6 @@ pub(crate) fn resolve_timers(
 ) -> Result<(), CallError> {
     let invalid = |error: ScheduleError| Refusal::BadRequest(error.to_string());
     for TimerChange { op, at, options, .. } in changes {
-        if matches!(op.action, TimerAction::Run { .. }) {
-            Features::of(cx.plans.cluster_version(state))
-                .require(Feature::Jobs, "running a timer")?;
-        }
         let Some(schedule) = &options.schedule else { continue };
         let schedule = parse(schedule).map_err(invalid)?;
         let is_same = |old: &TimerSchedule| parse(old).is_ok_and(|old| old.is_same(&schedule));

@@ -1,7 +1,4 @@
 //! The refusals and errors in the leader's answer to a relayed push.
-//!
-//! Each has its text, from which 0.7.0 takes its kind. That release sends no kinds, so
-//! [`kind_in_0_7`] and [`unserved`] read them from its texts. Remove that when `FLOOR_VERSION` is 14.
 
 use std::time::Duration;
 
@@ -39,7 +36,6 @@ pub(super) fn refusal(from: &mut Bytes) -> Read<Refusal> {
     let kind = match kind {
         0 => return Ok(Refusal::NameTooLong { bytes: size(first)?, max: size(second)? }),
         1 => return Ok(Refusal::TooLarge { bytes: size(first)?, max: size(second)? }),
-        2 => kind_in_0_7(&text),
         3 => RefusalKind::BacklogFull { room: Some(first), is_whole_queue: second != 0 },
         4 => RefusalKind::QuotaExceeded,
         5 => RefusalKind::ClusterVersion,
@@ -49,17 +45,6 @@ pub(super) fn refusal(from: &mut Bytes) -> Read<Refusal> {
         RefusalKind::BadRequest => Refusal::BadRequest(text),
         kind => Refusal::Relayed { kind: kind.into(), text: text.into() },
     })
-}
-
-fn kind_in_0_7(text: &str) -> RefusalKind {
-    match text.split_once(": ") {
-        Some(("backlog_full", rest)) => RefusalKind::BacklogFull {
-            room: rest.rsplit(' ').next().and_then(|room| room.parse().ok()),
-            is_whole_queue: rest.starts_with("the queue "),
-        },
-        Some(("quota_exceeded", _)) => RefusalKind::QuotaExceeded,
-        _ => RefusalKind::BadRequest,
-    }
 }
 
 pub(super) fn put_error(out: &mut Vec<u8>, error: &CallError) {
@@ -112,7 +97,7 @@ pub(super) fn error(from: &mut Bytes) -> Read<CallError> {
 }
 
 fn unserved(number: u64, text: String) -> Unserved {
-    let known = (1..).zip(UNSERVED).find(|(at, it)| *at == number || it.to_string() == text);
+    let known = (1..).zip(UNSERVED).find(|(at, _)| *at == number);
     known.map_or(Unserved::Other(text), |(_, reason)| reason)
 }
 
@@ -123,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cap_keeps_its_kind_and_its_text_from_this_release_and_the_previous_one() {
+    fn a_cap_keeps_its_kind_and_its_text() {
         let excess = Box::new(Excess { used: 8, max: 10, adding: 3 });
         let full = |key: Option<&str>| Refusal::BacklogFull {
             key: key.map(Box::from),
@@ -131,16 +116,19 @@ mod tests {
         };
         let quota = Refusal::QuotaExceeded { name: "maxBytes", excess: excess.clone() };
         for sent in [full(None), full(Some("the queue : it has room for 9")), quota] {
-            let mut current = Vec::new();
-            put_refusal(&mut current, &sent);
-            let previous = [&[2][..], &[0; 16], &current[17..]].concat();
-            for bytes in [current, previous] {
-                let read = refusal(&mut bytes.into()).ok().unwrap();
-                assert_eq!((read.kind(), read.to_string()), (sent.kind(), sent.to_string()));
-            }
+            let mut bytes = Vec::new();
+            put_refusal(&mut bytes, &sent);
+            let read = refusal(&mut bytes.into()).ok().unwrap();
+            assert_eq!((read.kind(), read.to_string()), (sent.kind(), sent.to_string()));
         }
-        for reason in UNSERVED {
-            assert_eq!(unserved(0, reason.to_string()), reason);
+    }
+
+    #[test]
+    fn a_reason_for_not_serving_keeps_its_kind() {
+        for sent in UNSERVED.into_iter().chain([Unserved::Other("resting".to_owned())]) {
+            let mut bytes = Vec::new();
+            put_error(&mut bytes, &sent.clone().into());
+            assert_eq!(error(&mut bytes.into()).ok(), Some(sent.into()));
         }
     }
 }

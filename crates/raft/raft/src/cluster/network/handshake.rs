@@ -27,7 +27,7 @@ const RESPONSE_BYTES_MAX: usize = 4096;
 /// How the first release refuses `OPEN`. It states its version only in return for the token itself.
 pub(crate) const FIRST_RELEASE_REFUSAL: &str = "this is no greeting of this version";
 
-/// Appends the first byte of a signed message. Release 0.7.0 expects it, and ignores the value 0.
+/// Appends the first byte of a signed message. It is always 0, and every member skips it.
 pub(crate) fn put_reserved(out: &mut Vec<u8>) {
     out.put_u8(0);
 }
