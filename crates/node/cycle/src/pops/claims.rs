@@ -400,8 +400,7 @@ impl Pops {
             };
             let view = last.get(group, || view_of(cx, state, group));
             if !commits {
-                delivered
-                    .end_before_repeated_id(view.is_some_and(|view| view.dedup_window_us == 0));
+                delivered.end_before_repeated_id();
             }
             let (delay_us, own_s) = view.map_or((0, 1), |view| (view.delay_us, view.lease_time_s));
             let takes_own = !by_labels || {

@@ -22,20 +22,15 @@ pub struct Delivered {
 }
 
 impl Delivered {
-    /// Ends the batch before the first message that has the id of an earlier one, such as a replayed copy. An ack names its message by
-    /// id, so one that is sent again would otherwise complete the later message and everything before it.
-    ///
-    /// With `allows_runs`, equal ids may follow each other directly: no other message lies between them.
-    pub fn end_before_repeated_id(&mut self, allows_runs: bool) {
+    /// Ends the batch before the first message that has the ID of an earlier one, such as a
+    /// replayed copy. An ack names its message by ID, so a repeated ack would otherwise complete
+    /// the later message, and everything before it.
+    pub fn end_before_repeated_id(&mut self) {
         if self.hashes.len() < 2 {
             return;
         }
         let mut seen = HashSet::with_capacity_and_hasher(self.hashes.len(), FixedState::default());
-        let mut previous = None;
-        let repeated = self.hashes.iter().position(|hash| {
-            let continues = previous.replace(hash) == Some(hash) && allows_runs;
-            !seen.insert(*hash) && !continues
-        });
+        let repeated = self.hashes.iter().position(|hash| !seen.insert(*hash));
         self.hashes.truncate(repeated.unwrap_or(usize::MAX));
     }
 }

@@ -29,8 +29,8 @@ impl<'a> Named<'a> {
 
     /// The place of the message that the next acknowledgment names: one that is not committed, if there is one.
     ///
-    /// Several messages can have one id in a queue without deduplication. The id then means the first of them, and each
-    /// repetition the next.
+    /// A lease that release 0.8.0 has granted can have one ID several times. The ID then means the
+    /// first of those messages, and each repetition the next.
     pub(super) fn next(&mut self, hash: TxHash) -> Option<usize> {
         if self.last.is_empty() && self.keys.get(self.in_order) == Some(&hash) {
             self.in_order += 1;

@@ -225,10 +225,7 @@ impl World {
     fn without_repeated_ids(&self, partition: usize, batch: &[usize]) -> usize {
         let ids: Vec<_> =
             batch.iter().map(|at| &self.model.partitions[partition].messages[*at].id).collect();
-        let allows_runs = self.model.options.dedup_window_seconds == 0;
-        let repeats = |at: &usize| {
-            ids[..*at].contains(&ids[*at]) && !(allows_runs && ids[*at - 1] == ids[*at])
-        };
+        let repeats = |at: &usize| ids[..*at].contains(&ids[*at]);
         (1..ids.len()).find(repeats).unwrap_or(ids.len())
     }
 
