@@ -223,10 +223,10 @@ function cancelTimer(job) {
       ];
     },
     async send() {
-      // The route deletes whichever timer has the key, and the dialog may have been open for long.
-      await pendingTimer(job);
-      const { ok, txn } = await call("DELETE", timerPath(job));
-      if (!ok) throw new Failure(404, "The timer has already fired or been cancelled.");
+      // The dialog may have been open for long, so another job can have the key by now.
+      const pending = await pendingTimer(job);
+      const { ok, txn } = await call("DELETE", timerPath(job) + query({ ifTxn: pending.cron ? undefined : pending.txn }));
+      if (!ok) throw new Failure(404, "The timer has already fired, or been cancelled or replaced.");
       return `Cancelled timer ${job.timerKey} with the job ${txn}.`;
     },
   };

@@ -28,7 +28,7 @@ const PREFIX_BYTES_MAX: usize = 128;
 
 routes! {
     call(body).await {
-        access: WriteOnly, scope: Granted, effect: Changes, retry: Safe, locality: Leader, load: Light,
+        access: WriteOnly, scope: Granted, effect: Changes, retry: Safe, locality: Leader, load: Bulk,
         errors: ErrorFormat::Timers, switch: Some(Flag::TimersSchedule), refusals: Some(Refusals::Timers),
     }
     cancel(queue, key).await {
@@ -117,13 +117,19 @@ fn refused(error: Error, cancels: bool) -> ApiError {
 /// Cancel a timer.
 #[utoipa::path(
     delete, path = "/api/v1/timers/{queue}/{*key}", tag = "timers", operation_id = "TimerDelete",
-    params(("txn" = Option<String>, Query, description = "A value that is echoed in the response if the timer does not exist")),
+    params(
+        ("txn" = Option<String>, Query, description = "A value that is echoed in the response if the timer does not exist"),
+        ("ifTxn" = Option<String>, Query, description = "Cancel the timer only if this is its `txn`. A timer with another one stays, and is reported as absent"),
+    ),
     responses((status = 200, body = TimerOperationResult<'static>, description = "Whether the timer was pending")),
 )]
 async fn cancel(call: &Call<'_>, queue: String, key: String) -> Handled {
     let sent = call.query.text("txn")?.map(Cow::into_owned);
     let name = Name { queue: queue.clone(), key: key.clone(), txn: sent, is_recurring: false };
-    let ops = vec![TimerOp { queue, key, action: TimerAction::Cancel }.into()];
+    let ops = vec![match call.query.text("ifTxn")? {
+        Some(txn) => TimerChange::cancel_job(queue, key, txn.into_owned()),
+        None => TimerOp { queue, key, action: TimerAction::Cancel }.into(),
+    }];
     let results =
         call.api()?.change_timers(call.tenant, ops, call.request, call.deadline()).await?;
     let result = results.first().ok_or_else(ApiError::panicked)?;

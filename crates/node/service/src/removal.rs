@@ -107,7 +107,7 @@ impl<N: Node> Service<N> {
         let (cutoff, before) = stored().unwrap_or((now, Removed::default()));
         let limit = (!is_dry_run).then_some(deadline);
         let scope = (selection.tenant, &*selection.queue, &selection.partitions);
-        let timers = self.cancel_timers(scope, limit, |timer| {
+        let timers = self.cancel_timers(TimerWalk::sparing_replacements(scope), limit, |timer| {
             let goes =
                 cancels_timers && timer.options.schedule.is_none() && timer.view.updated <= cutoff;
             purged.timers_left += u64::from(!goes);
@@ -138,7 +138,7 @@ impl<N: Node> Service<N> {
         self.node.read_barrier(deadline).await?;
         // The timers go first, because one that fires would create the queue again.
         let scope = (tenant, &*queue, &Partitions::All);
-        let timers = self.cancel_timers(scope, Some(deadline), |_| true).await?;
+        let timers = self.cancel_timers(TimerWalk::new(scope), Some(deadline), |_| true).await?;
         let command = |reply| Command::DeleteQueue(DeleteQueueCommand((tenant, queue), reply));
         Ok(self.call(deadline, command).await? || timers > 0)
     }
@@ -357,8 +357,8 @@ fn count(
         }
     }
     let mut timers = TimerWalk::new((*tenant, name, partitions));
-    while let Some(keys) = timers.next(data, |_| true) {
-        sum.timers += keys.len() as u64;
+    while let Some(cancels) = timers.next(data, |_| true) {
+        sum.timers += cancels.changes.len() as u64;
     }
     Ok(sum)
 }

@@ -46,19 +46,19 @@ impl<N: Node> Service<N> {
         self.call(deadline, command).await
     }
 
-    /// Cancels the selected timers of a scope, and returns their number. Without a deadline it only
+    /// Cancels the selected timers of a walk, and returns their number. Without a deadline it only
     /// counts.
     pub(crate) async fn cancel_timers(
         &self,
-        scope: Scope<'_>,
+        mut timers: TimerWalk<'_>,
         deadline: Option<Duration>,
         mut is_selected: impl FnMut(&StoredTimer<'_>) -> bool + Send,
     ) -> Result<u64, CallError> {
-        let (mut timers, mut count) = (TimerWalk::new(scope), 0);
-        while let Some(keys) = timers.next(&self.data, &mut is_selected) {
-            count += keys.len() as u64;
-            if let Some((deadline, changes)) = deadline.zip(timers.cancellations(keys)) {
-                self.call(deadline, |reply| Command::Timers(changes, reply)).await?;
+        let mut count = 0;
+        while let Some(cancels) = timers.next(&self.data, &mut is_selected) {
+            count += cancels.changes.len() as u64;
+            if let Some(deadline) = deadline.filter(|_| !cancels.changes.is_empty()) {
+                self.call(deadline, |reply| Command::Timers(cancels, reply)).await?;
             }
             tokio::task::yield_now().await;
         }
@@ -71,35 +71,42 @@ pub(crate) struct TimerWalk<'a> {
     scope: Scope<'a>,
     /// `None` at the end.
     from: Option<Bound<String>>,
+    spares_replacements: bool,
 }
 
 impl<'a> TimerWalk<'a> {
     pub(crate) fn new(scope: Scope<'a>) -> Self {
-        Self { scope, from: Some(Bound::Unbounded) }
+        Self { scope, from: Some(Bound::Unbounded), spares_replacements: false }
     }
 
-    /// The keys of the selected timers of the next step.
+    /// Its cancels leave a job that replaces a selected one in the meantime. Select no recurring
+    /// timer with it, because the ID of such a timer changes when it fires.
+    pub(crate) fn sparing_replacements(scope: Scope<'a>) -> Self {
+        Self { spares_replacements: true, ..Self::new(scope) }
+    }
+
+    /// The command that cancels the selected timers of the next step. It can be empty.
     pub(crate) fn next(
         &mut self,
         data: &Data,
         mut is_selected: impl FnMut(&StoredTimer<'_>) -> bool,
-    ) -> Option<Vec<String>> {
+    ) -> Option<TimerChanges> {
         let ((tenant, queue, partitions), from) = (self.scope, self.from.take()?);
         let state = data.state.read();
         let mut all = state.stored_timers_from(tenant, queue, from.as_ref().map(String::as_str));
         let step = all.by_ref().take(ROWS_PER_STEP);
         let selected = step.filter(|it| partitions.covers(it.view.partition) && is_selected(it));
-        let keys = selected.map(|timer| timer.view.key.to_owned()).collect();
+        let cancel = |StoredTimer { view, .. }| {
+            let (queue, key) = (queue.to_owned(), view.key.to_owned());
+            if self.spares_replacements {
+                TimerChange::cancel_job(queue, key, view.transaction_id.to_owned())
+            } else {
+                TimerOp { queue, key, action: TimerAction::Cancel }.into()
+            }
+        };
+        let changes = selected.map(cancel).collect();
         self.from = all.next().map(|timer| Bound::Included(timer.view.key.to_owned()));
-        Some(keys)
-    }
-
-    /// The command that cancels these timers, unless there are none.
-    pub(crate) fn cancellations(&self, keys: Vec<String>) -> Option<TimerChanges> {
-        let (tenant, queue, _) = self.scope;
-        let cancel = |key| TimerOp { queue: queue.to_owned(), key, action: TimerAction::Cancel };
-        let changes: Vec<_> = keys.into_iter().map(|key| cancel(key).into()).collect();
-        (!changes.is_empty()).then(|| TimerChanges::new(tenant, changes, None))
+        Some(TimerChanges::new(tenant, changes, None))
     }
 }
 

@@ -264,6 +264,7 @@ fn timer_of(queue: &str, item: &Item, metadata: MessageMetadata) -> Result<Timer
     let key = item.timer_key.clone().unwrap_or_default();
     Ok(TimerChange {
         max_wait_us: None,
+        only_transaction_id: None,
         op: TimerOp { queue: queue.to_owned(), key, action },
         at: item.due(),
         options: TimerOptions { schedule, headers: metadata.headers },

@@ -49,7 +49,7 @@ pub struct TimerOp {
     pub action: TimerAction,
 }
 
-/// An operation with its optional parts. A cancel has none.
+/// An operation with its optional parts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TimerChange {
     /// The operation.
@@ -60,11 +60,27 @@ pub struct TimerChange {
     pub options: TimerOptions,
     /// A delayed timer is due at most this long after the creation of the one that it replaces.
     pub max_wait_us: Option<i64>,
+    /// A cancel leaves a timer that has another transactionId, and reports it as absent.
+    pub only_transaction_id: Option<String>,
+}
+
+impl TimerChange {
+    /// Cancels the timer of one job, unless another job has replaced it under the same key.
+    pub fn cancel_job(queue: String, key: String, transaction_id: String) -> Self {
+        let op = TimerOp { queue, key, action: TimerAction::Cancel };
+        Self { only_transaction_id: Some(transaction_id), ..op.into() }
+    }
 }
 
 impl From<TimerOp> for TimerChange {
     fn from(op: TimerOp) -> Self {
-        Self { op, at: None, options: TimerOptions::default(), max_wait_us: None }
+        Self {
+            op,
+            at: None,
+            options: TimerOptions::default(),
+            max_wait_us: None,
+            only_transaction_id: None,
+        }
     }
 }
 

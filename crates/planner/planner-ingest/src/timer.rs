@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use queen_model::{Effect, ExtensionEffect, TimerEffect, TimerOptions, TimerSchedule, TimerSet};
 use queen_ops::timer::{TimerAction, TimerChange, TimerOp, TimerResult};
 use queen_record::hash::tx_hash;
@@ -23,6 +24,32 @@ pub struct Pending {
     pub due: Micros,
     /// Its schedule, if it is recurring.
     pub schedule: Option<TimerSchedule>,
+    /// The message of a recurring timer whose setting is not applied yet. Otherwise the state has it.
+    unapplied: Option<Box<Content>>,
+}
+
+/// What an extra run copies from its recurring timer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Content {
+    partition: String,
+    payload: Bytes,
+    encrypted: bool,
+    is_raw: bool,
+    producer_sub: Option<String>,
+    options: TimerOptions,
+}
+
+impl From<StoredTimer<'_>> for Content {
+    fn from(StoredTimer { view, options }: StoredTimer<'_>) -> Self {
+        Self {
+            partition: view.partition.to_owned(),
+            payload: Bytes::copy_from_slice(view.payload),
+            encrypted: view.encrypted,
+            is_raw: view.is_raw,
+            producer_sub: view.producer_sub.map(str::to_owned),
+            options,
+        }
+    }
 }
 
 /// What plans that are not applied leave of the timers that they change.
@@ -51,6 +78,7 @@ impl TimerOverlay {
             transaction_id: timer.view.transaction_id.to_owned(),
             due: timer.view.due,
             schedule: timer.options.schedule,
+            unapplied: None,
         })
     }
 
@@ -80,15 +108,18 @@ pub fn apply(
     ops: Vec<TimerChange>,
 ) -> Vec<TimerResult> {
     let mut results = Vec::with_capacity(ops.len());
-    for TimerChange { op: TimerOp { queue, key, action }, at, options, max_wait_us } in ops {
+    for TimerChange { op, at, options, max_wait_us, only_transaction_id } in ops {
+        let TimerOp { queue, key, action } = op;
         let before = overlay.pending(state, tenant, &queue, &key);
         results.push(match action {
             TimerAction::Cancel => match before {
-                Some(Pending { transaction_id, .. }) => {
+                Some(Pending { transaction_id, .. })
+                    if only_transaction_id.is_none_or(|only| only == transaction_id) =>
+                {
                     remove(overlay, draft, plan, (tenant, &queue, &key));
                     TimerResult::Cancelled { transaction_id }
                 }
-                None => TimerResult::Absent,
+                _ => TimerResult::Absent,
             },
             TimerAction::Run { transaction_id } => {
                 run(state, overlay, draft, plan, (tenant, &queue, &key), transaction_id)
@@ -117,8 +148,24 @@ pub fn apply(
                     id = Origin::id_of_timer(id, &key, &transaction_id);
                 }
                 let created = before.as_ref().map_or(now, |before| before.created);
-                let pending =
-                    Pending { id, created, transaction_id: transaction_id.clone(), due, schedule };
+                let unapplied = schedule.is_some().then(|| {
+                    Box::new(Content {
+                        partition: partition.clone(),
+                        payload: payload.clone(),
+                        encrypted,
+                        is_raw,
+                        producer_sub: producer_sub.clone(),
+                        options: options.clone(),
+                    })
+                });
+                let pending = Pending {
+                    id,
+                    created,
+                    transaction_id: transaction_id.clone(),
+                    due,
+                    schedule,
+                    unapplied,
+                };
                 overlay.put(plan, (tenant, &queue, &key), Some(pending));
                 let bytes = 200 + queue.len() + key.len() + payload.len() + transaction_id.len();
                 let extra = options.first_field().map(|_| {
@@ -179,9 +226,9 @@ fn run(
         move_to(overlay, draft, plan, place, Pending { due: timer.due.min(now), ..timer });
         return TimerResult::Due { transaction_id };
     }
-    // Only the state has the payload. A change that is in flight counts as coming after this call.
-    let Some(StoredTimer { view, options }) = state.stored_timer(tenant, queue, key) else {
-        return TimerResult::Absent;
+    let stored = || state.stored_timer(tenant, queue, key).map(Content::from);
+    let Some(content) = timer.unapplied.map(|it| *it).or_else(stored) else {
+        unreachable!("a pending timer is stored, or its setting is in flight")
     };
     let transaction_id = extra_id.unwrap_or_else(|| {
         let name = timer.transaction_id.rsplit_once('@').map_or(key, |(name, _)| name);
@@ -189,17 +236,17 @@ fn run(
     });
     let action = TimerAction::Set {
         delay_us: 0,
-        partition: view.partition.to_owned(),
-        payload: view.payload.to_vec().into(),
-        encrypted: view.encrypted,
-        is_raw: view.is_raw,
+        partition: content.partition,
+        payload: content.payload,
+        encrypted: content.encrypted,
+        is_raw: content.is_raw,
         transaction_id: transaction_id.clone(),
-        producer_sub: view.producer_sub.map(str::to_owned),
+        producer_sub: content.producer_sub,
     };
     let key = format!("run:{}", Uuid(tx_hash(&format!("{key}\0{transaction_id}")).0));
     debug_assert_eq!(key.len(), TimerAction::RUN_KEY_BYTES);
     let mut copy = TimerChange::from(TimerOp { queue: queue.to_owned(), key, action });
-    copy.options = TimerOptions { schedule: None, ..options };
+    copy.options = TimerOptions { schedule: None, ..content.options };
     apply(state, overlay, draft, (plan, tenant), vec![copy]);
     TimerResult::Due { transaction_id }
 }

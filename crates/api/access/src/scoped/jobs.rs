@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use queen_api::{
     CallError, CancelRequest, CancelledJob, JobMatch, JobName, JobPlace, JobQuery, LimitScope,
-    QueueChange, ReadFilter, RequestId, Resolution, ResolvedJob, RunningState, TimerAction,
-    TimerOp, TimerResult,
+    QueueChange, ReadFilter, RequestId, Resolution, ResolvedJob, RunningState, TimerChange,
+    TimerResult,
 };
 use queen_model::{DeliveryLimits, OptionChanges, Partitions, Refusal};
 use queen_record::ids::Tenant;
@@ -101,8 +101,8 @@ impl Scoped<'_> {
         let mut timers = 0;
         // The timers go first, so that one which fires meanwhile is found as a message.
         if !job.timer_keys.is_empty() {
-            let cancel = |key| TimerOp { queue: queue.clone(), key, action: TimerAction::Cancel };
-            let ops = job.timer_keys.into_iter().map(|key| cancel(key).into()).collect();
+            let cancel = |key| TimerChange::cancel_job(queue.clone(), key, id.clone());
+            let ops = job.timer_keys.into_iter().map(cancel).collect();
             let results = self.api.state.change_timers(tenant, ops, request, deadline).await?;
             timers = results.iter().filter(|result| **result != TimerResult::Absent).count();
         }

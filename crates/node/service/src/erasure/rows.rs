@@ -55,9 +55,9 @@ pub(super) async fn remove(
     let scope = (erasure.tenant, erasure.queue.as_str(), &partitions);
     // Timers go first, because one that fires would create its partition again.
     let mut timers = TimerWalk::new(scope);
-    while let Some(keys) = timers.next(&service.data, |_| true) {
-        if let Some(changes) = timers.cancellations(keys) {
-            service.ask(|reply| Command::Timers(changes, reply)).await?;
+    while let Some(cancels) = timers.next(&service.data, |_| true) {
+        if !cancels.changes.is_empty() {
+            service.ask(|reply| Command::Timers(cancels, reply)).await?;
         }
         yield_now().await;
     }

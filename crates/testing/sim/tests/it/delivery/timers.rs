@@ -105,8 +105,14 @@ impl World {
     }
 
     pub(super) fn cancel_timer(&mut self, key: usize) -> Result<(), String> {
+        let of_job = |id| TimerChange::cancel_job(QUEUE.into(), key.to_string(), id);
+        let result = self.change_timer(of_job("replaced".into()))?;
+        check!(result == TimerResult::Absent, "another job's cancel of {key} ended as {result:?}");
+
+        let old = self.timers.remove(&key);
         let op = TimerOp { queue: QUEUE.into(), key: key.to_string(), action: TimerAction::Cancel };
-        let (result, old) = (self.change_timer(op.into())?, self.timers.remove(&key));
+        let one_time = old.as_ref().filter(|timer| !timer.is_recurring);
+        let result = self.change_timer(one_time.map_or(op.into(), |timer| of_job(timer.id())))?;
         let expected = old
             .map_or(TimerResult::Absent, |it| TimerResult::Cancelled { transaction_id: it.id() });
         check!(result == expected, "cancelling timer {key} ended as {result:?}");
