@@ -1,6 +1,6 @@
 //! Leases to extend, queues and groups to change, in the cycle.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use crate::{job_notes, job_queues};
 use queen_api::{Configured, Extended, GroupDeleted, LeaseExtension, QueueChange, Renewed};
@@ -139,8 +139,13 @@ pub(super) fn seek(cx: &mut Context, state: &State, draft: &mut Draft<'_>, comma
         filters::refilter(cx, state, draft, ((tenant, &queue), &group), places);
     }
     let moved = found.len() as u64;
-    let ids: BTreeSet<_> = found.iter().map(|(id, ..)| *id).collect();
-    job_notes::forget(cx, state, draft, (&group, None), |_, id| ids.contains(&id));
+    let firsts: BTreeMap<_, _> = found.iter().map(|(id, _, first, _)| (*id, *first)).collect();
+    job_notes::forget(cx, state, draft, (&group, None), |engine, _, note| {
+        firsts.get(&note.partition).is_some_and(|first| {
+            let key = (note.partition, engine.group(tenant, &queue, &group));
+            !engine.stays_open(state, key, *first, note.offset)
+        })
+    });
     for (partition, route, first, _) in found {
         let key = (partition, cx.engine.group(tenant, &queue, &group));
         cx.engine.seek_cursor(state, key, route, Place::Next(first));
@@ -306,7 +311,7 @@ pub(super) fn delete_group(
         };
         kv::delete_kafka_rows(cx, state, draft, (tenant, &group), queue.as_deref().filter(remains));
     }
-    job_notes::forget(cx, state, draft, (&group, None), |queue, _| {
+    job_notes::forget(cx, state, draft, (&group, None), |_, queue, _| {
         queue.tenant == tenant && deleted.queues.iter().any(|name| **name == *queue.name)
     });
     cx.engine.drop_group(plan, tenant, &deleted.queues, &group);

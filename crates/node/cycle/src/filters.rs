@@ -7,7 +7,7 @@ mod scans;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use queen_api::{CallError, Filter, FilterChange, FilterConflict, QUEUE_MODE, WantedFilter};
+use queen_api::{CallError, FilterChange, FilterConflict, QUEUE_MODE, WantedFilter};
 use queen_lookup::{FilterRead, Reader};
 use queen_model::{Effect, Evaluated, ExtensionEffect, Refusal};
 use queen_planner_ingest::catalog::{Catalog, GroupTerms};

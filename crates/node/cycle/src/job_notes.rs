@@ -1,19 +1,20 @@
 //! Writes and removes the progress and the checkpoints of jobs.
 //!
 //! - N1: a note is written only under the job's live lease, and not after its cancellation.
-//! - N2: a seek, a position and the deletion of a group remove the notes of their cursors, in the
-//!   same entry. So a job that runs again after one of those starts without a checkpoint.
+//! - N2: a seek or a position removes the notes of the jobs that it does not leave open in their
+//!   place ([`Engine::stays_open`]), and the deletion of a group removes all of its own. That happens
+//!   in the same entry, so a job that runs again after it has ended starts without a checkpoint.
 //! - N3: a sweep removes the notes of jobs that have ended. No ack pays for that.
 
 use std::ops::Bound;
 
 use queen_api::{RefusalKind, Rollback};
 use queen_model::INTERNAL_TENANT;
-use queen_ops::job::JobNote;
+use queen_ops::job::{JobNote, JobPlace};
 use queen_ops::kv::{Expiry, KvAction};
-use queen_planner::consume::Hold;
+use queen_planner::consume::{Engine, EngineGroup, Hold, Passes};
 use queen_planner_ingest::draft::Draft;
-use queen_record::ids::{Micros, PartitionId, Tenant};
+use queen_record::ids::{Micros, Offset, PartitionId, Tenant};
 use queen_state::{JOB_NOTES_NAMESPACE as NAMESPACE, NoteKey, Queue, State, StoredNote};
 
 use crate::{Context, acks, kv};
@@ -66,14 +67,31 @@ pub(super) fn judge(
     let lost = || rollback(RefusalKind::RejectedAck, acks::LEASE_LOST);
     let place = &note.place;
     let queue = state.queue(tenant, &place.queue).ok_or_else(lost)?;
-    let partition = state.partition_named(queue, &place.partition).ok_or_else(lost)?;
+    let cursor @ (partition, _) = cursor_of(cx, state, tenant, place).ok_or_else(lost)?;
     let group = queue.group(&place.group).ok_or_else(lost)?.number;
-    let cursor = (partition, cx.engine.group(tenant, &place.queue, &place.group));
     match cx.engine.hold_of(state, cursor, place.offset, (note.lease, now)) {
         Hold::Live => Ok(NoteKey { partition, group, offset: place.offset, kind: note.kind }),
         Hold::Cancelled => Err(rollback(RefusalKind::JobCancelled, "the job has been cancelled")),
         Hold::Lost => Err(lost()),
     }
+}
+
+/// The cursor that delivers a job. `None` if its partition or its group does not exist.
+fn cursor_of(
+    cx: &mut Context,
+    state: &State,
+    tenant: Tenant,
+    place: &JobPlace,
+) -> Option<(PartitionId, EngineGroup)> {
+    let queue = state.queue(tenant, &place.queue).filter(|it| it.group(&place.group).is_some())?;
+    let partition = state.partition_named(queue, &place.partition)?;
+    Some((partition, cx.engine.group(tenant, &place.queue, &place.group)))
+}
+
+/// The job's own message, as its ack would pass it.
+pub(super) fn pass_of(cx: &mut Context, state: &State, tenant: Tenant, job: &JobPlace) -> Passes {
+    let own = job.offset..Offset(job.offset.0.saturating_add(1));
+    cursor_of(cx, state, tenant, job).map(|cursor| (cursor, vec![own])).into_iter().collect()
 }
 
 pub(super) fn write(
@@ -89,27 +107,28 @@ pub(super) fn write(
     (cx.job_notes.may_exist, cx.job_notes.written_by) = (true, cx.plans.current());
 }
 
-/// Removes a group's notes in the selected partitions (N2). `only` spares the search of the others.
+/// Removes the selected notes of a group (N2). `only` spares the search of the other partitions.
+/// Call it before the cursors move.
 pub(super) fn forget(
     cx: &mut Context,
     state: &State,
     draft: &mut Draft<'_>,
     (group, only): (&str, Option<PartitionId>),
-    is_selected: impl Fn(&Queue, PartitionId) -> bool,
+    is_selected: impl Fn(&mut Engine, &Queue, NoteKey) -> bool,
 ) {
     if !cx.job_notes.may_exist {
         return;
     }
-    let is_forgotten = |key: NoteKey| {
+    let prefix = only.map(NoteKey::prefix).unwrap_or_default();
+    let rows = kv::read_rows(cx, state, draft, NAMESPACE, &prefix, true).into_iter();
+    let mut is_forgotten = |key: NoteKey| {
         let queue = state.partition(key.partition).and_then(|it| state.queue_by_number(it.queue));
         queue.is_some_and(|queue| {
             queue.group(group).is_some_and(|group| group.number == key.group)
-                && is_selected(queue, key.partition)
+                && is_selected(&mut cx.engine, queue, key)
         })
     };
-    let prefix = only.map(NoteKey::prefix).unwrap_or_default();
-    let rows = kv::read_rows(cx, state, draft, NAMESPACE, &prefix, true).into_iter();
-    let forgotten = rows.filter(|row| NoteKey::parse(&row.key).is_some_and(is_forgotten));
+    let forgotten = rows.filter(|row| NoteKey::parse(&row.key).is_some_and(&mut is_forgotten));
     let deletes = forgotten.map(|row| KvAction::Delete { key: row.key, expect: None }).collect();
     kv::change_internal_rows(cx, state, draft, NAMESPACE, deletes);
 }

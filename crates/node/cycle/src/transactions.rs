@@ -11,7 +11,7 @@ mod room;
 use queen_api::{AckDone, CallError, PositionSet, RefusalKind, Rollback, TransactionStep};
 use queen_lookup::{Known, Lookup, LookupError};
 use queen_model::OpenTransactionId;
-use queen_ops::kv::{KvAction, KvOp};
+use queen_ops::kv::{KvAction, KvOp, KvResult};
 use queen_planner::consume::{AckFacts, BundleStep, BundleVerdict, GroupAcks, ItemResult, Passes};
 use queen_planner_ingest::catalog::{Catalog, GroupTerms};
 use queen_planner_ingest::draft::Draft;
@@ -207,6 +207,7 @@ impl Transactions {
         }
         let judged = judge_transaction(cx, state, draft, ticket, &mut pending);
         let mut timer_scopes = Vec::new();
+        let is_checkpoint = pending.prepared.checkpoint().is_some();
         let outcome = match judged {
             Judged::NeedLog(lookups) => {
                 pending.open = lookups.len();
@@ -236,14 +237,21 @@ impl Transactions {
             }
         };
         if let TransactionOutcome::Committed { acks, parts, kv, timers, cycle } = &outcome {
-            let encode =
-                |timers| outcome::of_transaction((acks, parts), kv, timers, cycle.as_deref());
+            let encode = |kv: &[KvResult], timers: &[_]| {
+                outcome::of_transaction((acks, parts), kv, timers, cycle.as_deref())
+            };
             if let Some((key, _)) = pending.prepared.idempotency {
                 let timers =
                     idempotency::store_timer_ids(cx, state, draft, key, (timers, timer_scopes));
-                idempotency::store_outcome(cx, state, draft, key, &encode(&timers));
+                // A long job would fill the caller's room for outcomes with copies of its values.
+                let stored = if is_checkpoint {
+                    encode(&kv.iter().map(KvResult::without_values).collect::<Vec<_>>(), &timers)
+                } else {
+                    encode(kv, &timers)
+                };
+                idempotency::store_outcome(cx, state, draft, key, &stored);
             } else if let Some(request) = pending.prepared.request {
-                draft.remember(request.id, encode(timers));
+                draft.remember(request.id, encode(kv, timers));
             }
         } else {
             cx.requests.ended(pending.prepared.request);
@@ -399,15 +407,16 @@ fn judge_transaction(
     if !lookups.is_empty() {
         return Judged::NeedLog(lookups);
     }
-    if let Err(refused) =
-        kv::judge(state, &cx.kv, draft, pending.prepared.tenant, &pending.prepared.kv)
-    {
+    if let Err(refused) = kv::judge(state, &cx.kv, draft, tenant, &pending.prepared.kv) {
         return Judged::Ends(TransactionOutcome::KeyRefused(refused));
     }
     if pending.admission.repeats_writes(&steps) {
         return Judged::NoRoom;
     }
-    match pending.admission.take_room(cx, state, pending.prepared.tenant, ticket, passes) {
+    // A checkpoint may write as much as the commit of its job.
+    let own = pending.prepared.checkpoint().map(|job| job_notes::pass_of(cx, state, tenant, job));
+    let paid_by = || own.into_iter().flatten().chain(passes()).collect();
+    match pending.admission.take_room(cx, state, tenant, ticket, paid_by) {
         Room::Taken => Judged::Holds(acks, steps, duplicates),
         Room::Lacking => Judged::NoRoom,
         Room::NeedLog(reads) => Judged::NeedLog(reads),
@@ -605,8 +614,12 @@ fn set_position(
     let Some(view) = cx.overlay.queue(state, tenant, &queue) else { return };
     let known = cx.overlay.partition(state, tenant, &queue, &view, &partition);
     let engine_group = cx.engine.group(tenant, &queue, &group);
-    if known.is_some() {
-        job_notes::forget(cx, state, draft, (&group, known), |_, _| true);
+    if let Some(id) = known {
+        job_notes::forget(cx, state, draft, (&group, known), |engine, _, note| {
+            offset.is_none_or(|first| {
+                !engine.stays_open(state, (id, engine_group), first, note.offset)
+            })
+        });
     }
     match (offset, known) {
         (Some(offset), known) => {

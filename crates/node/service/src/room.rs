@@ -1,7 +1,7 @@
 //! Adds up the writes of a transaction, and checks the room for them.
 //!
-//! If the disk limit refuses them, a job's commit still goes to the core, which may admit it within
-//! the consumers' allowance.
+//! If the disk limit refuses them, a job's commit or checkpoint still goes to the core, which may
+//! admit it within the consumers' allowance.
 
 use queen_api::{CallError, KvAction, KvOp, Pushes};
 use queen_cycle::Writes;
@@ -20,7 +20,7 @@ pub(crate) fn is_renewal(op: &KvOp) -> bool {
 
 pub(crate) struct RoomCheck {
     writes: Writes,
-    /// Whether the transaction acknowledges messages.
+    /// Whether the transaction acknowledges messages, or stores a checkpoint.
     is_job: bool,
 }
 
@@ -31,6 +31,11 @@ impl RoomCheck {
 
     pub(crate) fn add_row(&mut self, value_bytes: usize) {
         self.writes.payload_bytes += value_bytes;
+        self.writes.stored_bytes += ROW_COPIES * (ROW_BYTES + value_bytes);
+    }
+
+    /// A note replaces the job's previous one and ends with the job, so it adds no payload.
+    pub(crate) fn add_note(&mut self, value_bytes: usize) {
         self.writes.stored_bytes += ROW_COPIES * (ROW_BYTES + value_bytes);
     }
 

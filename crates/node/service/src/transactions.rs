@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use queen_api::{CallError, JobNote, KvResult, Transaction, TransactionAnswer};
+use queen_api::{CallError, JobNote, KvResult, NoteKind, Transaction, TransactionAnswer};
 use queen_cycle::{Command, PartAnswer, TransactionOutcome};
 use queen_record::ids::Tenant;
 use queen_views::open_results;
@@ -43,10 +43,11 @@ impl<N: Node> Service<N> {
         if has_results {
             self.tie_results(tenant, &mut kv, acks.iter().filter_map(|it| it.item.partition_id))?;
         }
-        let mut room = RoomCheck::new(!acks.is_empty());
+        let is_checkpoint = job.as_ref().is_some_and(|note| note.kind == NoteKind::Checkpoint);
+        let mut room = RoomCheck::new(!acks.is_empty() || is_checkpoint);
         if let Some(note) = &mut job {
             self.seal_note(tenant, note)?;
-            room.add_row(note.value.len());
+            room.add_note(note.value.len());
         }
         for op in &kv {
             room.add_key(op);

@@ -205,6 +205,24 @@ impl KvResult {
         };
         own.into_iter().chain(rows.iter_mut().filter_map(|row| row.value.as_mut()))
     }
+
+    /// A copy that has only its keys, versions and verdicts.
+    #[must_use]
+    pub fn without_values(&self) -> Self {
+        let mut copy = self.clone();
+        let rows = match &mut copy {
+            Self::Judged { value, .. } => {
+                *value = None;
+                &mut [][..]
+            }
+            Self::Got(row) => row.as_mut_slice(),
+            Self::Many { rows, .. } | Self::Page { rows, .. } => &mut rows[..],
+        };
+        for row in rows {
+            row.value = None;
+        }
+        copy
+    }
 }
 
 /// The end of a call.

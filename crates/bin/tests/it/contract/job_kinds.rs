@@ -1,6 +1,8 @@
 //! What the libraries' kinds of job need: their queues, jobs by ID, checkpoints, results, repairs
 //! and timers.
 
+mod losses;
+
 use serde_json::{Value, json};
 
 use super::Rig;
@@ -182,6 +184,7 @@ fn a_checkpoint_commits_with_its_writes_and_ends_with_the_job() {
         assert_eq!(rig.pop("out", "batch=9").len(), 1);
         assert_eq!(rig.running(&second)["checkpoint"], json!({"row": 7}));
 
+        rig.ack(Some("g"), std::slice::from_ref(&second), "completed");
         rig.client.post(
             "/api/v1/consumer-groups/g/queues/q/seek",
             &json!({"timestamp": "2020-01-01T00:00:00Z"}),

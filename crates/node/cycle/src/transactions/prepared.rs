@@ -4,7 +4,7 @@ use queen_api::{
     GroupAck, IdempotencyKey, PositionSet, QueryCycle, RequestMember, Rollback, TransactionStep,
 };
 use queen_model::OpenTransactionId;
-use queen_ops::job::JobNote;
+use queen_ops::job::{JobNote, JobPlace, NoteKind};
 use queen_ops::kv::KvOp;
 use queen_ops::timer::TimerChange;
 use queen_planner_ingest::push::PushPart;
@@ -61,6 +61,11 @@ pub struct PreparedTransaction {
 }
 
 impl PreparedTransaction {
+    /// The job whose checkpoint it stores.
+    pub fn checkpoint(&self) -> Option<&JobPlace> {
+        self.job.as_ref().filter(|note| note.kind == NoteKind::Checkpoint).map(|note| &note.place)
+    }
+
     /// A transaction that only pushes.
     pub fn new(tenant: Tenant, parts: Vec<PushPart>) -> Self {
         Self {

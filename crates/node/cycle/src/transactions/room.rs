@@ -1,7 +1,8 @@
-//! Admits the commit of a job although the disk refuses pushes.
+//! Admits the commit or the checkpoint of a job although the disk refuses pushes.
 //!
-//! It must write no more payload than it acknowledges, and fit the consumers' allowance. Only the
-//! log has the sizes of the acknowledged messages, so they are read until they suffice.
+//! It must write no more payload than it acknowledges, and fit the consumers' allowance. The job of
+//! a checkpoint counts as acknowledged. Only the log has the sizes of those messages, so they are
+//! read until they suffice.
 
 use queen_lookup::{Known, Lookup, LookupError};
 use queen_planner::consume::{AckQuestion, BundleStep, DeadMessage, FILED_FROM_AT_ONCE, Passes};
@@ -16,7 +17,7 @@ pub(super) const FIRST_READ: usize = usize::MAX / 2;
 /// What a transaction adds to the disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Writes {
-    /// The bytes of its payloads and values, without the renewals of locks.
+    /// The bytes of its payloads and values, without the renewals of locks and a job's note.
     pub payload_bytes: usize,
     /// An estimate of the space that it takes.
     pub stored_bytes: usize,

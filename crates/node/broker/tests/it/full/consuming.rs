@@ -2,11 +2,12 @@
 
 use queen_broker::api::prelude::*;
 use queen_broker::api::{
-    Ack, AckStatus, CallError, CursorName, Expiry, GroupAck, KvAction, KvOp, KvOutcome, KvResult,
-    PopAnswer, Pushes, Transaction, TransactionAnswer, kafka,
+    Ack, AckStatus, CallError, CursorName, Expiry, GroupAck, JobNote, JobPlace, KvAction, KvOp,
+    KvOutcome, KvResult, NoteKind, PopAnswer, Pushes, Transaction, TransactionAnswer, kafka,
 };
 use queen_io::Space;
 use queen_model::{Failure, LOCK_NAMESPACE, OptionChanges};
+use queen_record::ids::Offset;
 
 use super::{fill, looked};
 use crate::support::{DEADLINE, REQUEST, Rig, T, ids, item, text};
@@ -147,6 +148,38 @@ async fn a_commit_may_write_as_much_as_it_acknowledges() {
     assert_eq!(commit(&rig, &popped, DeadLetter, Some("1")).await, refused);
     assert_eq!(commit(&rig, &popped, Completed, Some("123456")).await, refused);
     assert_eq!(commit(&rig, &popped, Completed, Some("12345")).await, Ok(()));
+    assert_eq!(ids(&rig.pop("out", "g", 9).await).len(), 1);
+}
+
+#[tokio::test]
+async fn a_checkpoint_may_write_as_much_as_the_commit_of_its_job() {
+    let mut rig = Rig::new();
+    rig.push_payloads("q", "p", &[("export", "111"), ("later", "3333333")]).await;
+    let lease = rig.pop("q", "g", 2).await.lease.unwrap();
+    let store = async |rig: &Rig, kind, page: &str| {
+        let mut message = item("out", "p", None);
+        message.payload = page.as_bytes();
+        let pushes = [message];
+        let mut request = Transaction::new(T, Pushes::Items(&pushes), REQUEST);
+        let place = JobPlace {
+            queue: "q".into(),
+            partition: "p".into(),
+            group: "g".into(),
+            offset: Offset(0),
+        };
+        let value = r#"{"page": 12345}"#.into();
+        request.job = Some(Box::new(JobNote { place, lease, kind, value, is_encrypted: false }));
+        let answer = rig.api().transaction(request, DEADLINE).await?;
+        assert!(matches!(answer, TransactionAnswer::Committed { .. }), "{answer:?}");
+        Ok(())
+    };
+    let refused = Err(CallError::StorageFull);
+    restart_at(&mut rig, NO_ROOM).await;
+    assert_eq!(store(&rig, NoteKind::Checkpoint, "1").await, refused);
+    restart_at(&mut rig, OVER_LIMIT).await;
+    assert_eq!(store(&rig, NoteKind::Progress, "1").await, refused);
+    assert_eq!(store(&rig, NoteKind::Checkpoint, "1234").await, refused);
+    assert_eq!(store(&rig, NoteKind::Checkpoint, "123").await, Ok(()));
     assert_eq!(ids(&rig.pop("out", "g", 9).await).len(), 1);
 }
 

@@ -33,6 +33,26 @@ impl Engine {
         }
     }
 
+    /// Whether a job is open, and a seek to `first` leaves it in its place. That seek neither passes
+    /// it, nor goes back to a job that has ended before the partition's oldest open one.
+    ///
+    /// Call it right before the cursor moves.
+    pub fn stays_open(
+        &mut self,
+        state: &State,
+        key: (PartitionId, EngineGroup),
+        first: Offset,
+        job: Offset,
+    ) -> bool {
+        let found = self.view(state, head(key)).zip(self.load_cursor(state, key, Start::All));
+        found.is_some_and(|(view, parts)| {
+            let oldest = parts.oldest();
+            let goes_back = view.log(oldest).first(first) < oldest.wanted();
+            let is_open = parts.is_open(job) && view.log(parts.at(job)).skip(job).is_none();
+            is_open && first <= job && !goes_back
+        })
+    }
+
     /// Like [`Engine::seek_cursor`], for a consumer's commit. That completes the messages since its
     /// last position, unless they may include some that it never read.
     pub fn commit_position(

@@ -47,14 +47,14 @@ impl World {
         Ok(())
     }
 
-    /// A pending job has its last checkpoint. After a step that moves cursors it may have none.
-    pub(super) fn check_checkpoints(&mut self, moves_cursors: bool) -> Result<(), String> {
+    /// A pending job has its last checkpoint. After a step that replaces cursors it may have none.
+    pub(super) fn check_checkpoints(&mut self, replaces_cursors: bool) -> Result<(), String> {
         for key in keys() {
             for offset in self.model.pending(key) {
                 let stored = self.stored_checkpoint(key, offset);
                 let is_retained = offset >= self.model.partitions[key.1].start;
                 let own = &mut self.model.reader_mut(key).slots[offset].checkpoint;
-                own.take_if(|_| stored.is_none() && (moves_cursors || !is_retained));
+                own.take_if(|_| stored.is_none() && (replaces_cursors || !is_retained));
                 check!(stored == *own, "{key:?}: {offset} has checkpoint {stored:?}, not {own:?}");
             }
         }

@@ -392,6 +392,8 @@ impl Model {
     /// A seek, or with no reason a committed position.
     pub(super) fn move_to(&mut self, key: Key, offset: usize, skipped: Option<SkipReason>) {
         self.place(key, i64::MIN);
+        let open = self.pending(key);
+        let checkpoints: Vec<_> = self.reader(key).slots.iter().map(|it| it.checkpoint).collect();
         self.settle_before(key, offset, skipped);
         let reader = self.reader_mut(key);
         for slot in &mut reader.slots[offset..] {
@@ -399,6 +401,12 @@ impl Model {
                 Slot { matches: slot.matches, is_own_replay: slot.is_own_replay, ..Slot::PENDING };
         }
         (reader.has_cursor, reader.progress) = (true, Progress::default());
+        // The jobs that stay open keep their checkpoints, unless an ended job now precedes them.
+        if self.pending(key).first() >= open.first() {
+            for job in open.into_iter().filter(|job| *job >= offset) {
+                self.reader_mut(key).slots[job].checkpoint = checkpoints[job];
+            }
+        }
     }
 
     /// The message that an operator sees as the blocking one.

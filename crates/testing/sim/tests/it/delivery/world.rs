@@ -98,10 +98,7 @@ impl World {
         }
         self.for_each_tenant(Self::check_polls)?;
         self.carry_out(step)?;
-        let moves_cursors = matches!(
-            step,
-            Step::Seek { .. } | Step::Position(..) | Step::DeleteGroup { .. } | Step::Transfer
-        );
+        let replaces_cursors = matches!(step, Step::DeleteGroup { .. } | Step::Transfer);
         self.for_each_tenant(|world| {
             world.check_polls()?;
             world.check_bound(false)
@@ -109,7 +106,7 @@ impl World {
         self.for_each_tenant(|world| {
             let lags = world.explained_lag()?;
             world.compare(&lags)?;
-            world.check_checkpoints(moves_cursors)?;
+            world.check_checkpoints(replaces_cursors)?;
             if matches!(step, Step::Transfer) { world.look_up_all() } else { world.look_up_one() }?;
             world.check_reasons(&lags)
         })
