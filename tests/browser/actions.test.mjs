@@ -510,6 +510,23 @@ test("the list and both bulk actions obey the filters on the error and the messa
   assert.equal(await page.getByRole("button", { name: "Delete matching" }).count(), 0);
 });
 
+test("a line of the top errors selects its dead letters, also for a deletion", async () => {
+  const errors = ["<b>no</b> reply after 5 s", "<b>no</b> reply after 30 s", "<b>no</b> reply after 5 s, twice"];
+  for (const [at, error] of errors.entries()) await failedJob("topped", `t${at}`, "mail", 1, error);
+  await dash.go("dead-letters", "topped");
+  await page.getByRole("button", { name: "<b>no</b> reply after <n> s", exact: true }).click();
+  await page.getByText("2 dead letters", { exact: true }).waitFor();
+  await page.reload();
+  await press("Delete matching");
+  await dialog().getByText("2 dead letters will be permanently deleted.").waitFor();
+  assert.match(await dialog().innerText(), /Top error\s+<b>no<\/b> reply after <n> s/);
+  await press("Delete", dialog());
+  await page.getByText("Deleted 2 dead letters from topped.").waitFor();
+  await press("Show all errors");
+  await page.getByRole("button", { name: "t2" }).waitFor();
+  assert.deepEqual(await letterIds("topped"), ["t2"]);
+});
+
 test("a dead letter is replayed with an edited payload, for its group only", async () => {
   await failedJob("mended", "m1", "mail", { too: "</textarea>" }, "to is missing");
   await ack("other", (await pop("mended", "other")).messages[0], "completed");

@@ -19,8 +19,10 @@ pub struct DeadLetterQuery {
     pub from: Option<Micros>,
     /// Only failed before.
     pub to: Option<Micros>,
-    /// Only those whose error contains this text.
+    /// Only those whose error contains this text outside its stack.
     pub error: Option<String>,
+    /// Only those whose error has this [`queen_model::error_signature`].
+    pub signature: Option<String>,
     /// Only those whose message meets these conditions.
     pub filter: Option<crate::Filter>,
     /// Rows at most.
@@ -32,7 +34,7 @@ pub struct DeadLetterQuery {
 impl DeadLetterQuery {
     /// Whether it selects by what a dead letter contains.
     pub fn reads_content(&self) -> bool {
-        self.error.is_some() || self.filter.is_some()
+        self.error.is_some() || self.signature.is_some() || self.filter.is_some()
     }
 }
 

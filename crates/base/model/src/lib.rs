@@ -15,6 +15,7 @@ mod effect_codec;
 mod entry;
 mod ephemeral;
 mod erasure;
+mod error_signature;
 mod error_summary;
 mod extension;
 mod failure;
@@ -57,6 +58,7 @@ pub use ephemeral::{
     ephemeral_to_bytes,
 };
 pub use erasure::{Erasure, Removed};
+pub use error_signature::error_signature;
 pub use error_summary::error_summary;
 pub use extension::{
     EffectOwner, ExtensionEffect, INTERNAL_TENANT, failures_from_bytes, failures_to_bytes,

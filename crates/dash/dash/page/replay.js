@@ -7,7 +7,7 @@ import { choice, field, form, open } from "./forms.js";
 import { button, facts, fill, say } from "./parts.js";
 
 /**
- * @typedef {{ queue: string, consumerGroup?: string, key?: string, partition?: string, from?: string, to?: string, error?: string, where?: string }} Filter
+ * @typedef {{ queue: string, consumerGroup?: string, key?: string, partition?: string, from?: string, to?: string, error?: string, signature?: string, where?: string }} Filter
  * @typedef {{ matched: number, replayed: number, remaining: number, to: string, error: string | null }} Result
  */
 
@@ -39,7 +39,7 @@ export const isGroupOnly = (value) => (value === "default" ? undefined : value =
  * A filter, for the confirmation of a bulk action.
  * @param {Filter} filter
  */
-export const filterFacts = ({ queue, consumerGroup, key, partition, from, to, error, where }) =>
+export const filterFacts = ({ queue, consumerGroup, key, partition, from, to, error, signature, where }) =>
   facts([
     ["Queue", queue],
     ["Consumer group", consumerGroup ? group(consumerGroup) : "All"],
@@ -47,6 +47,7 @@ export const filterFacts = ({ queue, consumerGroup, key, partition, from, to, er
     from && ["Failed from", local(from)],
     to && ["Failed before", local(to)],
     error && ["Error contains", h("code", null, error)],
+    signature && ["Top error", h("code", null, signature)],
     where && ["Where", h("code", null, where)],
   ]);
 

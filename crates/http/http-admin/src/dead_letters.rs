@@ -28,7 +28,8 @@ parameters!(pub(crate) FilterParameters {
     "consumerGroup": String = "Filter by consumer group",
     "from": String = "Only failures at or after this time",
     "to": String = "Only failures before this time",
-    "error": String = "Only those whose error contains this text, in the same case",
+    "error": String = "Only those whose error contains this text, in the same case. The error's stack is not searched",
+    "signature": String = "Only those whose error has this signature, which is a `text` of the [most frequent errors](api/dead-letters.md#get-the-most-frequent-dead-letter-errors)",
     "where": String = "Only those whose message meets this [filter](filters.md)",
 });
 
@@ -37,7 +38,7 @@ routes! {
         access: ReadOnly, scope: Granted, effect: Reads, retry: Safe, locality: AnyNode, load: HeavyRead,
     }
     replay(id, partition, transactionId, body).await {
-        access: ReadWrite, scope: Granted, effect: Destroys, retry: Never, locality: Leader, load: Light,
+        access: ReadWrite, scope: Granted, effect: Destroys, retry: Never, locality: Leader, load: Bulk,
         aliases: &[Alias {
             id: "RetryMessage", summary: "Replay the dead letter of a message.",
             path: "/api/v1/messages/{partition}/{transactionId}/retry",
@@ -100,6 +101,7 @@ fn page_query(call: &Call<'_>) -> Result<DeadLetterQuery, ApiError> {
         from: query.time("from")?,
         to: query.time("to")?,
         error: owned("error")?,
+        signature: owned("signature")?,
         filter: owned("where")?
             .map(|text| Filter::parse(&text, call.filters.limits).map_err(group_filter::invalid))
             .transpose()?,
@@ -119,7 +121,7 @@ fn scope_of(
 
 /// A filter that is present and empty. An unset variable of a script must not widen a deletion or a replay.
 fn empty_filter(call: &Call<'_>) -> Option<&'static str> {
-    ["consumerGroup", "partition", "from", "to", "error", "where"]
+    ["consumerGroup", "partition", "from", "to", "error", "signature", "where"]
         .into_iter()
         .find(|name| call.query.pairs().any(|pair| pair == (name, "")))
 }

@@ -15,7 +15,7 @@ pub(super) struct FilterArgs {
     /// Only dead letters of this consumer group.
     #[arg(long, visible_alias = "cg", value_parser = NonEmptyStringValueParser::new())]
     group: Option<String>,
-    /// Only dead letters whose error contains this text, in the same case.
+    /// Only dead letters whose error contains this text, in the same case. Its stack is not searched.
     #[arg(long, value_name = "TEXT", value_parser = NonEmptyStringValueParser::new())]
     error: Option<String>,
     /// Only dead letters whose message meets this filter, as for `queen pop`.

@@ -44,6 +44,13 @@ export function open(root, [queue = ""], life, given) {
     h("button", { class: "main" }, "Search"),
   );
   const purge = h("div", { class: "purge" });
+  // A line of the top errors is a filter without a field.
+  const chosen = h("div");
+  let signature = given.signature;
+  const choose = (text) => {
+    signature = text;
+    filters.requestSubmit();
+  };
   const reasons = h("div");
   const selection = letterSelection(() => list.look());
   // A refresh must not use what is still being typed.
@@ -62,7 +69,7 @@ export function open(root, [queue = ""], life, given) {
   };
   const list = pages(life, load, (rows, { total, what }) => {
     show(purge, removal(what, total, list.again));
-    if (what.queue && total > 1) errors ??= topErrors(life, what.queue, reasons);
+    if (what.queue && total > 1) errors ??= topErrors(life, what.queue, reasons, choose);
     else dropErrors();
     selection.update(rows, total);
     return letters(rows, list.look, selection.column);
@@ -74,7 +81,9 @@ export function open(root, [queue = ""], life, given) {
   };
   const search = () => {
     const { from, to, ...names } = values(filters);
-    const wanted = { ...names, from: instant(from), to: instant(to) };
+    const wanted = { ...names, signature, from: instant(from), to: instant(to) };
+    const clear = button("Show all errors", () => choose(undefined), "quiet");
+    show(chosen, signature && h("p", { class: "note" }, "Only the top error ", h("code", null, signature), " ", clear));
     // If the request fails, the bulk actions of the previous filter must not stay on the page.
     if (JSON.stringify(wanted) !== JSON.stringify(asked)) {
       show(purge);
@@ -93,6 +102,7 @@ export function open(root, [queue = ""], life, given) {
   root.append(
     head("Dead letters", "Messages that consumers failed to process, newest first."),
     filters,
+    chosen,
     purge,
     reasons,
     h("div", { class: "selectable" }, selection.element, list.element),
@@ -102,10 +112,10 @@ export function open(root, [queue = ""], life, given) {
 }
 
 /** Keeps the most frequent errors of a queue in `root`, until the returned controller is aborted. */
-function topErrors(life, queue, root) {
+function topErrors(life, queue, root, choose) {
   const end = new AbortController();
   const load = (signal) => get(`api/v1/analytics/dlq-signatures${query({ queue })}`, { signal });
-  watch(AbortSignal.any([life, end.signal]), load, (state) => part(root, state, signatures));
+  watch(AbortSignal.any([life, end.signal]), load, (state) => part(root, state, (found) => signatures(found, choose)));
   return end;
 }
 
@@ -124,7 +134,7 @@ export function newestLetters(life, limit) {
 }
 
 /** Errors that differ in numbers and ids only, counted together. */
-const signatures = ({ signatures: found, sample }) =>
+const signatures = ({ signatures: found, sample }, choose) =>
   table({
     label: "Top errors",
     rows: found,
@@ -133,7 +143,7 @@ const signatures = ({ signatures: found, sample }) =>
     columns: [
       {
         title: `Top errors (last ${count(sample)} in this queue)`,
-        cell: (row) => h("span", { class: "brief" }, row.text),
+        cell: (row) => h("button", { type: "button", class: "link", onclick: () => choose(row.text) }, h("span", { class: "brief" }, row.text)),
       },
       { title: "Count", number: true, cell: (row) => bar(count(row.n), row.n / sample) },
     ],

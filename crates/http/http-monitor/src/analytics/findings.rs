@@ -9,17 +9,13 @@ use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::routes;
 use queen_http_core::shared::wide;
 use queen_http_core::wire::{self, Decimal, ErrorResponse, TimeMicros};
-use queen_model::error_summary;
-use queen_record::ids::Uuid;
+use queen_model::error_signature;
 use serde::Serialize;
 use utoipa::ToSchema;
 
 const LETTERS: i64 = 200;
 const LETTERS_MAX: i64 = 1000;
 const SIGNATURES_MAX: usize = 8;
-const SIGNATURE_CHARS: usize = 120;
-/// A word of so many hexadecimal digits is an id.
-const ID_DIGITS: usize = 20;
 const QUEUES: i64 = 20;
 const QUEUES_MAX: i64 = 200;
 
@@ -32,6 +28,7 @@ routes! {
 /// Get the most frequent dead-letter errors.
 ///
 /// Groups the newest dead letters of a queue by error. Errors that differ only in numbers, IDs and dates have the same signature.
+/// To list, replay or delete the dead letters of one, pass its `text` as `signature`.
 #[utoipa::path(
     get, path = "/api/v1/analytics/dlq-signatures", tag = "dead letters", operation_id = "Signatures",
     params(
@@ -59,7 +56,7 @@ async fn signatures(call: &Call<'_>) -> Handled {
     let sample = wide(letters.len());
     let failed = || letters.iter().map(|letter| letter.failed);
     let bytes: usize = letters.iter().map(|letter| letter.payload.len()).sum();
-    let mut signatures = counted(letters, |letter| signature(&letter.error));
+    let mut signatures = counted(letters, |letter| error_signature(&letter.error));
     signatures.sort_by_key(|(_, n)| std::cmp::Reverse(*n));
     let day = |letter: &ListedLetter| {
         let mut text = Vec::new();
@@ -149,60 +146,6 @@ fn counted<'l, K: Ord>(
     counts.into_iter().collect()
 }
 
-/// An error without its stack, and without what differs from one message to the next.
-fn signature(error: &str) -> String {
-    let mut text = String::new();
-    let mut word = String::new();
-    for c in error_summary(error).trim().chars().chain([' ']) {
-        if c.is_alphanumeric() || c == '-' {
-            word.push(c);
-            continue;
-        }
-        text.push_str(&folded(&word));
-        word.clear();
-        if !c.is_whitespace() {
-            text.push(c);
-        } else if !text.ends_with(' ') {
-            text.push(' ');
-        }
-    }
-    let text: String = text.trim_end().chars().take(SIGNATURE_CHARS).collect();
-    if text.is_empty() { "(no message)".to_owned() } else { text }
-}
-
-/// A word, or what kind of word it is.
-fn folded(word: &str) -> String {
-    if Uuid::parse(word).is_some() {
-        return "<id>".to_owned();
-    }
-    let date = word.get(..10).filter(|date| is_date(date));
-    if let Some(rest) = date.and_then(|_| word.get(10..)) {
-        // A time may follow, up to its first colon.
-        return if rest.is_empty() || rest.starts_with('T') { "<date>" } else { word }.to_owned();
-    }
-    let part = |part: &str| {
-        let is_number = !part.is_empty() && part.chars().all(|c| c.is_ascii_digit());
-        let is_id = part.len() >= ID_DIGITS && part.chars().all(|c| c.is_ascii_hexdigit());
-        if is_id {
-            "<id>"
-        } else if is_number {
-            "<n>"
-        } else {
-            part
-        }
-        .to_owned()
-    };
-    word.split('-').map(part).collect::<Vec<_>>().join("-")
-}
-
-/// `2026-01-31`.
-fn is_date(text: &str) -> bool {
-    text.chars().enumerate().all(|(at, c)| match at {
-        4 | 7 => c == '-',
-        _ => c.is_ascii_digit(),
-    })
-}
-
 /// Count active partitions.
 ///
 /// Reports how many partitions of each queue are still being written to.
@@ -279,26 +222,4 @@ pub(crate) struct PartitionLiveness<'a> {
     oldest_write_at: Option<TimeMicros>,
     #[schema(required)]
     newest_write_at: Option<TimeMicros>,
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn errors_that_differ_in_numbers_only_are_one() {
-        for (error, expected) in [
-            ("", "(no message)"),
-            ("  \n ", "(no message)"),
-            ("timeout after 30 s", "timeout after <n> s"),
-            ("order 7f1c0f6e-2d1b-4c7e-9a53-0b6f3e5d8c21 is gone", "order <id> is gone"),
-            ("hash 0123456789abcdef0123", "hash <id>"),
-            ("since 2026-01-31, twice", "since <date>, twice"),
-            ("a\t\t b   c:5", "a b c:<n>"),
-            ("x-1 is no id: abc1 f00", "x-<n> is no id: abc1 f00"),
-        ] {
-            assert_eq!(signature(error), expected, "{error:?}");
-        }
-        assert_eq!(signature(&"é ".repeat(300)).chars().count(), SIGNATURE_CHARS);
-    }
 }

@@ -6,7 +6,7 @@ use std::ops::Bound;
 
 use queen_api::{CallError, DeadLetterQuery};
 use queen_filter::Subject;
-use queen_model::Partitions;
+use queen_model::{Partitions, error_signature, error_summary};
 use queen_record::ids::Uuid;
 use queen_state::{LetterEntry, State};
 
@@ -100,7 +100,8 @@ impl Content {
     fn matches(&self, query: &DeadLetterQuery) -> bool {
         let letter = &self.0.0.letter;
         let payload = || Ok::<_, Infallible>(&letter.payload);
-        query.error.as_deref().is_none_or(|text| letter.error.contains(text))
+        query.error.as_deref().is_none_or(|text| error_summary(&letter.error).contains(text))
+            && query.signature.as_ref().is_none_or(|it| error_signature(&letter.error) == *it)
             && query.filter.as_ref().is_none_or(|it| it.matches(self, payload) == Ok(true))
     }
 }
