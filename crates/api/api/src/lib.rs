@@ -138,7 +138,8 @@ pub use queues::{
     QueueSummary, QueueTally, Stored,
 };
 pub use removal::{
-    CancelRequest, Cancelled, ErasureStatus, PurgeRequest, Purged, QuotaUse, Renewed, Selection,
+    AbsentQueue, CancelRequest, Cancelled, ErasureStatus, PurgeRequest, Purged, QuotaUse, Renewed,
+    Selection,
 };
 pub use rendered::{MESSAGE_JSON_MAX, escaped_len, headers_json_len};
 pub use request_id::RequestId;

@@ -130,6 +130,15 @@ impl ErasureStatus {
     }
 }
 
+/// A queue that does not exist, but has timers or results.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AbsentQueue {
+    /// Queue name.
+    pub name: String,
+    /// The separator that it had, if that is still known.
+    pub separator: Option<&'static str>,
+}
+
 /// A tenant's quota, and what counts against it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct QuotaUse {

@@ -1,7 +1,7 @@
 //! The routes that cancel, purge and erase messages.
 
 use hyper::StatusCode;
-use queen_api::{CancelRequest, Cancelled, ErasureStatus, PurgeRequest, Selection};
+use queen_api::{AbsentQueue, CancelRequest, Cancelled, ErasureStatus, PurgeRequest, Selection};
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::read::{self, Name};
@@ -25,6 +25,9 @@ routes! {
     purge(body).await, erase(body).await {
         access: Admin, scope: Granted, effect: Destroys, retry: Never, locality: Leader, load: Light,
     }
+    absent_queues().await {
+        access: Admin, scope: Granted, effect: Reads, retry: Safe, locality: Leader, load: HeavyRead,
+    }
     erasure(id) {
         access: ReadOnly, scope: Granted, effect: Reads, retry: Safe, locality: Leader, load: Light,
     }
@@ -45,6 +48,7 @@ routes! {
 )]
 async fn cancel(call: &Call<'_>, body: &[u8]) -> Handled {
     let CancelBody { queue, partition, transaction_id } = object(body)?;
+    queen_http_core::item::check_named_id(&transaction_id.0)?;
     let (queue, partition) =
         (required("queue", Some(queue))?, required("partition", Some(partition))?);
     let request = CancelRequest::new(
@@ -168,7 +172,7 @@ pub(crate) fn selection(
     ),
 )]
 async fn purge(call: &Call<'_>, body: &[u8]) -> Handled {
-    let request = removal(call, body, false)?;
+    let request = removal(call, body, Purpose::Change)?;
     let dry_run = request.is_dry_run.then(|| request.selection.clone());
     let purged = call
         .api()?
@@ -186,8 +190,7 @@ async fn purge(call: &Call<'_>, body: &[u8]) -> Handled {
     })
 }
 
-/// `cancels_timers` is the default of `timers`.
-fn removal(call: &Call<'_>, body: &[u8], cancels_timers: bool) -> Result<PurgeRequest, ApiError> {
+fn removal(call: &Call<'_>, body: &[u8], purpose: Purpose) -> Result<PurgeRequest, ApiError> {
     let body = object::<RemovalBody<'_>>(body)?;
     if body.idempotency_key.as_ref().is_some_and(|key| !(1..=KEY_BYTES_MAX).contains(&key.len())) {
         return Err(ApiError::bad_request(format!(
@@ -195,10 +198,10 @@ fn removal(call: &Call<'_>, body: &[u8], cancels_timers: bool) -> Result<PurgeRe
         )));
     }
     let fields = scope_fields(body.key, body.partition, body.partition_prefix);
-    let selection = selection(call, body.queue, (fields, body.all), Purpose::Change)?;
+    let selection = selection(call, body.queue, (fields, body.all), purpose)?;
     let mut request = PurgeRequest::new(selection, body.dry_run);
     request.idempotency_key = body.idempotency_key;
-    request.cancels_timers = body.timers.unwrap_or(cancels_timers);
+    request.cancels_timers = body.timers.unwrap_or(purpose == Purpose::Erase);
     Ok(request)
 }
 
@@ -247,11 +250,11 @@ pub(crate) struct PurgedMessages {
         (status = 202, body = ErasureResponse, description = "The erasure has begun, and will continue after any failure"),
         (status = 200, body = ErasureResponse, description = "The counts of a dry run"),
         (status = 400, body = ErrorResponse, description = "Invalid body, or a Kafka topic. Nothing was changed"),
-        (status = 404, body = ErrorResponse, description = "`key` is given, and the queue does not exist"),
+        (status = 404, body = ErrorResponse, description = "`key` is given, the queue does not exist, and its separator is not known"),
     ),
 )]
 async fn erase(call: &Call<'_>, body: &[u8]) -> Handled {
-    let request = removal(call, body, true)?;
+    let request = removal(call, body, Purpose::Erase)?;
     if !request.cancels_timers {
         return Err(ApiError::bad_request("an erasure always cancels timers: remove timers"));
     }
@@ -266,6 +269,34 @@ async fn erase(call: &Call<'_>, body: &[u8]) -> Handled {
     let code = if dry_run.is_some() { StatusCode::OK } else { StatusCode::ACCEPTED };
     let keys = CoveredKeys::of(call, dry_run).await?;
     wire::with_status(code, &ErasureResponse { keys, ..ErasureResponse::of(status) })
+}
+
+/// List the absent queues.
+///
+/// Returns the queues that do not exist but have timers or results, so that an erasure can reach them. A timer creates its queue
+/// only when it fires, and a result outlives the deletion of its queue. Without a `separator`, erase there with
+/// `partitionPrefix` or `partition`.
+#[utoipa::path(
+    get, path = "/api/v1/absent-queues", tag = "removal", operation_id = "AbsentQueues",
+    responses((status = 200, body = AbsentQueuesResponse, description = "Those in which the caller may erase, ordered by name")),
+)]
+async fn absent_queues(call: &Call<'_>) -> Handled {
+    let found = call.api()?.absent_queues(call.tenant, call.deadline()).await?;
+    let row = |AbsentQueue { name, separator }| AbsentQueueRow { name, separator };
+    call.respond(&AbsentQueuesResponse { queues: found.into_iter().map(row).collect() }).await
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct AbsentQueuesResponse {
+    queues: Vec<AbsentQueueRow>,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct AbsentQueueRow {
+    name: String,
+    /// Known only for a day after the deletion of a queue with the preset `jobs`.
+    #[schema(required)]
+    separator: Option<&'static str>,
 }
 
 /// Get an erasure.

@@ -37,6 +37,8 @@ pub enum Purpose {
     /// It takes a key whole, whatever the grants.
     Pause,
     Change,
+    /// Like `Change`, but the queue may have been deleted.
+    Erase,
 }
 
 impl ScopeFields {
@@ -89,15 +91,20 @@ fn of_key(
     key: &str,
     purpose: Purpose,
 ) -> Result<Partitions, ApiError> {
-    let separator = separator(call, queue)?;
+    let api = call.api()?;
+    let of_deleted =
+        || api.separator_of_deleted(call.tenant, queue).filter(|_| purpose == Purpose::Erase);
+    let separator =
+        api.separator(call.tenant, queue)?.or_else(|| Some(Some(of_deleted()?.to_owned())));
+    let separator = separator.ok_or_else(|| ApiError::not_found("Queue not found"))?;
     let scope = Partitions::of_key(key, separator.as_deref()).map_err(ApiError::bad_request)?;
     let actions: &[Action] = match purpose {
         Purpose::Watch => &[Action::Read, Action::Consume],
         Purpose::Read => &[Action::Read],
         Purpose::Pause => &[],
-        Purpose::Change => &[Action::Manage],
+        Purpose::Change | Purpose::Erase => &[Action::Manage],
     };
-    let prefix = call.api()?.granted_prefix(actions, (queue, group), &scope);
+    let prefix = api.granted_prefix(actions, (queue, group), &scope);
     if prefix.is_some() {
         warn(format!(
             "skipped any partition named just {}: the token does not cover it",
@@ -131,7 +138,8 @@ fn warn_of_mistakes(
         )),
         Partitions::One(name)
             if !name.contains(&separator)
-                && (matches!(purpose, Purpose::Pause | Purpose::Change) || !exists(name)) =>
+                && (matches!(purpose, Purpose::Pause | Purpose::Change | Purpose::Erase)
+                    || !exists(name)) =>
         {
             warn(format!(
                 "this covers only the partition named {}: for all partitions of that key, use key (--key)",

@@ -2,6 +2,7 @@
 //!
 //! A library prepares a queue once a minute. If the queue is deleted in between, its next push
 //! creates it without the preset. So a deleted queue with that preset leaves a KV row for a while.
+//! The row also tells an erasure the separator of that queue.
 
 use queen_model::INTERNAL_TENANT;
 use queen_ops::kv::{Expiry, KvAction};
@@ -14,6 +15,7 @@ use crate::{Context, kv};
 
 /// Clients cannot name it, because it contains a space.
 const NAMESPACE: &str = "deleted job queues";
+const SEPARATOR: &str = "/";
 const KEPT_S: i64 = 86_400;
 
 fn key(tenant: Tenant, queue: &str) -> String {
@@ -26,13 +28,24 @@ pub(super) fn remember_deleted(
     draft: &mut Draft<'_>,
     queue: &Queue,
 ) {
-    if queue.options.unordered_spread
-        && state.key_rule(queue).separator.as_deref() == Some("/")
-    {
-        let (key, expires) = (key(queue.tenant, &queue.name), Expiry::After(KEPT_S));
-        let put = KvAction::Put { key, value: "true".into(), expires, expect: None };
-        kv::change_internal_rows(cx, state, draft, NAMESPACE, vec![put]);
-    }
+    let key = key(queue.tenant, &queue.name);
+    let action = match state.key_rule(queue).separator.as_deref() {
+        Some(SEPARATOR) if queue.options.unordered_spread => KvAction::Put {
+            key,
+            value: "true".into(),
+            expires: Expiry::After(KEPT_S),
+            expect: None,
+        },
+        Some(SEPARATOR) | None => return,
+        // The row of an earlier queue with this name would now give the wrong separator.
+        Some(_) => KvAction::Delete { key, expect: None },
+    };
+    kv::change_internal_rows(cx, state, draft, NAMESPACE, vec![action]);
+}
+
+/// The separator of a deleted queue, if it had the preset `jobs` and its row is still there.
+pub fn separator_of_deleted(state: &State, tenant: Tenant, queue: &str) -> Option<&'static str> {
+    state.kv(INTERNAL_TENANT, NAMESPACE, &key(tenant, queue)).map(|_| SEPARATOR)
 }
 
 /// Whether a queue has no partition yet, or has replaced a deleted one with the preset.

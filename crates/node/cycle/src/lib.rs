@@ -95,6 +95,7 @@ pub use hashes::hash_window_s;
 pub use idempotency::IDEMPOTENCY_NAMESPACE;
 pub use idempotency::{CANCELLED_TIMERS_NAMESPACE, is_erased_timer};
 pub use import::{ImportStep, import_began};
+pub use job_queues::separator_of_deleted;
 pub use kv::KvCommand;
 pub use limits::CycleLimits;
 pub use outcome::wants_digest;

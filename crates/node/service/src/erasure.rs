@@ -3,6 +3,7 @@
 //! These are commands of the node itself. They have no deadline and use no timer, so a background
 //! job can poll them outside a runtime. After a failure the job calls them again.
 
+mod absent;
 pub(crate) mod rows;
 mod traces;
 

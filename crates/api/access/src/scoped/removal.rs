@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use queen_api::{
-    CallError, CancelRequest, Cancelled, ErasureStatus, PurgeRequest, Purged, Selection,
+    AbsentQueue, CallError, CancelRequest, Cancelled, ErasureStatus, PurgeRequest, Purged,
+    Selection,
 };
 use queen_api::{ExportPage, ExportRequest, ImportBatch, ImportStart, Imported};
 use queen_record::ids::{Tenant, Uuid};
@@ -55,15 +56,29 @@ impl Scoped<'_> {
 
     /// `None` without `manage` for all groups on some partition of its queue. Its partitions are erased, so they cannot be checked.
     pub fn erasure(self, tenant: Tenant, id: Uuid) -> Option<ErasureStatus> {
-        self.api.tenants.erasure(tenant, id).filter(|status| {
-            self.allows(
-                Manage,
-                Resource {
-                    partition: Names::Irrelevant,
-                    ..Resource::queue(&status.erasure.queue).groups(None)
-                },
-            )
-        })
+        let status = self.api.tenants.erasure(tenant, id);
+        status.filter(|status| self.may_erase_in(&status.erasure.queue))
+    }
+
+    /// Lists those in which the caller may erase some partition.
+    pub async fn absent_queues(
+        self,
+        tenant: Tenant,
+        deadline: Duration,
+    ) -> Result<Vec<AbsentQueue>, Error> {
+        let mut queues = self.api.tenants.absent_queues(tenant, deadline).await?;
+        queues.retain(|queue| self.may_erase_in(&queue.name));
+        Ok(queues)
+    }
+
+    /// `None` also if the caller may erase no partition of it.
+    pub fn separator_of_deleted(self, tenant: Tenant, queue: &str) -> Option<&'static str> {
+        self.api.tenants.separator_of_deleted(tenant, queue).filter(|_| self.may_erase_in(queue))
+    }
+
+    fn may_erase_in(self, queue: &str) -> bool {
+        let queue = Resource::queue(queue).groups(None);
+        self.allows(Manage, Resource { partition: Names::Irrelevant, ..queue })
     }
 
     /// Needs `read` for all groups on every partition that the selection can cover.

@@ -6,8 +6,8 @@ use async_trait::async_trait;
 use queen_record::ids::{Tenant, Uuid};
 
 use crate::{
-    CallError, CancelRequest, Cancelled, ErasureStatus, ExportPage, ExportRequest, ImportBatch,
-    ImportStart, Imported, PurgeRequest, Purged, QuotaUse,
+    AbsentQueue, CallError, CancelRequest, Cancelled, ErasureStatus, ExportPage, ExportRequest,
+    ImportBatch, ImportStart, Imported, PurgeRequest, Purged, QuotaUse,
 };
 
 /// A tenant's data as a whole: its removal, its export and import, and its quota.
@@ -36,6 +36,16 @@ pub trait Tenants: Send + Sync {
         request: PurgeRequest,
         deadline: Duration,
     ) -> Result<ErasureStatus, CallError>;
+
+    /// The queues that do not exist but have timers or results, ordered by name.
+    async fn absent_queues(
+        &self,
+        tenant: Tenant,
+        deadline: Duration,
+    ) -> Result<Vec<AbsentQueue>, CallError>;
+
+    /// The separator of a deleted queue, while that is known. From memory only.
+    fn separator_of_deleted(&self, tenant: Tenant, queue: &str) -> Option<&'static str>;
 
     /// An erasure of a tenant, from memory only. Only the leader knows what it waits for.
     fn erasure(&self, tenant: Tenant, id: Uuid) -> Option<ErasureStatus>;

@@ -162,3 +162,36 @@ fn a_customer_is_erased_in_every_queue_that_has_keys() {
         assert_eq!(rig.cli(&format!("erase {line} -y")).code, Some(2), "{line}");
     }
 }
+
+#[test]
+fn a_key_is_erased_in_queues_that_do_not_exist() {
+    let rig = Fresh::new(&[]);
+    let result_of = |partition: &str| {
+        rig.enqueue("deleted", partition, "1", &json!(1));
+        let job = &rig.node.get("/api/v1/pop/queue/deleted?consumerGroup=g")["messages"][0];
+        let ack = json!({"type": "ack", "transactionId": "1", "partitionId": job["partitionId"],
+            "leaseId": job["leaseId"], "consumerGroup": "g"});
+        let key = format!("g/{}", job["id"].as_str().unwrap());
+        let put =
+            json!({"op": "put", "ns": "queen-results", "key": key, "value": 1, "forever": true});
+        rig.node.post("/api/v1/transaction", &json!({"operations": [ack], "kv": [put]}));
+        format!("/api/v1/kv/queen-results/{key}")
+    };
+    let results = ["acme/1", "acme", "acme2/1"].map(result_of);
+    rig.node.call("DELETE", "/api/v1/resources/queues/deleted", "");
+    rig.cli("timer set delayed k 1 --in 1h --partition acme/1");
+    let timers = || rig.node.get("/api/v1/timers/delayed")["rows"].as_array().unwrap().len();
+
+    let done = rig.cli("erase --key acme --all-queues -y --wait");
+    assert!(
+        done.warned("skipping queue delayed: it does not exist").contains(": done"),
+        "{done:?}"
+    );
+    assert_eq!(results.map(|path| rig.node.get(&path)["found"] == true), [false, false, true]);
+    assert_eq!(timers(), 1);
+
+    let advised = done.said.split('`').find(|it| it.ends_with("--prefix=acme/ delayed")).unwrap();
+    let line = advised.split(' ').skip(1).filter(|word| !word.starts_with("--url"));
+    rig.cli(&format!("{} -y --wait", line.collect::<Vec<_>>().join(" ")));
+    assert_eq!(timers(), 0);
+}

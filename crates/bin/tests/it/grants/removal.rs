@@ -42,6 +42,20 @@ fn a_scope_must_lie_within_the_grant() {
     );
 }
 
+#[test]
+fn only_those_who_may_erase_in_an_absent_queue_see_it() {
+    let node = Program::fresh(&AUTH);
+    let admin = Caller::admin(node.address());
+    for queue in ["q", "other"] {
+        admin.ok(&format!(
+            r#"POST /api/v1/timers [{{"op":"schedule","queue":"{queue}","timerKey":"k","txn":"t","delayMs":3600000,"payload":{{}}}}]"#
+        ));
+    }
+    let listed = |grants| Caller::granted(node.address(), grants).ok("GET /api/v1/absent-queues");
+    assert_eq!(listed(NARROW), json!({"queues": [{"name": "q", "separator": null}]}));
+    assert_eq!(listed("read,produce,consume queue=*"), json!({"queues": []}));
+}
+
 const NARROW: &str = "manage queue=q partition=acme/*; manage queue=q partition=acme";
 
 #[test]

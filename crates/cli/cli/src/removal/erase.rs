@@ -1,14 +1,20 @@
 //! `queen erase`: erases partitions of one queue, or a key in every queue.
 
+use std::collections::BTreeMap;
+
 use clap::builder::NonEmptyStringValueParser;
+use queen_shell::command_line;
 use serde::Deserialize;
 
 use super::{Counts, Removal, Request, show_erasure};
 use crate::failure::Failure;
-use crate::node::Node;
+use crate::node::{Call, Connection, Node};
 use crate::output::print_line;
 use crate::scope::ScopeArgs;
 use crate::{counted, limits, names, note};
+
+const UNKNOWN_SEPARATOR: &str =
+    "it does not exist, but has timers or results, and its separator is not known";
 
 /// The arguments of `queen erase`.
 #[derive(Debug, clap::Args)]
@@ -22,7 +28,7 @@ pub struct Erase {
     /// Every partition.
     #[arg(long, group = "partitions")]
     all: bool,
-    /// Erase the customer key in every queue that has a separator.
+    /// Erase the customer key in every queue whose separator is known.
     #[arg(long, requires = "key", conflicts_with_all = ["queue", "partition", "prefix", "all"])]
     all_queues: bool,
     #[command(flatten)]
@@ -51,7 +57,7 @@ impl Erase {
 /// A queue without a partition of the key is erased too: it can still have results, or old bytes.
 fn erase_everywhere(node: &Node, args: &Erase) -> Result<(), Failure> {
     let key = args.scope.key.as_deref().unwrap_or_default();
-    let queues = queues_with_keys(node, key)?;
+    let queues = queues_with_keys(node, &args.removal.connection, key)?;
     let Removal { dry_run, confirmation, .. } = &args.removal;
     if *dry_run || !confirmation.yes {
         for queue in &queues {
@@ -84,17 +90,33 @@ fn explained(failure: Failure, queue: &str) -> Failure {
 }
 
 /// The queues in which `key` can name partitions. It reports the others.
-fn queues_with_keys(node: &Node, key: &str) -> Result<Vec<String>, Failure> {
-    let mut all: Vec<String> = names::queues(node)?.into_iter().map(|it| it.name).collect();
-    all.sort();
+fn queues_with_keys(
+    node: &Node,
+    connection: &Connection,
+    key: &str,
+) -> Result<Vec<String>, Failure> {
+    // The absent ones are read first, so that one which a timer creates in between is not missed.
+    let mut separators = BTreeMap::new();
+    for AbsentQueue { name, separator } in absent_queues(node)? {
+        separators.insert(name, separator.ok_or(UNKNOWN_SEPARATOR));
+    }
+    for queue in names::queues(node)? {
+        let separator = limits::separator(node, &queue.name)?;
+        separators.insert(queue.name, separator.ok_or("it has no separator"));
+    }
     let mut queues = Vec::new();
-    for queue in all {
-        match limits::separator(node, &queue)? {
-            None => note(&format!("skipping queue {queue}: it has no separator")),
-            Some(separator) if key.contains(&separator) => {
+    for (queue, separator) in separators {
+        match separator {
+            Err(reason) => {
+                note(&format!(
+                    "skipping queue {queue}: {reason}. {}",
+                    advice(connection, &queue, key)
+                ));
+            }
+            Ok(separator) if key.contains(&separator) => {
                 note(&format!("skipping queue {queue}: the key has its separator {separator:?}"));
             }
-            Some(_) => queues.push(queue),
+            Ok(_) => queues.push(queue),
         }
     }
     if names::is_limited(node) {
@@ -104,6 +126,42 @@ fn queues_with_keys(node: &Node, key: &str) -> Result<Vec<String>, Failure> {
         return Err(Failure::said(format!("no queue can have the key {key}: nothing was erased")));
     }
     Ok(queues)
+}
+
+/// A queue that does not exist, but has timers or results.
+#[derive(Deserialize)]
+struct AbsentQueue {
+    name: String,
+    separator: Option<String>,
+}
+
+fn absent_queues(node: &Node) -> Result<Vec<AbsentQueue>, Failure> {
+    #[derive(Deserialize)]
+    struct Listed {
+        queues: Vec<AbsentQueue>,
+    }
+    match node.call(&Call::get(&["api", "v1", "absent-queues"])) {
+        Err(error) if error.is_missing() => {
+            note(
+                "warning: deleted queues, and those that have only timers, are left out, because \
+                 this broker cannot list them: upgrade it, and run the command again",
+            );
+            Ok(Vec::new())
+        }
+        reply => Ok(reply?.read::<Listed>()?.queues),
+    }
+}
+
+/// The commands for a queue in which only the operator knows how the partitions are named.
+fn advice(connection: &Connection, queue: &str, key: &str) -> String {
+    let command = |flag, value: &str| {
+        connection.in_command(&command_line("erase", &[(flag, Some(value))], queue))
+    };
+    format!(
+        "If a slash ends the key in its partition names, run `{}`. If the key is a whole name, run `{}`",
+        command("prefix", &format!("{key}/")),
+        command("partition", key),
+    )
 }
 
 /// Returns the erasure's ID. `place` ends the line about its counts.

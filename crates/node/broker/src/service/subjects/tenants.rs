@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use queen_api::subjects::Tenants;
 use queen_api::{
-    CallError, CancelRequest, Cancelled, ErasureStatus, ExportPage, ExportRequest, ImportBatch,
-    ImportStart, Imported, PurgeRequest, Purged, QuotaUse, async_trait,
+    AbsentQueue, CallError, CancelRequest, Cancelled, ErasureStatus, ExportPage, ExportRequest,
+    ImportBatch, ImportStart, Imported, PurgeRequest, Purged, QuotaUse, async_trait,
 };
 use queen_model::Quota;
 use queen_record::ids::{Tenant, Uuid};
@@ -41,6 +41,18 @@ impl Tenants for Broker {
         deadline: Duration,
     ) -> Result<ErasureStatus, CallError> {
         self.begin_erasure(request, deadline).await
+    }
+
+    async fn absent_queues(
+        &self,
+        tenant: Tenant,
+        deadline: Duration,
+    ) -> Result<Vec<AbsentQueue>, CallError> {
+        self.shared.service.absent_queues(tenant, deadline).await
+    }
+
+    fn separator_of_deleted(&self, tenant: Tenant, queue: &str) -> Option<&'static str> {
+        queen_cycle::separator_of_deleted(&self.shared.data.state.read(), tenant, queue)
     }
 
     fn erasure(&self, tenant: Tenant, id: Uuid) -> Option<ErasureStatus> {
