@@ -8,6 +8,7 @@ use queen_record::ids::Uuid;
 use serde::de::{Error, MapAccess};
 use utoipa::ToSchema;
 
+use crate::error::ApiError;
 use crate::headers::RequestHeaders;
 use crate::read::{Fields, Raw, Text, unknown};
 use crate::shared::PARTITION_DEFAULT;
@@ -67,6 +68,15 @@ pub fn check_id<E: Error>(id: Option<&Text<'_>>) -> Result<(), E> {
         ))),
         _ => Ok(()),
     }
+}
+
+/// The same for a request that names a message.
+pub fn check_named_id(id: &str) -> Result<(), ApiError> {
+    if id.len() > TRANSACTION_ID_BYTES_MAX {
+        let text = format!("transactionId is longer than {TRANSACTION_ID_BYTES_MAX} bytes");
+        return Err(ApiError::bad_request(text));
+    }
+    Ok(())
 }
 
 impl PushRequestItem<'_> {

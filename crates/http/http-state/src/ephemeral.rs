@@ -73,7 +73,7 @@ routes! {
         errors: ErrorFormat::Ephemeral, leases: true, long_poll: Some(LongPoll { empty: nothing, extra_wait: WAIT_MAX }),
     }
     ack(body).await {
-        access: ReadWrite, scope: Granted, effect: Changes, retry: Never, locality: Leader, load: Light,
+        access: ReadWrite, scope: Granted, effect: Changes, retry: Never, locality: Leader, load: Bulk,
         errors: ErrorFormat::Ephemeral,
     }
     configure(body).await {

@@ -27,7 +27,7 @@ pub use show::{operation_result, ops_json_max, precondition};
 
 routes! {
     call(body).await {
-        access: ReadWrite, scope: Granted, effect: Changes, retry: Safe, locality: Leader, load: Light,
+        access: ReadWrite, scope: Granted, effect: Changes, retry: Safe, locality: Leader, load: Bulk,
         errors: ErrorFormat::Kv, switch: Some(Flag::Kv), refusals: Some(Refusals::Kv),
     }
     get(namespace, key).await {

@@ -60,8 +60,9 @@ const DEPOSED_GRACE: Duration = Duration::from_millis(300);
 /// How long the leader has to say who the members are, before the node that was asked says what it knows.
 const LOOK_MAX: Duration = Duration::from_secs(3);
 
-/// Body of a request that changes nothing, at most: who may only read must not take the room for bodies from who writes.
-const QUESTION_BYTES_MAX: usize = 4 << 20;
+/// The limit for a body that has only names and options. Such a request must not take the room for
+/// bodies from the writers, and its handler may copy what it gets.
+const SMALL_BODY_BYTES_MAX: usize = 4 << 20;
 
 /// What a write of unknown length is taken for.
 const CHUNKED_BYTES: usize = 1 << 20;
@@ -271,7 +272,7 @@ impl App {
         };
         let most = self.options.body_bytes_max;
         let limit = BodyLimit {
-            bytes_max: if rules.is_change() { most } else { most.min(QUESTION_BYTES_MAX) },
+            bytes_max: if rules.takes_large_body() { most } else { most.min(SMALL_BODY_BYTES_MAX) },
             timeout: self.options.body_timeout,
         };
         let mut stopping = pin!(stopping);

@@ -109,7 +109,7 @@ settings! {
         Basic bind_addr: Host = ["QUEEN_BIND_ADDR"], "0.0.0.0", ANY, "",
             "Host or address to listen on, without a port; an IPv6 address in brackets. Setting it [opens the node](security.md#who-is-served) to every client that can reach that address. On a member whose own HTTP address is IPv6, the default is `[::]`";
         Basic max_body_bytes: u64 = ["QUEEN_MAX_BODY_BYTES"], "67108864", (1024, 1 << 40), "bytes",
-            "Maximum request body size; larger requests get 413";
+            "Maximum request body size; larger requests get 413. One that has only names and options is limited to 4 MiB";
         Advanced headers_max: u64 = ["QUEEN_MAX_HEADERS"], "64", (1, 16_383), "headers",
             "Maximum number of [headers](headers.md) of one message; more get 400";
         Advanced header_bytes_max: u64 = ["QUEEN_MAX_HEADER_BYTES"], "8192", (1, 65_535), "bytes",

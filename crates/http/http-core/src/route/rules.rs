@@ -95,8 +95,10 @@ pub enum Locality {
 /// What a request costs, and so when it is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Load {
-    /// Not limited here.
+    /// Not limited here. Its body has only names and options, so it must be small.
     Light,
+    /// Like `Light`, but its body can have payloads or a batch.
+    Bulk,
     /// Takes one of the slots for heavy reads, and is refused under any memory pressure.
     HeavyRead,
     /// Like `HeavyRead`, but the handler takes the slot, and only while it does not wait.
@@ -204,6 +206,10 @@ impl Rules {
     /// An audit line shows the start of the body, so a route that takes payloads must not be audited.
     pub fn is_audited(&self) -> bool {
         matches!(self.effect, Effect::Configures | Effect::Destroys)
+    }
+
+    pub fn takes_large_body(&self) -> bool {
+        matches!(self.load, Load::Bulk | Load::Stores | Load::Batch | Load::StoresBatch)
     }
 
     pub fn covers_all_tenants(&self) -> bool {

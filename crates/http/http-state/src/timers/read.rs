@@ -20,6 +20,8 @@ use crate::kv::read::{OPS_READ_MAX, Ops, operations};
 
 /// Bytes of a transactionId at most.
 const TRANSACTION_ID_BYTES_MAX: usize = 65_535;
+/// The longest name as a JSON string, in which an escape takes six bytes.
+const NAME_JSON_BYTES_MAX: usize = 6 * TRANSACTION_ID_BYTES_MAX + 2;
 /// Bytes that the payloads of a call may have together when they are unpacked: what a body may have that is not packed.
 const UNPACKED_MAX: u64 = 64 << 20;
 /// Fields that only the broker writes.
@@ -196,6 +198,21 @@ pub(super) fn text(raw: Option<&RawValue>) -> Option<String> {
     Some(text.0.into_owned())
 }
 
+/// Refuses a huge name before it is copied. The exact limits are checked later.
+fn check_name_lengths(given: &TimerOperation<'_>) -> Result<(), Bad> {
+    let names =
+        [("op", given.op), ("queue", given.queue), ("timerKey", given.key), ("txn", given.txn)];
+    for (name, raw) in names {
+        if raw.is_some_and(|raw| raw.get().len() > NAME_JSON_BYTES_MAX) {
+            return bad(
+                "timers_bad_op",
+                format!("{name} is longer than {TRANSACTION_ID_BYTES_MAX} bytes"),
+            );
+        }
+    }
+    Ok(())
+}
+
 fn operation(
     raw: &RawValue,
     limits: Option<TimerLimits>,
@@ -214,6 +231,7 @@ fn operation(
         };
         return bad("timers_server_owned_field", text);
     }
+    check_name_lengths(&given)?;
     let named = text(given.op).unwrap_or_default();
     if !["schedule", "reschedule", "cancel", "run"].contains(&&*named) {
         let text = format!("unknown operation {named:?}: use schedule, reschedule, cancel or run");

@@ -24,7 +24,7 @@ const ELEMENT_JSON_MAX: u64 = 400;
 
 routes! {
     ack(body).await {
-        access: ReadWrite, scope: Granted, effect: Changes, retry: Safe, locality: Leader, load: Light,
+        access: ReadWrite, scope: Granted, effect: Changes, retry: Safe, locality: Leader, load: Bulk,
         aliases: &[Alias { id: "AckBatch", path: "/api/v1/ack/batch", summary: "Acknowledge a batch." }],
     }
 }

@@ -84,7 +84,7 @@ enum AckPartBody {
 
 routes! {
     ack_parts(body).await {
-        access: ReadWrite, scope: Granted, effect: Changes, retry: Safe, locality: Leader, load: Light,
+        access: ReadWrite, scope: Granted, effect: Changes, retry: Safe, locality: Leader, load: Bulk,
         leases: true,
     }
 }

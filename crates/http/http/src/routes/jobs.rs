@@ -173,6 +173,7 @@ impl JobNameRequest {
         if self.key.is_some() && self.partition.is_some() {
             return Err(ApiError::bad_request("give only one of key and partition"));
         }
+        queen_http_core::item::check_named_id(&self.transaction_id)?;
         Ok(JobName {
             tenant: call.tenant,
             group: None,

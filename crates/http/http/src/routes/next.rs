@@ -92,7 +92,7 @@ struct BatchCommittedAndPopped<'a> {
 
 routes! {
     ack_and_pop(queue, body).await {
-        access: ReadWrite, scope: Granted, effect: Changes, retry: Safe, locality: Leader, load: Light,
+        access: ReadWrite, scope: Granted, effect: Changes, retry: Safe, locality: Leader, load: Bulk,
         leases: true,
     }
     transaction_and_pop(queue, body).await {
