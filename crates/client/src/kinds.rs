@@ -1,7 +1,7 @@
 //! Kinds of job: the definitions that producers and handlers share.
 
 use std::fmt;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::Serialize;
@@ -31,7 +31,7 @@ pub struct JobKind<P, R = ()> {
     steps: Vec<Step<P, R>>,
     validator: Validator<P>,
     result_ttl: Option<Duration>,
-    payload_decoder: OnceLock<Decoder<P>>,
+    /// Present if results are stored.
     result_decoder: Option<Decoder<R>>,
 }
 
@@ -45,7 +45,6 @@ impl<P: 'static, R> JobKind<P, R> {
             steps: Vec::new(),
             validator: Arc::new(|_| Ok(())),
             result_ttl: None,
-            payload_decoder: OnceLock::new(),
             result_decoder: None,
         }
     }
@@ -100,37 +99,26 @@ impl<P: 'static, R> JobKind<P, R> {
         Self { validator: Arc::new(validator), ..self }
     }
 
-    /// Stores what the handler returns for this time. By default it is not stored.
-    pub fn result_ttl(self, ttl: Duration) -> Self {
-        Self { result_ttl: Some(ttl), ..self }
-    }
-
-    /// Decodes the JSON of each payload and each stored result, and compares the copy with the
-    /// value. A payload that changes is refused at the enqueue, and such a result makes its job a
-    /// dead letter.
-    ///
-    /// Without this, payloads are compared only once [`JobKind::handle`] has been called on this
-    /// definition, because a producer's type need not implement `Deserialize`. NaN and infinity are
-    /// always refused.
-    pub fn round_trip(self) -> Self
+    /// Stores what the handler returns for this time. By default it is not stored. A result that
+    /// its JSON would change makes its job a dead letter.
+    pub fn result_ttl(self, ttl: Duration) -> Self
     where
-        P: DeserializeOwned,
         R: DeserializeOwned,
     {
-        self.payload_decoder.get_or_init(payload::decoder);
-        Self { result_decoder: Some(payload::decoder()), ..self }
+        Self { result_ttl: Some(ttl), result_decoder: Some(payload::decoder()), ..self }
     }
 
-    /// A job of this kind. If the payload is invalid, the call that gets the job fails.
+    /// A job of this kind. If the payload is invalid, or its JSON would change it, the call that
+    /// gets the job fails.
     pub fn job(&self, payload: &P) -> NewJob<R>
     where
-        P: Serialize,
+        P: Serialize + DeserializeOwned,
     {
         let message = Push::new(&self.queue, payload).header(KIND_HEADER, &self.name);
         let mut job = NewJob::new(message);
         let survives = || {
             let Ok(json) = &job.message.payload else { return Ok(()) };
-            payload::check(payload, json.get(), "payload", self.payload_decoder.get().copied())
+            payload::check(payload, json.get(), "payload", payload::decoder())
                 .map_err(|reason| format!("invalid payload for {}: {reason}", self.name))
         };
         // The steps may rely on a valid payload.
@@ -149,10 +137,9 @@ impl<P: 'static, R> JobKind<P, R> {
         R: Serialize,
         F: Future<Output = Result<R, JobError>> + Send + 'static,
     {
-        self.payload_decoder.get_or_init(payload::decoder);
         let Self { name, queue, result_ttl, .. } = self;
         let validator = Arc::clone(&self.validator);
-        let handler = typed_handler(validator, handler, result_ttl.is_some(), self.result_decoder);
+        let handler = typed_handler(validator, handler, self.result_decoder);
         KindHandler { kind: name.clone(), queue: queue.clone(), result_ttl: *result_ttl, handler }
     }
 }
@@ -176,7 +163,6 @@ impl<R: Serialize> Returned for Result<R, JobError> {
 fn typed_handler<P, F>(
     validator: Validator<P>,
     handler: impl Fn(Job, P) -> F + Send + Sync + 'static,
-    is_result_stored: bool,
     decoder: Option<Decoder<<F::Output as Returned>::Value>>,
 ) -> Arc<dyn Handler>
 where
@@ -190,7 +176,7 @@ where
             let ((validator, handler), payload) = (&*shared, job.data()?);
             validator(&payload)?;
             let result = handler(job.clone(), payload).await.into_result()?;
-            if is_result_stored {
+            if let Some(decoder) = decoder {
                 job.keep_result(checked_result(&result, decoder));
             } else {
                 job.set_result(&result);
@@ -200,7 +186,7 @@ where
     })
 }
 
-fn checked_result<R: Serialize>(result: &R, decoder: Option<Decoder<R>>) -> Result<Value, Error> {
+fn checked_result<R: Serialize>(result: &R, decoder: Decoder<R>) -> Result<Value, Error> {
     let value = serde_json::to_value(result).map_err(|error| not_json(&error))?;
     payload::check(result, &value.to_string(), "result", decoder).map_err(Error::invalid)?;
     Ok(value)

@@ -29,14 +29,13 @@ pub(crate) fn decoder<T: DeserializeOwned>() -> Decoder<T> {
     |json, root| decode(json, root)
 }
 
-/// Checks a value against its JSON, as far as it can. `root` names the value in the error.
+/// Checks a value against its JSON. `root` names the value in the error.
 pub(crate) fn check<T: Serialize>(
     value: &T,
     json: &str,
     root: &str,
-    decoder: Option<Decoder<T>>,
+    decoder: Decoder<T>,
 ) -> Result<(), String> {
-    let Some(decoder) = decoder else { return check_numbers(value, json, root) };
     let changed = |path: &str| format!("{root}{path} has another value after its JSON is decoded");
     let compared = decoder(json, root).and_then(|copy| {
         // The variants of an untagged enum can serialize alike.

@@ -4,9 +4,6 @@ use serde::Serialize;
 
 use super::record::Recorder;
 
-/// Without its feature `float_roundtrip`, `serde_json` can misread the last bits of a number.
-const FLOAT_STEPS_MAX: u64 = 8;
-
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Shape {
     /// A unit, `None`, a boolean, a character or an integer: the name of its type, and its bits.
@@ -52,7 +49,6 @@ impl Shape {
     pub(super) fn difference(&self, other: &Self) -> Option<String> {
         let here = |is_same: bool| (!is_same).then(String::new);
         match (self, other) {
-            (Self::Float(own), Self::Float(other)) => here(own.abs_diff(*other) <= FLOAT_STEPS_MAX),
             (Self::Named(name, own), Self::Named(same, other)) if name == same => {
                 own.difference(other)
             }

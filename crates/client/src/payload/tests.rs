@@ -9,7 +9,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Value, json};
 
 use crate::testing::{self, Recording};
-use crate::{Job, JobKind, Push};
+use crate::{JobKind, Push};
 
 /// Enqueues through a kind that has a handler. Returns the recorded JSON, or the error's text.
 async fn enqueue<P>(payload: &P) -> Result<Value, String>
@@ -17,14 +17,6 @@ where
     P: Serialize + DeserializeOwned + Send + 'static,
 {
     let kind = JobKind::<P>::new("pay", "payments");
-    kind.handle(async |_: Job, _: P| Ok(()));
-    enqueue_with(&kind, payload).await
-}
-
-async fn enqueue_with<P: Serialize + 'static>(
-    kind: &JobKind<P>,
-    payload: &P,
-) -> Result<Value, String> {
     let recording = Recording::default();
     match recording.client().unwrap().enqueue_job(kind.job(payload)).await {
         Ok(_) => Ok(recording.jobs().remove(0).payload),
@@ -144,15 +136,12 @@ async fn what_arrives_unchanged_keeps_its_json() {
     assert_eq!(enqueue(&rich).await, Ok(serde_json::from_str(&text).unwrap()));
 }
 
-#[tokio::test]
-async fn a_kind_without_a_handler_checks_what_its_bounds_allow() {
-    #[derive(Serialize)]
-    struct WriteOnly(Option<f64>);
-    let kind = JobKind::new("pay", "payments");
-    assert_eq!(enqueue_with(&kind, &WriteOnly(None)).await, Ok(Value::Null));
-    assert_names(enqueue_with(&kind, &WriteOnly(Some(f64::NAN))).await, "payload");
-    let checked = JobKind::new("pay", "payments").round_trip();
-    assert_names(enqueue_with(&checked, &Payment::Refund(Refund { cents: 4711 })).await, "payload");
+#[test]
+fn a_float_keeps_its_last_bits() {
+    for sent in (1..1000).map(|n| f64::from(n) / 7e3) {
+        let read: f64 = super::decode(&json!(sent).to_string(), "payload").unwrap();
+        assert_eq!(read.to_bits(), sent.to_bits(), "{sent}");
+    }
 }
 
 #[tokio::test]
@@ -180,10 +169,7 @@ async fn only_a_stored_result_is_checked() {
     assert_names(stored(JobKind::new("k", "q").result_ttl(TTL), nan).await, "result.field");
     assert_eq!(stored(JobKind::new("k", "q"), nan).await, Ok(json!({"field": null})));
     let refund = || Payment::Refund(Refund { cents: 4711 });
-    assert_names(
-        stored(JobKind::new("k", "q").result_ttl(TTL).round_trip(), refund).await,
-        "result",
-    );
+    assert_names(stored(JobKind::new("k", "q").result_ttl(TTL), refund).await, "result");
 }
 
 #[test]
