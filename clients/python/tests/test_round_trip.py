@@ -189,6 +189,15 @@ def test_the_documented_conversions():
     assert delivered(excluding, excluding(it=CODE)).it is None
 
 
+def test_a_secret_is_refused_without_a_kind_too():
+    job = make_job(0)
+    for write in (lambda it: job.push("q", it), lambda it: job.put("n", "k", it, ttl=60)):
+        with pytest.raises(Invalid, match=r"\.password is a secret"):
+            write(Login(password=CODE))
+        write(Revealed(password=CODE))
+        write("*" * 10)
+
+
 def quote(value):
     raise ValueError(f"{value!r} has expired")
 

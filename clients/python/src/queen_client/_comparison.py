@@ -16,6 +16,8 @@ from ._hints import PLAIN, alternatives, field_hints, is_model
 from ._redaction import Mismatch
 from ._unchanged import only_stores_fields
 
+# What Pydantic writes for a secret.
+_ASTERISKS = b"**********"
 _SEQUENCES = (list, tuple, deque)
 _SCALARS = frozenset((*PLAIN, UUID, Decimal, date, datetime))
 _JSON = (*PLAIN, list, tuple, dict)
@@ -91,6 +93,12 @@ class Comparison:
             if not _is_same_scalar(item, got[key]):
                 place = f"{path}.{key}" if records else f"{path}[{key!r}]"
                 self.check(items + [it.get(key, Any) for it in records], item, got[key], place)
+
+
+def refuse_masked(value: object, json: bytes, path: str) -> None:
+    """Refuses a value whose JSON has asterisks in place of a secret."""
+    if _ASTERISKS in json:
+        refuse_secrets(value, path)
 
 
 def refuse_secrets(value: Any, path: str) -> None:

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from . import _tracing
+from ._comparison import Changed, refuse_masked
 from ._encoding import DEFAULT_PARTITION, Encoder, count, encoding, name
 from ._errors import Invalid
 
@@ -85,8 +86,16 @@ class Hooks:
         if not isinstance(middleware, Sequence) or not all(isinstance(it, Middleware) for it in middleware):
             raise Invalid(f"middleware must be a list of Middleware objects, not {middleware!r}")
         self.encoder = encoder
-        self.encode = encoding(encoder)
+        self.encode_unchecked = encoding(encoder)
         self.middleware = tuple(middleware)
+
+    def encode(self, value: object) -> bytes:
+        json = self.encode_unchecked(value)
+        try:
+            refuse_masked(value, json, "value")
+        except Changed as error:
+            raise Invalid(f"cannot encode the value as JSON: {error}") from None
+        return json
 
     def encode_message(self, fields: dict[str, object]) -> bytes:
         if isinstance(payload := fields["payload"], Json | Encoded):

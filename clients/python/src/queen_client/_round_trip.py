@@ -9,7 +9,7 @@ from contextlib import suppress
 from typing import Any, NamedTuple
 
 from . import _payloads
-from ._comparison import Changed, Comparison, children, refuse_secrets
+from ._comparison import Changed, Comparison, children, refuse_masked, refuse_secrets
 from ._decoding import decode
 from ._errors import Invalid
 from ._hints import is_model
@@ -17,8 +17,6 @@ from ._message import Hooks, Json
 from ._redaction import Mismatch, describe, redact
 from ._unchanged import is_unchanged
 
-# What Pydantic writes for a secret.
-_ASTERISKS = b"**********"
 _DEPTH_MAX = 32
 
 
@@ -115,11 +113,10 @@ def _rebuilt(value: object, json: bytes) -> Any:
 
 def _encode(hooks: Hooks, value: object, path: str) -> bytes:
     try:
-        json = value._encoded() if isinstance(value, Json) else hooks.encode(value)
+        json = value._encoded() if isinstance(value, Json) else hooks.encode_unchecked(value)
     except Invalid as error:
         raise Mismatch(f"{redact(str(error), value)}, in {_unencodable(hooks, value, path)}") from None
-    if _ASTERISKS in json:
-        refuse_secrets(value, path)
+    refuse_masked(value, json, path)
     return json
 
 
@@ -128,7 +125,7 @@ def _unencodable(hooks: Hooks, value: object, path: str) -> str:
     for _ in range(_DEPTH_MAX):
         for place, item in children(value, path):
             try:
-                hooks.encode(item)
+                hooks.encode_unchecked(item)
             except Invalid:
                 value, path = item, place
                 break
