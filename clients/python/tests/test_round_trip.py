@@ -11,7 +11,17 @@ from uuid import UUID
 
 import pytest
 from conftest import consume, dead_letters, working
-from pydantic import AfterValidator, BaseModel, Field, SecretBytes, SecretStr, create_model, field_serializer
+from pydantic import (
+    AfterValidator,
+    BaseModel,
+    Field,
+    RootModel,
+    SecretBytes,
+    SecretStr,
+    TypeAdapter,
+    create_model,
+    field_serializer,
+)
 
 from queen_client import DeadLetter, Invalid, JobFailed, JobKind, Json
 from queen_client.testing import RecordingClient, make_job
@@ -77,6 +87,26 @@ class Deploy(BaseModel):
 
 class Price(BaseModel):
     cents: Annotated[int, AfterValidator(lambda it: it * 100)]
+
+
+class Paid(BaseModel):
+    cents: int
+
+
+class Repaid(BaseModel):
+    cents: int
+
+
+@dataclass
+class Box:
+    it: Paid | Repaid
+    tags: tuple[str, ...] = ()
+
+
+@dataclass
+class Loose:
+    id: str
+    codes: dict
 
 
 class Page(BaseModel, Generic[T]):
@@ -149,6 +179,39 @@ def test_a_payload_that_json_would_change_is_refused(hint, value, text):
 @pytest.mark.parametrize("value", [Login(password=CODE), Deploy(dry_run=True), Price(cents=5)], ids=type)
 def test_a_validator_that_only_calls_the_model_has_its_faults(value):
     assert "payload." in refusal(delivered, type(value), value, type(value).model_validate)
+
+
+@pytest.mark.parametrize(
+    ("hint", "value", "text"),
+    [
+        (list[Price], [Price(cents=5)], "payload[0].cents would arrive with another value"),
+        (dict[int, list[Deploy]], {1: [Deploy(dry_run=True)]}, "payload[1][0].dry_run"),
+        (list[Scaled], [Scaled(5)], "payload[0].cents"),
+        (Scaled, Scaled(5), "payload.cents"),
+        (Page[Price], {"items": [Price(cents=5)]}, "payload['items'][0].cents"),
+        (Paid | Repaid, Repaid(cents=500), "payload would arrive as Paid, not as Repaid"),
+        (list[Paid | Repaid], [Paid(cents=1), Repaid(cents=1)], "payload[1] would arrive as Paid"),
+        (Box, Box(Repaid(cents=1)), "payload.it would arrive as Paid"),
+    ],
+)
+def test_a_type_adapter_has_the_faults_of_its_records(hint, value, text):
+    assert text in refusal(delivered, hint, value, TypeAdapter(hint).validate_python)
+
+
+def test_a_validator_may_convert_on_purpose():
+    def adapted(hint, value):
+        return delivered(hint, value, TypeAdapter(hint).validate_python)
+
+    one, two = Paid(cents=1), Paid(cents=2)
+    assert adapted(list[Paid | Repaid], [one]) == [one]
+    assert adapted(list[Price], [{"cents": 5}])[0].cents == adapted(list[Price], [Charge(5)])[0].cents == 500
+    assert adapted(list[Annotated[int, AfterValidator(lambda it: it * 100)]], [5]) == [500]
+    assert adapted(Annotated[list[Paid], AfterValidator(lambda it: it[::-1])], [one, two]) == [two, one]
+    assert adapted(Annotated[Paid | Repaid, AfterValidator(lambda _: Repaid(cents=2))], one) == Repaid(cents=2)
+    assert delivered(Repaid, one, Repaid.model_validate) == Repaid(cents=1)
+    assert delivered(Paid | Repaid, one, lambda it: Repaid(**it)) == Repaid(cents=1)
+    assert delivered(list[Paid], [one], lambda it: [Paid(cents=it[0]["cents"] * 2)]) == [two]
+    assert delivered(Loose, Loose(UUID(int=1), {1: 2}), lambda it: Loose(**it)) == Loose(str(UUID(int=1)), {"1": 2})
 
 
 @pytest.mark.parametrize(
@@ -273,11 +336,20 @@ async def test_a_json_number_is_an_exact_decimal(connect, admin, queue, cls):
         (None, "x" * 70_000, "65536"),
         (None, json.loads("[" * 124 + "]" * 124), "cannot be stored"),
         (None, {"a": object()}, "in result['a']"),
-        (Charge, Refund(1, CODE), "result is not a valid Charge"),
+        (Refund, Charge(1), "result.reason is missing"),
+        (Charge, Refund(1, CODE), "result would arrive as Charge"),
         (Charge | Refund, Refund(1, CODE), "result would arrive as Charge"),
         (Login, Login(password=CODE), "result.password is a secret"),
+        (dict, Login(password=CODE), "result.password is a secret"),
+        (str | UUID, UUID(int=1), "result would arrive as str"),
+        (dict[str, int] | Charge, Charge(1), "result would arrive as dict"),
+        (dict[int, str], {1: CODE}, "result is not a valid int"),
+        (dict[int | str, str], {1: CODE}, "result would arrive with other keys"),
+        (dict, {1: 1, "1": 2}, "result would arrive with other keys"),
+        (list[Deploy], [Deploy(dry_run=True)], "result[0].dry_run"),
+        (Price, Price(cents=5), "result.cents"),
     ],
-    ids=range(6),
+    ids=range(15),
 )
 async def test_a_result_that_cannot_be_stored_is_a_dead_letter_at_once(connect, admin, queue, hint, result, text):
     def handle(n, job):
@@ -293,6 +365,31 @@ async def test_a_result_that_cannot_be_stored_is_a_dead_letter_at_once(connect, 
             await job.result("g")
     assert text in str(raised.value) and CODE not in str(raised.value)
     assert (attempts, await admin.kv.get("test", queue)) == ([1], None)
+
+
+async def test_a_result_needs_its_type_only_as_json(connect, queue):
+    id, day = UUID(int=1), date(2030, 1, 2)
+    cases = [
+        (dict, Charge(1), {"cents": 1}),
+        (dict, Deploy(dry_run=True), {"dryRun": True}),
+        (dict, {200: 5, None: 6}, {"200": 5, "null": 6}),
+        (dict, Json('{"a": 1}'), {"a": 1}),
+        (dict[str, int], {200: 5}, {"200": 5}),
+        (dict[str, Any], {"a": {200: 5}}, {"a": {"200": 5}}),
+        (list[dict[str, int]] | None, (Charge(1), Paid(cents=2)), [{"cents": 1}, {"cents": 2}]),
+        (str, id, str(id)),
+        (list[str], [id, day, Decimal("1.50")], [str(id), "2030-01-02", "1.50"]),
+        (list[int], RootModel[list[int]]([1]), [1]),
+        (list[int], {2, 1}, [1, 2]),
+        (TypedDict("Row", {"cents": int}), Charge(1), {"cents": 1}),
+        (Charge, Paid(cents=1), Charge(1)),
+        (Loose, Loose(id, {1: day}), Loose(str(id), {"1": "2030-01-02"})),
+    ]
+    client = connect(encoder=lambda it: sorted(it) if isinstance(it, set) else NotImplemented)
+    kinds = [JobKind(f"k{n}", int, queue=queue, result=case[0], result_ttl=60) for n, case in enumerate(cases)]
+    async with working(client.worker_for("g", [kind.handle(lambda n, _: cases[n][1]) for kind in kinds])):
+        for n, kind in enumerate(kinds):
+            assert await (await client.enqueue(kind, n)).result("g") == cases[n][2]
 
 
 async def test_only_a_stored_result_is_at_fault(connect, admin, queue):
@@ -317,5 +414,5 @@ async def test_a_repair_is_checked(connect, admin, queue):
     for payload in Login(password=CODE), Deploy(dry_run=True), Scaled(5):
         with pytest.raises(Invalid, match=r"payload\.\w+ "):
             await client.dead_letters.replay(letter.id, payload=payload)
-    await client.dead_letters.replay(letter.id, payload=Charge(1))
-    assert [job.data for job in await consume(client, queue, 1)] == [{"cents": 1}]
+    await client.dead_letters.replay(letter.id, payload=Loose(UUID(int=1), {1: 2}))
+    assert [job.data for job in await consume(client, queue, 1)] == [{"id": str(UUID(int=1)), "codes": {"1": 2}}]

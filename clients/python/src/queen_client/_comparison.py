@@ -11,7 +11,7 @@ from enum import Enum, EnumType
 from typing import Any, Literal, get_args, get_origin
 from uuid import UUID
 
-from ._encoding import Encoder
+from ._encoding import Encoder, json_form
 from ._hints import PLAIN, alternatives, field_hints, is_model
 from ._redaction import Mismatch
 from ._unchanged import only_stores_fields
@@ -28,10 +28,13 @@ class Changed(Mismatch):
 
 
 class Comparison:
-    """Each `hints` has the types that are declared for a place: several, if a union leads to it."""
+    """Each `hints` has the types that are declared for a place: several, if a union leads to it.
 
-    def __init__(self, encoder: Encoder | None) -> None:
-        self._encoder = encoder
+    With `as_json`, a value that has none of these types stands for its JSON form, such as a UUID in a `str`.
+    """
+
+    def __init__(self, encoder: Encoder | None, *, as_json: bool = False) -> None:
+        self._encoder, self._as_json = encoder, as_json
 
     def check(self, hints: list[Any], sent: Any, got: Any, path: str) -> None:
         if _is_same_scalar(sent, got):
@@ -53,7 +56,17 @@ class Comparison:
             for at, (one, other) in enumerate(zip(sent, got, strict=True)):
                 self.check(items, one, other, f"{path}[{at}]")
         elif not (_are_equal(sent, got) or _is_conversion(_options(hints), sent, got)):
-            raise _changed(sent, got, path)
+            is_converted = type(sent) is not type(got) and got is not ... and not isinstance(sent, _JSON)
+            if not (is_converted and self._stands_for_json(_options(hints), sent)):
+                raise _changed(sent, got, path)
+
+    def _stands_for_json(self, options: list[Any], sent: Any) -> bool:
+        return self._as_json and not _allows(options, sent)
+
+    def _is_same_key(self, options: list[Any], sent: Any, got: Any) -> bool:
+        if sent == got or _is_conversion(options, sent, got):
+            return True
+        return isinstance(got, str) and not isinstance(sent, str) and self._stands_for_json(options, sent)
 
     def _check_record(self, hints: list[Any], sent: Any, fields: dict[str, Any], got: Any, path: str) -> None:
         if type(sent) is type(got) or _generic_origin(type(sent)) is _generic_origin(type(got)):
@@ -67,6 +80,12 @@ class Comparison:
             # Without a type, it arrives as a JSON object.
             for name in fields.keys() & got.keys() if dataclasses.is_dataclass(sent) else ():
                 self.check([Any], fields[name], got[name], f"{path}.{name}")
+        elif Any not in options and not is_model(type(got)) and self._stands_for_json(options, sent):
+            form = json_form(sent)
+            # A dataclass may stand in for another record, unless it drops some of its fields.
+            if dataclasses.is_dataclass(got) and isinstance(form, dict) and not all(hasattr(got, it) for it in form):
+                raise _changed(sent, got, path)
+            self.check(hints, form, got, path)
         # Anything else is the input of a model that converts it.
         elif Any not in options and (not is_model(type(got)) or _allows(options, sent)):
             raise _changed(sent, got, path)
@@ -86,7 +105,7 @@ class Comparison:
         if sent.keys() != got.keys():
             keys = _options([it for option in options for it in get_args(option)[:1]] or [Any])
             pairs = zip(sent, got, strict=False)
-            if len(sent) != len(got) or not all(a == b or _is_conversion(keys, a, b) for a, b in pairs):
+            if len(sent) != len(got) or not all(self._is_same_key(keys, a, b) for a, b in pairs):
                 raise Changed(f"{path} would arrive with other keys: the keys of JSON are strings")
             got = dict(zip(sent, got.values(), strict=True))
         for key, item in sent.items():
@@ -117,6 +136,31 @@ def children(value: Any, path: str) -> Iterator[tuple[str, Any]]:
         yield from ((f"{path}[{key!r}]", item) for key, item in value.items())
     elif isinstance(value, (*_SEQUENCES, set, frozenset)):
         yield from ((f"{path}[{at}]", item) for at, item in enumerate(value))
+
+
+def counterparts(hints: list[Any], sent: Any, got: Any, path: str) -> Iterator[tuple[list[Any], Any, Any, str]]:
+    """The fields or items that both values have, each with its declared types and its path."""
+    options = _options(hints)
+    if isinstance(sent, _SEQUENCES) and isinstance(got, _SEQUENCES) and len(sent) == len(got):
+        items = _item_hints(options, 0)
+        yield from ((items, one, other, f"{path}[{at}]") for at, (one, other) in enumerate(zip(sent, got, strict=True)))
+        return
+    ours, theirs = (it if isinstance(it, Mapping) else _fields(it) or {} for it in (sent, got))
+    if isinstance(got, Mapping):
+        items, records = _item_hints(options, 1), [it for it in options if hasattr(it, "__required_keys__")]
+    else:
+        items, records = [], [type(got)] if options else []
+    for key, item in ours.items():
+        if key in theirs:
+            declared = items + [field_hints(it).get(key, Any) for it in records]
+            yield declared, item, theirs[key], f"{path}[{key!r}]" if ours is sent else f"{path}.{key}"
+
+
+def is_other_member(hints: list[Any], sent: object, got: object) -> bool:
+    """Whether the classes of the two values are different members of a declared union."""
+    members = [_generic_origin(get_origin(it) or it) for it in _options(hints)]
+    ours, theirs = _generic_origin(type(sent)), _generic_origin(type(got))
+    return ours is not theirs and ours in members and theirs in members
 
 
 def _fields(value: Any) -> dict[str, Any] | None:

@@ -26,7 +26,8 @@ def _field_names(cls: type) -> list[str] | None:
     return [field.name for field in dataclasses.fields(cls)] if is_record else None
 
 
-def _convert(value: Any) -> object:
+def json_form(value: Any) -> object:
+    """What is written for a value that JSON has no type for. The fields of a dataclass are not converted yet."""
     if (fields := _field_names(value.__class__)) is not None:
         return {field: getattr(value, field) for field in fields}
     if isinstance(value, UUID | Decimal):
@@ -46,7 +47,7 @@ def encoding(encoder: Encoder | None) -> Callable[[object], bytes]:
 
     def convert(value: object) -> object:
         converted = NotImplemented if encoder is None else encoder(value)
-        return _convert(value) if converted is NotImplemented else converted
+        return json_form(value) if converted is NotImplemented else converted
 
     to_text = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":"), default=convert).encode
 

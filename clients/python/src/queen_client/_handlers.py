@@ -54,7 +54,9 @@ class Handler:
         self._settings = settings
         self._hooks = hooks
         self._middleware = hooks.middleware
-        self._results = {kind: Declared(hint, "result", UNSTORABLE) for kind, hint in (results or {}).items()}
+        self._results = {
+            kind: Declared(hint, "result", UNSTORABLE, as_json=True) for kind, hint in (results or {}).items()
+        }
         self._connections = _django.Connections()
         self._has_failed = False
 

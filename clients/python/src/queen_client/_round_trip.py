@@ -9,10 +9,10 @@ from contextlib import suppress
 from typing import Any, NamedTuple
 
 from . import _payloads
-from ._comparison import Changed, Comparison, children, refuse_masked, refuse_secrets
+from ._comparison import Changed, Comparison, children, counterparts, is_other_member, refuse_masked, refuse_secrets
 from ._decoding import decode
 from ._errors import Invalid
-from ._hints import is_model
+from ._hints import PLAIN, is_model
 from ._message import Hooks, Json
 from ._redaction import Mismatch, describe, redact
 from ._unchanged import is_unchanged
@@ -28,12 +28,16 @@ class Checked(NamedTuple):
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Declared:
-    """The type of a payload or a result. `path` is its name in errors, which begin with `subject`."""
+    """The type of a payload or a result. `path` is its name in errors, which begin with `subject`.
+
+    With `as_json`, only the value's JSON must have the type.
+    """
 
     hint: Any
     path: str
     subject: str
     validator: Callable[[Any], Any] | None = None
+    as_json: bool = False
 
     def read(self, data: object) -> Any:
         """Builds the value from its JSON form. Raises `Invalid`."""
@@ -57,7 +61,9 @@ class Declared:
     def _round_trip(self, hooks: Hooks, value: Any) -> Checked:
         if self.validator:
             json = _encode(hooks, value, self.path)
-            _refuse_own_change(hooks, value, got := self.validator(decode(json.decode())), json, self.path)
+            got = self.validator(decode(json.decode()))
+            if not is_unchanged(Any, value):
+                _refuse_own_change(hooks, _declared_by(self.validator, self.hint), value, got, self.path)
             return Checked(json, got)
         if self.hint in (Any, object) or (hooks.encoder is None and is_unchanged(self.hint, value)):
             return Checked(_encode(hooks, value, self.path), value)
@@ -66,13 +72,14 @@ class Declared:
             typed = got = self.hint.model_validate_json(json)
         else:
             # The value in memory is checked first, because JSON hides mistakes such as a UUID in a `str`.
-            typed = self._build_unless_secret(value)
+            typed = value if self.as_json else self._build_unless_secret(value)
             json = _encode(hooks, value, self.path)
             try:
                 got = self._build(decode(json.decode()))
             except Mismatch as error:
                 raise Changed(f"{error} once it is JSON, whose keys are strings and whose values are plain") from None
-        Comparison(hooks.encoder).check([self.hint], value, got, self.path)
+        if not (self.as_json and isinstance(value, Json)):
+            Comparison(hooks.encoder, as_json=self.as_json).check([self.hint], value, got, self.path)
         return Checked(json, typed)
 
     def _build_unless_secret(self, value: object) -> Any:
@@ -89,25 +96,54 @@ def check_repair(hooks: Hooks, payload: object) -> None:
     """A repair names no kind, so a model or a dataclass is compared with what its own class builds from its JSON."""
     try:
         json = _encode(hooks, payload, "payload")
-        if (got := _rebuilt(payload, json)) is not None:
-            Comparison(hooks.encoder).check([type(payload)], payload, got, "payload")
+        if _is_record(payload) and (got := _rebuilt(type(payload), json)) is not None:
+            Comparison(hooks.encoder, as_json=True).check([type(payload)], payload, got, "payload")
         return
     except Mismatch as error:
         reason = str(error)
     raise Invalid(f"invalid payload for the repair: {reason}")
 
 
-def _refuse_own_change(hooks: Hooks, value: object, got: object, json: bytes, path: str) -> None:
-    """A validator may convert its input. But one that only calls the value's model has that model's faults."""
-    if is_model(type(value)) and type(got) is type(value) and got == _rebuilt(value, json):
-        Comparison(hooks.encoder).check([type(value)], value, got, path)
+def _declared_by(validator: object, hint: Any) -> list[Any]:
+    """The type that a method of a model or of a `TypeAdapter` builds. Any other validator may choose its own."""
+    owner = getattr(validator, "__self__", None)
+    if is_model(owner):
+        return [owner]
+    return [getattr(owner, "_type", hint)] if hasattr(owner, "validate_python") else []
 
 
-def _rebuilt(value: object, json: bytes) -> Any:
-    """What the class of a model or a dataclass builds from the JSON. None if it cannot."""
-    if (is_model(type(value)) or dataclasses.is_dataclass(value)) and not isinstance(value, Json):
-        with suppress(Exception):
-            return _payloads.read(type(value), decode(json.decode()), "")
+def _refuse_own_change(hooks: Hooks, hints: list[Any], sent: Any, got: Any, path: str) -> None:
+    """A validator may convert its input. But where it only calls the class of a record, it has that class's faults."""
+    if _is_record(sent) and _is_record(got):
+        if type(sent) is not type(got) and not is_other_member(hints, sent, got):
+            return
+        comparison = Comparison(hooks.encoder, as_json=True)
+        if (change := _change(comparison, sent, got, path)) is None:
+            return
+        rebuilt = _rebuilt(type(got), hooks.encode_unchecked(sent))
+        if rebuilt is not None and _change(comparison, rebuilt, got, path) is None:
+            raise change
+    for declared, one, other, place in counterparts(hints, sent, got, path):
+        if type(one) not in PLAIN:
+            _refuse_own_change(hooks, declared, one, other, place)
+
+
+def _change(comparison: Comparison, sent: object, got: object, path: str) -> Changed | None:
+    try:
+        comparison.check([type(sent)], sent, got, path)
+    except Changed as change:
+        return change
+    return None
+
+
+def _is_record(value: object) -> bool:
+    return (is_model(type(value)) or dataclasses.is_dataclass(type(value))) and not isinstance(value, Json)
+
+
+def _rebuilt(cls: Any, json: bytes) -> Any:
+    """What a model or a dataclass builds from the JSON. None if it cannot."""
+    with suppress(Exception):
+        return _payloads.read(cls, decode(json.decode()), "")
     return None
 
 
