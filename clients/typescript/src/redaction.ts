@@ -29,13 +29,16 @@ function isQuotation(before: string, value: string, after: string): boolean {
   return value.length >= WORD_LENGTH_MIN || /(["'`]|received |was )$/.test(before);
 }
 
-export function redacted(text: string, payload: unknown): string {
+/** `types` are the names of the types that the schema expects. A value can equal one by chance. */
+export function redacted(text: string, payload: unknown, types: unknown[] = []): string {
   // `JSON.parse` quotes an excerpt.
   text = text.replace(/Unexpected token .* is not valid JSON/s, "the text is not valid JSON");
   for (const value of valuesOf(payload)) {
     if (!text.includes(value)) continue;
     text = text.replaceAll(value, (_, at: number, whole: string) => {
-      return isQuotation(whole.slice(Math.max(at - 9, 0), at), value, whole.charAt(at + value.length)) ? HIDDEN : value;
+      const before = whole.slice(Math.max(at - 9, 0), at);
+      if (before === "expected " && types.includes(value)) return value;
+      return isQuotation(before, value, whole.charAt(at + value.length)) ? HIDDEN : value;
     });
   }
   return text;

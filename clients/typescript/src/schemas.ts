@@ -1,19 +1,17 @@
 // Checks a payload with its kind's schema. The enqueue also checks what the worker's schema will make of the payload's JSON.
 
-import { isDeepStrictEqual, types } from "node:util";
+import { types } from "node:util";
+import { differences, type Fields, hasToJson, isChangedAt, isSame, type Path, valueAt } from "./differences.js";
 import { describe, InvalidError } from "./errors.js";
 import { parseExact } from "./exact-json.js";
 import type { Settings } from "./options.js";
 import { encodePayload } from "./outgoing.js";
 import { redacted, withoutValues } from "./redaction.js";
 
-/** Ends the comparison of a circular output. */
-const DEPTH_MAX = 200;
 const AFTER_JSON = " (after its conversion to JSON)";
 
 type Issue = { message: string; path?: readonly (PropertyKey | { key: PropertyKey })[] | undefined };
 type Validation<Data> = { value: Data; issues?: undefined } | { issues: readonly Issue[] };
-type Fields = Record<PropertyKey, unknown>;
 
 /** A validator with the Standard Schema interface, such as one of Zod. */
 export interface Schema<Payload, Data = Payload> {
@@ -45,12 +43,20 @@ function invalid(kind: string, reason: string): InvalidError {
 }
 
 function describeIssue(issue: Issue, payload: unknown): string {
-  const keys = (issue.path ?? []).map((step) => (typeof step === "object" ? step.key : step));
-  const { code = "custom", input } = issue as { code?: unknown; input?: unknown };
+  const keys = keysOf(issue);
+  const { code = "custom", input, expected, origin } = issue as Issue & Fields;
   // The application's own text can quote any field. A validator's has only the field's value, beside constants of the schema.
-  const quotable = code === "custom" ? payload : keys.reduce((value, key) => (value as Fields | undefined)?.[key], payload);
-  const message = redacted(issue.message, [quotable, input]);
-  return keys.length > 0 ? `${keys.map(String).join(".")}: ${message}` : message;
+  const quotable = code === "custom" ? payload : valueAt(payload, keys);
+  const message = redacted(issue.message, [quotable, input], code === "custom" ? [] : [expected, origin]);
+  return withPath(keys, message);
+}
+
+function keysOf(issue: Issue): Path {
+  return (issue.path ?? []).map((step) => (typeof step === "object" ? step.key : step));
+}
+
+function withPath(path: Path, message: string): string {
+  return path.length > 0 ? `${path.map(String).join(".")}: ${message}` : message;
 }
 
 /** `encoded` is the payload's JSON, if that is known. `validation` is set for an asynchronous schema. @internal */
@@ -63,25 +69,71 @@ export function checkPayload(settings: Settings, kind: Kind<unknown>, payload: u
   // Neither JSON nor the schema has changed the payload, so the worker's schema gets the same input.
   if (before && "value" in before && isSame(payload, before.value)) return { encoded: before.encoded, validation: types.isPromise(output) ? output : undefined };
   const after = arrivalOf(settings, payload);
-  const outputs = [output];
+  const [outputs, isMutated] = [[output], after?.encoded !== before?.encoded];
   try {
     if (after && "error" in after) throw invalid(kind.name, `the decode option refuses its JSON: ${redacted(describe(after.error), payload)}`);
     if (after) outputs.push(validated(kind, after.value, AFTER_JSON));
-    // A further parse shows which fields differ each time, such as a random default. A schema that changes its input would do so again.
-    if (after && after.encoded === before?.encoded) outputs.push(validated(kind, payload));
+    // A further parse shows which outputs differ each time, such as the age of a date. A schema that changes its input would do so again.
+    if (after && !isMutated) outputs.push(validated(kind, payload));
   } catch (error) {
     if (!outputs.some(types.isPromise)) throw error;
     outputs.push(Promise.reject(error as Error));
   }
-  const compare = ([given, arriving, ...again]: unknown[]): void => {
-    const changed = after ? differences(given, arriving) : [];
-    const varying = new Set(changed.length > 0 ? again.flatMap((other) => differences(given, other)) : []);
-    const field = changed.find((path) => !varying.has(path));
-    if (field !== undefined) throw invalid(kind.name, `${field && `${field.slice(1)}: `}the handler would get another value${AFTER_JSON}`);
+  const refuse = (path: Path | undefined): void => {
+    if (path) throw invalid(kind.name, withPath(path, `the handler would get another value${AFTER_JSON}`));
   };
-  if (outputs.some(types.isPromise)) return { encoded: after?.encoded, validation: inOrder(outputs).then(compare) };
-  compare(outputs);
+  /** Returns the places at which the handler gets what `toJSON` makes of an object of the payload. */
+  const compare = ([given, arriving, ...again]: unknown[]): Path[] => {
+    if (!after || "error" in after) return [];
+    const { changed, converted } = differences(given, arriving);
+    // Where the schema has the same input, only chance can change its output, as a random default does.
+    const caused = changed.filter((path) => isChangedAt(payload, after.value, isMutated ? [] : path));
+    const varying = new Set(caused.length > 0 ? again.flatMap((other) => differences(given, other).changed.map(String)) : []);
+    refuse(caused.find((path) => !varying.has(String(path))));
+    return converted.filter((path) => hasToJson(valueAt(payload, path)));
+  };
+  if (outputs.some(types.isPromise)) {
+    const validation = inOrder(outputs).then(async (all) => refuse(await firstTyped(settings, kind, payload, compare(all))));
+    return { encoded: after?.encoded, validation };
+  }
+  const typed = firstTyped(settings, kind, payload, compare(outputs));
+  // Zod answers with a promise if a synchronous schema throws.
+  if (!types.isPromise(typed)) refuse(typed);
   return { encoded: after?.encoded, validation: undefined };
+}
+
+/**
+ * The first of the places whose type names the class of its object, as a union of `z.date()` and `z.string()` does.
+ * Unlike `z.any()`, such a type does not pass on a stand-in of another class. A schema that throws shows nothing.
+ */
+function firstTyped(settings: Settings, kind: Kind<unknown>, payload: unknown, places: Path[]): Path | undefined | Promise<Path | undefined> {
+  const arrival = places.length > 0 ? arrivalOf(settings, payload) : undefined;
+  if (!arrival || "error" in arrival) return undefined;
+  const standIns = places.map((path) => standIn(valueAt(payload, path) as Fields));
+  const find = (validation: Validation<unknown>): Path | undefined => {
+    if (!validation.issues) return places.find((path, at) => valueAt(validation.value, path) !== standIns[at]);
+    const refused = validation.issues.map(keysOf);
+    return places.find((path) => refused.some((keys) => keys.every((key, at) => String(key) === path[at])));
+  };
+  try {
+    for (const [at, path] of places.entries()) {
+      const steps = ["value", ...path];
+      (valueAt(arrival, steps.slice(0, -1)) as Fields)[steps.at(-1)!] = standIns[at];
+    }
+    const validation = kind.schema!["~standard"].validate(arrival.value);
+    return types.isPromise(validation) ? validation.then(find, () => undefined) : find(validation);
+  } catch {
+    return undefined;
+  }
+}
+
+/** It has the object's fields and methods, for a refinement that reads them, but not its class. */
+function standIn(object: Fields): object {
+  const get = (_: object, key: PropertyKey): unknown => {
+    const field = key === Symbol.toStringTag ? undefined : object[key];
+    return typeof field === "function" ? field.bind(object) : field;
+  };
+  return new Proxy({}, { get });
 }
 
 /** Like `Promise.all`, but it rejects with the error of the first in the list. */
@@ -107,44 +159,4 @@ function arrivalOf(settings: Settings, payload: unknown): ({ encoded: string } &
   } catch (error) {
     return { encoded, error };
   }
-}
-
-function isObject(value: unknown): value is Fields {
-  return typeof value === "object" && value !== null;
-}
-
-/** Whether both are the same plain data. It takes a fraction of the time of `isDeepStrictEqual`. */
-function isSame(given: unknown, decoded: unknown, depth = 0): boolean {
-  if (!isObject(given) || !isObject(decoded)) return Object.is(given, decoded);
-  if (depth === DEPTH_MAX || Object.getPrototypeOf(given) !== Object.getPrototypeOf(decoded)) return false;
-  if (Array.isArray(given)) return given.length === decoded.length && (decoded as unknown as unknown[]).every((item, at) => isSame(given[at], item, depth + 1));
-  const names = Object.keys(decoded);
-  return given.constructor === Object && names.length === Reflect.ownKeys(given).length && names.every((name) => isSame(given[name], decoded[name], depth + 1));
-}
-
-/** The paths at which two outputs differ by more than the conversions that the README lists. Each step starts with a dot. */
-function differences(given: unknown, arriving: unknown, path = "", open: unknown[] = []): string[] {
-  if (given === arriving || Object.is(given, arriving) || open.includes(given)) return [];
-  if (typeof given === "function" && typeof arriving === "function") return [];
-  if (typeof given === "bigint" || typeof arriving === "bigint") return isSameInteger(given, arriving) ? [] : [path];
-  // JSON omits these from an object, and writes `null` for them in an array.
-  const isOmitted = given === undefined || typeof given === "function" || typeof given === "symbol";
-  if (isOmitted) return arriving === undefined || (arriving === null && Array.isArray(open.at(-1))) ? [] : [path];
-  if (!isObject(given)) return [path];
-  if (typeof given.toJSON === "function") {
-    const convert = (value: unknown): unknown => (isObject(value) && typeof value.toJSON === "function" ? (value.toJSON as () => unknown)() : value);
-    const converted = convert(given);
-    if (converted !== given) return differences(converted, convert(arriving), path, [...open, given]);
-  }
-  if (!isObject(arriving) || Array.isArray(given) !== Array.isArray(arriving)) return [path];
-  if (Array.isArray(given) && given.length !== arriving.length) return [path];
-  // The content of a Map, for example, is not in its fields.
-  if (!Array.isArray(given) && Object.prototype.toString.call(given) !== "[object Object]") return isDeepStrictEqual(given, arriving) ? [] : [path];
-  const inner = [...open, given];
-  return [...new Set([...Object.keys(given), ...Object.keys(arriving)])].flatMap((name) => differences(given[name], arriving[name], `${path}.${name}`, inner));
-}
-
-/** JSON has the shortest digits that identify a number, and those are read as a `bigint` from 2^53. */
-function isSameInteger(given: unknown, arriving: unknown): boolean {
-  return [given, arriving].every((value) => typeof value === "bigint" || typeof value === "number") && String(given) === String(arriving);
 }

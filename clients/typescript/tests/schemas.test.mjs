@@ -29,6 +29,10 @@ describe("an enqueue", limits, () => {
       [z.instanceof(URL), new URL("https://example.test")],
       [z.array(z.string().optional()), [undefined]],
       [z.union([z.date(), z.string().transform((text) => text.length)]), new Date(0)],
+      [z.union([z.date(), z.string()]), new Date(0)],
+      [z.union([z.date(), z.string()]).refine(async () => true), new Date(0)],
+      [z.union([z.instanceof(URL), z.string()]), new URL("https://example.test")],
+      [z.array(z.union([z.object({ at: z.date() }), z.object({ at: z.string() })])), [{ at: new Date(0) }]],
       [z.preprocess((price) => Object.assign(price, { cents: price.cents * 100 }), z.object({ cents: z.number() })), { cents: 5 }],
     ];
     for (const [field, value] of cases) {
@@ -83,6 +87,28 @@ describe("an enqueue", limits, () => {
     for (const each of [schema, schema.refine(async () => true)]) assert.deepEqual((await delivered(each, { at: new Date(0) })).at, new Date(0));
   });
 
+  it("accepts a default with few values, in whatever order they come", async () => {
+    for (const rest of [{ note: undefined }, { at: new Date(0) }]) {
+      for (let bits = 0; bits < 8; bits++) {
+        let parses = 0;
+        const variant = z.enum(["a", "b"]).default(() => "ab"[(bits >> parses++) & 1]);
+        const schema = z.object({ note: z.string().optional(), at: z.coerce.date().optional(), variant });
+        for (const each of [schema, schema.transform((inner) => ({ inner })), schema.refine(async () => true)]) {
+          parses = 0;
+          await assert.doesNotReject(delivered(each, rest));
+        }
+      }
+    }
+  });
+
+  it("tells a Date in a place without a type from one in a union", async () => {
+    const [at, text] = [new Date(0), "1970-01-01T00:00:00.000Z"];
+    const open = z.object({ any: z.any().refine((value) => new Date(value).getTime() === 0), at: z.coerce.date() });
+    for (const each of [open, open.refine(async () => true)]) assert.deepEqual(await delivered(each, { any: at, at }), { any: text, at });
+    assert.equal(await delivered(z.unknown(), at), text);
+    await assert.rejects(delivered(open.extend({ either: z.date().or(z.string()) }), { any: at, at, either: at }), /for a: either: /);
+  });
+
   it("checks with the options encode and decode, and trusts an encode without a decode", async () => {
     const [kind, encode] = [kindOf(z.date()), (date) => String(date.getTime())];
     for (const decode of [undefined, (text) => new Date(Number(text))]) {
@@ -115,6 +141,12 @@ describe("an error about a payload", limits, () => {
     const [schema, payload] = [z.object({ n: z.number().lt(100), to: z.email(), via: z.string() }), { n: 100, to: "a", via: "email" }];
     const [n, to] = schema.safeParse(payload).error.issues.map(({ message }) => message);
     await assert.rejects(delivered(schema, payload), { message: `invalid payload for a: n: ${n}; to: ${to}` });
+  });
+
+  it("keeps the name of the expected type, also if a value equals it", async () => {
+    await assert.rejects(delivered(z.string().min(100), "string"), /expected string to have >=100/);
+    await assert.rejects(delivered(z.instanceof(Buffer), Buffer.from("a")), /expected Buffer, received object/);
+    await assert.rejects(delivered(z.string().min(100, { error: ({ input }) => `expected ${input}` }), SECRET), isSilent);
   });
 
   it("quotes no value in a dead letter or a log", async (t) => {
