@@ -211,17 +211,16 @@ fn acks_and_positions_of_one_partition_are_ordered_together() {
 }
 
 #[test]
-fn transactions_that_name_the_same_id_take_turns() {
+fn transactions_that_name_the_same_id_complete_one_message() {
     let mut rig = Rig::with_queue("q", &json!({"dedupWindowSeconds": 0}));
-    rig.push("out", "Default", 0..1);
-    for _ in 0..3 {
+    for _ in 0..2 {
         rig.push("q", "p", 0..1);
     }
-    let popped = rig.pop("q", WHOLE_POP);
-    let [first, failing, second, third] =
-        ["a", "Default-0", "b", "c"].map(|id| forward(&popped[0], id));
-    assert_eq!(commits(&mut rig, &[first, failing, third.clone()]), [true, false, false]);
-    assert_eq!(commits(&mut rig, &[second, third]), [true; 2]);
+    for (offset, ids) in [["a", "b"], ["c", "d"]].into_iter().enumerate() {
+        let popped = rig.pop("q", WHOLE_POP);
+        assert_eq!(popped.iter().map(|it| &it["offset"]).collect::<Vec<_>>(), [offset]);
+        assert_eq!(commits(&mut rig, &ids.map(|id| forward(&popped[0], id))), [true, false]);
+    }
 }
 
 #[test]

@@ -179,22 +179,25 @@ async fn a_shorter_delay_frees_what_waited_for_the_longer_one() {
 }
 
 #[tokio::test]
-async fn repeats_name_the_next_message_and_names_are_limited_on_every_call() {
+async fn messages_with_one_id_come_alone_and_names_are_limited_on_every_call() {
     let rig = Rig::new();
     rig.configure("q", OptionChanges::default().dedup_window_seconds(0)).await;
     for _ in 0..3 {
         rig.push("q", "p", &["same"]).await;
     }
-    let popped = rig.pop("q", "g", 3).await;
-    let partition = popped.claims[0].partition_id;
-    let acks = [("same", AckStatus::Completed); 3];
-    let done = rig.ack("g", &popped, &acks).await;
-    assert!(done.iter().all(|answer| answer.result.as_ref().unwrap().lease_released));
+    let mut partition = None;
+    for _ in 0..3 {
+        let popped = rig.pop("q", "g", 3).await;
+        assert_eq!(ids(&popped), ["same"]);
+        partition = Some(popped.claims[0].partition_id);
+        let done = rig.ack("g", &popped, &[("same", AckStatus::Completed); 3]).await;
+        assert!(done.iter().all(|answer| answer.result.is_ok()), "{done:?}");
+    }
     rig.advance_seconds(1000);
     assert!(rig.pop("q", "g", 3).await.claims.is_empty());
 
     let long = "g".repeat(412);
-    let item = Ack::new("same".into(), Some(partition), None, AckStatus::Completed);
+    let item = Ack::new("same".into(), partition, None, AckStatus::Completed);
     let acked = rig.api().ack(Acks::new(T, long.clone(), vec![item]), DEADLINE).await;
     assert!(matches!(acked, Err(CallError::Refused(_))), "{acked:?}");
     let deleted = rig.api().delete_group(T, long, None, true, DEADLINE).await;
