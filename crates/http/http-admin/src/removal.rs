@@ -263,7 +263,7 @@ async fn erase(call: &Call<'_>, body: &[u8]) -> Handled {
     if status.erasure.counts == Removed::default() {
         let queue = quoted(&status.erasure.queue);
         warn(format!(
-            "{queue} has nothing in this scope: an erasure removes only the bytes of what was deleted before"
+            "{queue} has nothing in this scope: an erasure removes only the results and the bytes of what was deleted before"
         ));
     }
     let code = if dry_run.is_some() { StatusCode::OK } else { StatusCode::ACCEPTED };

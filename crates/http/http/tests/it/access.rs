@@ -87,6 +87,7 @@ fn documented(method: &str, path: &str) -> Level {
             Level::Admin
         }
         "POST" if below(&["/api/v1/purge", "/api/v1/erasures", "/api/v1/imports"]) => Level::Admin,
+        "GET" if is(&["/api/v1/absent-queues"]) => Level::Admin,
         "PUT" | "DELETE" if is(&["/api/v1/quota"]) => Level::Admin,
         "GET" | "POST" if below(&["/api/v1/quota", "/api/v1/erasures/", "/api/v1/export"]) => {
             Level::ReadOnly
