@@ -51,7 +51,7 @@ pub(crate) struct Create {
     #[arg(long, value_parser = NonEmptyStringValueParser::new())]
     tenant: Option<String>,
     /// How long the token is valid.
-    #[arg(long, value_name = "DURATION", default_value = "30d", value_parser = queen_cli::positive_seconds)]
+    #[arg(long, value_name = "DURATION", default_value = "30d", value_parser = queen_input::durations::positive_seconds)]
     expires_in: u64,
     /// Sign with this PEM private key, which belongs to JWT_PUBLIC_KEY.
     #[arg(long, value_name = "FILE")]

@@ -6,6 +6,7 @@ use std::io::{self, IsTerminal};
 
 use clap::ValueEnum;
 use clap::builder::NonEmptyStringValueParser;
+use queen_input::durations;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -15,7 +16,7 @@ use crate::input::{Batches, Format};
 use crate::names::{self, DEFAULT_GROUP};
 use crate::node::{Call, CallError, Connection, Cut, Node, Parts, Reply};
 use crate::output::print_line;
-use crate::{counted, note, time};
+use crate::{counted, note};
 
 /// Messages in one request: the largest pop.
 const BATCH: usize = 10_000;
@@ -51,7 +52,7 @@ pub struct Args {
     #[arg(long, value_name = "TEXT")]
     error: Option<String>,
     /// Delay before the redelivery, for the statuses failed and retry.
-    #[arg(long, value_name = "DURATION", value_parser = time::millis)]
+    #[arg(long, value_name = "DURATION", value_parser = durations::millis)]
     delay: Option<u64>,
     /// Apply the delay to every partition of the same customer key.
     #[arg(long, requires = "delay")]

@@ -11,13 +11,14 @@ use std::time::{Duration, Instant};
 
 use clap::Subcommand;
 use clap::builder::{NonEmptyStringValueParser, RangedU64ValueParser};
+use queen_input::durations;
 
 use crate::failure::Failure;
 use crate::node::{Connection, Node};
 use crate::output::{Output, print_line};
 use crate::table::Column::{Number, Text};
 use crate::table::{Table, or_dash};
-use crate::{note, retry, time};
+use crate::{note, retry};
 use procedure::Procedure;
 use view::View;
 
@@ -72,7 +73,7 @@ enum Action {
         #[arg(value_parser = node_id())]
         id: Option<u64>,
         /// Give up after this time.
-        #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = time::positive_seconds)]
+        #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = durations::positive_seconds)]
         timeout: u64,
     },
 }

@@ -2,6 +2,7 @@
 
 use clap::Subcommand;
 use clap::builder::NonEmptyStringValueParser;
+use queen_input::durations;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use serde_json::value::RawValue;
@@ -12,7 +13,7 @@ use crate::node::{Call, CallError, Connection, Node};
 use crate::output::{Output, print_line};
 use crate::table::Column::{Number, Text};
 use crate::table::{Column, Table, or_dash};
-use crate::{escape, names, note, payload, time};
+use crate::{escape, names, note, payload};
 
 /// Keys in one request.
 const PAGE: usize = 100;
@@ -85,7 +86,7 @@ struct Key {
 #[group(required = true, multiple = false)]
 struct Expiry {
     /// Expire the KV key after this time, for example 1h.
-    #[arg(long, value_name = "DURATION", value_parser = time::positive_seconds)]
+    #[arg(long, value_name = "DURATION", value_parser = durations::positive_seconds)]
     ttl: Option<u64>,
     /// Keep the KV key until it is deleted.
     #[arg(long)]

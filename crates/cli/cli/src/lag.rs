@@ -1,6 +1,7 @@
 //! `queen lag`: the partitions that consumer groups have not caught up with, and why.
 
 use clap::builder::NonEmptyStringValueParser;
+use queen_input::durations;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
@@ -32,7 +33,7 @@ pub struct Args {
     #[command(flatten)]
     partitions: ScopeArgs,
     /// Only partitions whose oldest unacknowledged message is at least this old, for example 5m.
-    #[arg(long, value_name = "DURATION", value_parser = time::seconds)]
+    #[arg(long, value_name = "DURATION", value_parser = durations::seconds)]
     min_age: Option<u64>,
     /// Maximum number of rows.
     #[arg(long, value_name = "N", default_value_t = 100,

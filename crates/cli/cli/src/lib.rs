@@ -65,7 +65,6 @@ use queen_input as input;
 use queen_terminal::{escape, failure, output, table};
 pub use removal::{Export, RemovalCommand};
 pub use status::StatusCommand;
-pub use time::positive_seconds;
 pub use usage::UsageCommand;
 
 use failure::Failure;

@@ -7,12 +7,13 @@ mod switchover;
 use std::time::Duration;
 
 use clap::Subcommand;
+use queen_input::durations;
 
 use crate::confirm::Confirmation;
 use crate::failure::Failure;
 use crate::node::{Call, Connection, Node};
+use crate::note;
 use crate::output::print_line;
-use crate::{note, time};
 use link::{Group, Link, Role};
 
 /// The arguments of `queen standby`.
@@ -74,7 +75,7 @@ struct Promote {
 #[derive(Debug, clap::Args)]
 struct Change {
     /// Give up after this time.
-    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = time::positive_seconds)]
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = durations::positive_seconds)]
     timeout: u64,
     #[command(flatten)]
     confirmation: Confirmation,

@@ -8,12 +8,13 @@ use std::time::Duration;
 
 use clap::builder::NonEmptyStringValueParser;
 use queen_client::{ClientOptions, Control, Handler, Start, Worker};
+use queen_input::durations;
 use queen_work::{Endpoint, EndpointFlags, Program, Settings};
 
 use crate::failure::Failure;
 use crate::node::{Connection, Node};
 use crate::subscription::Source;
-use crate::time::{self, Position};
+use crate::time::Position;
 use crate::{names, note};
 
 /// The time for a response is the lease's length, within these limits.
@@ -66,16 +67,16 @@ pub struct Args {
         value_parser = clap::value_parser!(u16).range(1..=256))]
     concurrency: u16,
     /// Length of the lease, which is renewed while the command runs.
-    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = time::positive_seconds)]
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = durations::positive_seconds)]
     lease: u64,
     /// End a command after this time, and fail its message. With --post, the default is 30s.
-    #[arg(long, value_name = "DURATION", value_parser = time::positive_seconds)]
+    #[arg(long, value_name = "DURATION", value_parser = durations::positive_seconds)]
     timeout: Option<u64>,
     /// End the jobs that still run this long after SIGINT or SIGTERM, and release their messages.
-    #[arg(long, value_name = "DURATION", value_parser = time::positive_seconds)]
+    #[arg(long, value_name = "DURATION", value_parser = durations::positive_seconds)]
     stop_timeout: Option<u64>,
     /// Maximum length of a long poll. Keep it below the read timeout of any proxy.
-    #[arg(long, value_name = "DURATION", default_value = "3s", value_parser = time::positive_seconds)]
+    #[arg(long, value_name = "DURATION", default_value = "3s", value_parser = durations::positive_seconds)]
     poll_timeout: u64,
     /// Exit when the backlog is processed, including messages that wait for a retry or a delay.
     #[arg(long)]

@@ -7,13 +7,14 @@
 //!
 //! Memory is bounded by one batch and one message. Input that could mean two things is an error.
 //!
-//! The items serve `queen-cli`.
+//! It also parses the durations in arguments. The items serve the commands.
 #![forbid(unsafe_code)]
-#![expect(missing_docs, clippy::missing_errors_doc, reason = "the items serve one crate")]
+#![expect(missing_docs, clippy::missing_errors_doc, reason = "the items serve only the commands")]
 #![expect(clippy::should_implement_trait, reason = "a reader's `next` can fail")]
 
 mod array;
 mod csv;
+pub mod durations;
 mod encoding;
 mod json;
 mod lines;

@@ -1,13 +1,15 @@
 //! `queen cluster add`, `remove` and `replace`: the procedures of `docs/cluster-membership.md` with their safety checks.
 
+use queen_input::durations;
+
 use super::procedure::{Addresses, Procedure};
 use super::view::{Member, View};
 use super::{node_id, view_with_leader};
 use crate::confirm::Confirmation;
 use crate::failure::Failure;
 use crate::node::Node;
+use crate::note;
 use crate::output::print_line;
-use crate::{note, time};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Add {
@@ -32,7 +34,7 @@ pub(super) struct Remove {
     #[command(flatten)]
     leave: Leave,
     /// Give up after this time.
-    #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = time::positive_seconds)]
+    #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = durations::positive_seconds)]
     timeout: u64,
 }
 
@@ -59,7 +61,7 @@ struct Join {
     #[arg(long)]
     no_probe: bool,
     /// Give up after this time. Running the command again continues the procedure.
-    #[arg(long, value_name = "DURATION", default_value = "30m", value_parser = time::positive_seconds)]
+    #[arg(long, value_name = "DURATION", default_value = "30m", value_parser = durations::positive_seconds)]
     timeout: u64,
 }
 

@@ -5,13 +5,13 @@
 
 use std::time::{Duration, Instant};
 
+use queen_input::durations::as_millis;
 use queen_time::span;
 use serde_json::json;
 
 use super::view::{Member, View};
 use crate::failure::Failure;
 use crate::node::{Call, CallError, Node};
-use crate::time::as_millis;
 use crate::{note, retry};
 
 /// The time between two attempts.

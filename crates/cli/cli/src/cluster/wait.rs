@@ -2,12 +2,14 @@
 
 use std::time::{Duration, Instant};
 
+use queen_input::durations;
+
 use super::procedure::{Attempt, Procedure, is_temporary};
 use super::view::View;
 use crate::failure::Failure;
 use crate::node::{Call, Node};
+use crate::note;
 use crate::output::print_line;
-use crate::{note, time};
 
 /// The timeout of one request, so that a node that hangs does not use up the command's time.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
@@ -15,10 +17,10 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 #[derive(Debug, clap::Args)]
 pub(super) struct Wait {
     /// How long all members must stay healthy. Clients avoid a node for a while after it failed: the Python client for 5 s.
-    #[arg(long, value_name = "DURATION", default_value = "6s", value_parser = time::seconds)]
+    #[arg(long, value_name = "DURATION", default_value = "6s", value_parser = durations::seconds)]
     healthy_for: u64,
     /// Give up after this time, with exit code 1.
-    #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = time::positive_seconds)]
+    #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = durations::positive_seconds)]
     timeout: u64,
 }
 

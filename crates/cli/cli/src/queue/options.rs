@@ -2,11 +2,11 @@
 
 use clap::builder::{NonEmptyStringValueParser, TypedValueParser, ValueParser};
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
+use queen_input::durations;
 use queen_model::{OptionKind, OptionRange, OptionUnit, QUEUE_OPTIONS, QueueOption};
 use serde_json::{Map, Number, Value};
 
 use crate::failure::Failure;
-use crate::time;
 
 /// The options on a command line, by their API names.
 #[derive(Debug)]
@@ -64,10 +64,10 @@ fn flag(option: &QueueOption) -> Option<Arg> {
             ("NAME", clap::builder::PossibleValuesParser::new(names).map(Value::from).into())
         }
         (Some(OptionUnit::Seconds), _) if matches!(option.range, OptionRange::Floor(1..)) => {
-            duration(time::positive_seconds)
+            duration(durations::positive_seconds)
         }
-        (Some(OptionUnit::Seconds), _) => duration(time::seconds),
-        (Some(OptionUnit::Milliseconds), _) => duration(time::millis),
+        (Some(OptionUnit::Seconds), _) => duration(durations::seconds),
+        (Some(OptionUnit::Milliseconds), _) => duration(durations::millis),
         (_, OptionKind::Integer | OptionKind::Unsigned) => {
             ("N", value_parser!(u32).map(Value::from).into())
         }

@@ -2,12 +2,12 @@
 
 use std::time::{Duration, Instant};
 
+use queen_input::durations::as_millis;
 use serde::Deserialize;
 use serde_json::json;
 
 use crate::failure::Failure;
 use crate::node::{Call, CallError, Node, Reply};
-use crate::time::as_millis;
 use crate::{note, retry};
 
 /// The node's limit for one request.

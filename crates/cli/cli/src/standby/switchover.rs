@@ -4,12 +4,14 @@
 
 use std::time::{Duration, Instant};
 
+use queen_input::durations;
+
 use super::Change;
 use super::link::{self, Failed, Group, Link, Role};
 use crate::failure::Failure;
 use crate::node::{Connection, Node, Token};
 use crate::output::print_line;
-use crate::{note, retry, time};
+use crate::{note, retry};
 
 /// The source refuses a demotion unless a standby reported this recently.
 const READER_IDLE_MS_MAX: u64 = 10_000;
@@ -26,7 +28,7 @@ pub(super) struct Args {
     #[arg(long, env = "QUEEN_TO_TOKEN", value_name = "TOKEN", hide_env_values = true)]
     to_token: Option<Token>,
     /// Do not start if the standby is further behind.
-    #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = time::millis)]
+    #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = durations::millis)]
     max_lag: u64,
     /// Start even if the source could not follow the standby afterwards.
     #[arg(long)]
