@@ -26,7 +26,7 @@ routes! {
         access: Admin, scope: Granted, effect: Destroys, retry: Never, locality: Leader, load: Light,
     }
     absent_queues().await {
-        access: Admin, scope: Granted, effect: Reads, retry: Safe, locality: Leader, load: HeavyRead,
+        access: ReadOnly, scope: Granted, effect: Reads, retry: Safe, locality: Leader, load: HeavyRead,
     }
     erasure(id) {
         access: ReadOnly, scope: Granted, effect: Reads, retry: Safe, locality: Leader, load: Light,

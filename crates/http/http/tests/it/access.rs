@@ -87,12 +87,11 @@ fn documented(method: &str, path: &str) -> Level {
             Level::Admin
         }
         "POST" if below(&["/api/v1/purge", "/api/v1/erasures", "/api/v1/imports"]) => Level::Admin,
-        "GET" if is(&["/api/v1/absent-queues"]) => Level::Admin,
         "PUT" | "DELETE" if is(&["/api/v1/quota"]) => Level::Admin,
         "GET" | "POST" if below(&["/api/v1/quota", "/api/v1/erasures/", "/api/v1/export"]) => {
             Level::ReadOnly
         }
-        "GET" if is_read => Level::ReadOnly,
+        "GET" if is_read || is(&["/api/v1/absent-queues"]) => Level::ReadOnly,
         "POST" if is_read_by_post || is(&["/api/v1/jobs/running"]) => Level::ReadOnly,
         "POST" if is(&["/api/v1/jobs/prepare", "/api/v1/jobs/cancel"]) => Level::WriteOnly,
         "POST" if is(&["/api/v1/push", "/api/v1/timers", "/api/v1/ephemeral/push"]) => {
