@@ -175,7 +175,9 @@ pub(crate) fn volumes(args: VolumesArgs) -> Result<()> {
     } else {
         let old = baseline::binary_in(volumes::FILLING_RELEASE.parse()?, "dev", None)?;
         let seeds = (0..seeds).map(|count| seed.wrapping_add(count));
-        volumes::run(&binary, &old, seeds, &only)
+        let mut tally = volumes::run(&binary, seeds, &only);
+        tally.add(volumes::run_takeovers(&binary, &old, &only));
+        tally
     };
     println!("{passed} passed, {failed} failed");
     ensure!(failed == 0 && passed > 0, "the volume test failed, or has no such case");

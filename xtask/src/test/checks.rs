@@ -117,18 +117,19 @@ pub(super) fn table(is_slow: bool) -> Result<Vec<Check>> {
     let old = |run: &Run, release| {
         baseline::binary_in(release, if run.is_slow && !run.is_given { "release" } else { "dev" }, None)
     };
-    for (age, release) in RELEASES.into_iter().rev().enumerate() {
+    for release in RELEASES.into_iter().rev() {
         let built = format!("build {}", release.commit);
-        let suite = if age < 2 { Faults } else { Slow };
+        // Each release takes several minutes to build, so CI has only the previous one.
+        let (suite, way) = if release == LAST { (Faults, "rolling") } else { (Slow, "full-stop") };
         row!(SetUp, built, Build, [], move |run| old(run, release).map(drop));
-        let way = if release == LAST { "rolling" } else { "full-stop" };
         row!(suite, format!("{way} upgrade from {}", release.commit), Deadlines(100), [BROKER, &built],
             move |run| chaos::upgrade::run(release.way(), &old(run, release)?, &run.binary, run.seed));
         if release.commit == volumes::FILLING_RELEASE {
-            row!(Faults, "small volumes", Deadlines(80), [BROKER, ROOT, &built],
-                move |run| Ok(volumes::run(&run.binary, &old(run, release)?, [run.seed], "")));
+            row!(Slow, format!("small volumes, left by {}", release.commit), Deadlines(80), [BROKER, ROOT, &built],
+                move |run| Ok(volumes::run_takeovers(&run.binary, &old(run, release)?, "")));
         }
     }
+    row!(Faults, "small volumes", Deadlines(80), [BROKER, ROOT], |run| Ok(volumes::run(&run.binary, [run.seed], "")));
     let (one, three) = if is_slow { (120, 180) } else { (30, 60) };
     let options = |run: &Run, seconds| ChaosOptions { seconds, seed: run.seed, ..ChaosOptions::default() };
     row!(Faults, "cache flushes", Deadlines(60), [BROKER, ROOT], |run| faults::run_flush(&run.binary));
@@ -251,6 +252,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
+    use crate::test::CI_SUITES;
 
     #[test]
     fn names_are_unique_and_needs_come_first() {
@@ -261,6 +263,15 @@ mod tests {
                 assert!(earlier.insert(name.clone()), "{name}");
             }
         }
+    }
+
+    #[test]
+    fn ci_builds_only_the_previous_release() {
+        let selected = select(table(false).unwrap(), |check| CI_SUITES.contains(&check.suite));
+        let is_built = |release: &baseline::Release| {
+            selected.iter().any(|check| check.name == format!("build {}", release.commit))
+        };
+        assert_eq!(RELEASES.into_iter().filter(is_built).collect::<Vec<_>>(), [LAST]);
     }
 
     #[test]

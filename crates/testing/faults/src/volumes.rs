@@ -40,8 +40,19 @@ pub fn run_clusters(binary: &Path, move_commands: &[&str], only: &str) -> Tally 
     run_all(cases, only)
 }
 
-/// Runs the single-node cases whose name contains `only`. `old` is a build of [`FILLING_RELEASE`].
-pub fn run(binary: &Path, old: &Path, seeds: impl IntoIterator<Item = u64>, only: &str) -> Tally {
+/// Runs the cases whose name contains `only` in which a node takes over a volume that `old` has
+/// filled. That is a build of [`FILLING_RELEASE`].
+pub fn run_takeovers(binary: &Path, old: &Path, only: &str) -> Tally {
+    let mut cases: Vec<(String, Case<'_>)> = Vec::new();
+    for (name, content) in tight::CONTENTS {
+        let left = move |base: &Path| tight::take_over(base, (old, binary), content);
+        cases.push((format!("{name}, left by {FILLING_RELEASE}"), Box::new(left)));
+    }
+    run_all(cases, only)
+}
+
+/// Runs the other single-node cases whose name contains `only`.
+pub fn run(binary: &Path, seeds: impl IntoIterator<Item = u64>, only: &str) -> Tally {
     let mut cases: Vec<(String, Case<'_>)> = Vec::new();
     for seed in seeds {
         for percent in LEVELS {
@@ -54,8 +65,6 @@ pub fn run(binary: &Path, old: &Path, seeds: impl IntoIterator<Item = u64>, only
     for (name, content) in tight::CONTENTS {
         let fresh = move |base: &Path| tight::erase(base, binary, content);
         cases.push((format!("erasure of {name}"), Box::new(fresh)));
-        let left = move |base: &Path| tight::take_over(base, (old, binary), content);
-        cases.push((format!("{name}, left by {FILLING_RELEASE}"), Box::new(left)));
     }
     cases.push(("late volume".to_owned(), Box::new(|base| late::run(base, binary))));
     run_all(cases, only)
