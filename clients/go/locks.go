@@ -95,9 +95,11 @@ func (c *Client) Lock(ctx context.Context, name string, options LockOptions) (*L
 			return nil, newError(ErrConflict, "the lock %q guards this job, and is held until its commit", name).withCode("held")
 		}
 		pause := 50*time.Millisecond + rand.N(200*time.Millisecond)
-		if options.Wait && job != nil && time.Until(retryAt) < pause && job.tx.isGuarded() {
-			const text = "the lock %q is held, perhaps by a job that waits for a guard of this one"
-			return nil, newError(ErrConflict, text, name).withCode("held").withCause(wait.giveWay(limit))
+		if options.Wait && job != nil && job.tx.isGuarded() {
+			if pause = min(pause, time.Until(retryAt)); pause <= 0 {
+				const text = "the lock %q is held, perhaps by a job that waits for a guard of this one"
+				return nil, newError(ErrConflict, text, name).withCode("held").withCause(wait.giveWay(limit))
+			}
 		}
 		if !options.Wait || !sleep(ctx, pause) {
 			return nil, newError(ErrConflict, "the lock %q is held", name).withCode("held").withCause(ctx.Err())
