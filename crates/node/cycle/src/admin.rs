@@ -2,19 +2,19 @@
 
 use std::collections::BTreeMap;
 
-use crate::{job_notes, job_queues};
 use queen_api::{Configured, Extended, GroupDeleted, LeaseExtension, QueueChange, Renewed};
+use queen_cycle_core::{Reply, Round};
+use queen_cycle_pops::filters::{self, GroupName};
+use queen_cycle_pops::{Scans, consumption};
+use queen_cycle_writes::{JobNotes, delete_kafka_rows, remove_letter};
 use queen_model::{PassReason, Refusal};
 use queen_planner::consume::Place;
 use queen_planner::retention::RetentionContext;
 use queen_planner_ingest::catalog::Catalog;
-use queen_planner_ingest::draft::Draft;
 use queen_planner_ingest::limits::check_names;
 use queen_record::ids::{Micros, PartitionId, Tenant, Uuid};
-use queen_state::State;
 
-use super::pops::refuse;
-use super::{Context, Ready, Reply, encryption, filters, kv, replay, throttle};
+use crate::{encryption, job_queues, throttle};
 
 /// Deletes a queue: its names, and where the answer goes.
 #[derive(Debug)]
@@ -76,56 +76,45 @@ pub struct SeekCommand {
     pub reply: Reply<u64>,
 }
 
-pub(super) fn delete_letters(
-    cx: &mut Context,
-    state: &State,
-    draft: &mut Draft<'_>,
-    command: DeleteLettersCommand,
-) {
+pub(super) fn delete_letters(round: &mut Round<'_>, command: DeleteLettersCommand) {
     let DeleteLettersCommand { tenant, queue, ids, reply } = command;
     let mut removed = 0;
     for id in ids {
-        removed += u64::from(replay::remove_letter(
-            cx,
-            state,
-            draft,
-            (tenant, &queue),
-            id,
-            PassReason::Purged,
-        ));
+        removed += u64::from(remove_letter(round, tenant, &queue, id, PassReason::Purged));
     }
-    cx.plans.after_plan(draft, Ready::Done(Box::new(move || drop(reply.send(Ok(removed))))));
+    round.respond(reply, Ok(removed));
 }
 
-pub(super) fn resubscribe(
-    cx: &mut Context,
-    state: &State,
-    draft: &mut Draft<'_>,
-    command: ResubscribeCommand,
-) {
+pub(super) fn resubscribe(round: &mut Round<'_>, scans: &mut Scans, command: ResubscribeCommand) {
+    let state = round.state;
     let ResubscribeCommand { tenant, group, time, reply } = command;
-    let (plan, time) = (cx.plans.current(), state.timestamp_of_date(time));
+    let (plan, time) = (round.plan, state.timestamp_of_date(time));
     let queues: Vec<String> =
         state.catalog().queues(tenant).map(|queue| queue.name.to_string()).collect();
     let mut changed = 0;
     for queue in queues {
-        let mut catalog = Catalog { state, overlay: &mut cx.overlay, plan };
-        if catalog.resubscribe(draft, (tenant, &queue), &group, time) {
-            cx.engine.start_changed(tenant, &queue, &group);
-            if cx.overlay.filter(state, (tenant, &queue), &group).is_some() {
-                cx.scans.restart((tenant, &queue), &group, plan);
+        let mut catalog = Catalog { state, overlay: round.overlay, plan };
+        if catalog.resubscribe(&mut round.draft, (tenant, &queue), &group, time) {
+            round.engine.start_changed(tenant, &queue, &group);
+            if round.overlay.filter(state, (tenant, &queue), &group).is_some() {
+                scans.restart(GroupName { tenant, queue: &queue, group: &group }, plan);
             }
             changed += 1;
         }
     }
-    cx.plans.after_plan(draft, Ready::Done(Box::new(move || drop(reply.send(Ok(changed))))));
+    round.respond(reply, Ok(changed));
 }
 
-pub(super) fn seek(cx: &mut Context, state: &State, draft: &mut Draft<'_>, command: SeekCommand) {
+pub(super) fn seek(
+    round: &mut Round<'_>,
+    scans: &mut Scans,
+    job_notes: &JobNotes,
+    command: SeekCommand,
+) {
+    let state = round.state;
     let SeekCommand { tenant, queue, group, places, reply } = command;
     let found = places.into_iter().filter_map(|(partition, place)| {
-        let (_, view) =
-            cx.queue_of_partition(state, tenant, partition).filter(|it| it.0 == queue)?;
+        let (_, view) = round.queue_of_partition(tenant, partition).filter(|it| it.0 == queue)?;
         let row = state.partition(partition)?;
         let first = match place {
             Place::Next(offset) => offset.max(row.log_start()),
@@ -136,165 +125,145 @@ pub(super) fn seek(cx: &mut Context, state: &State, draft: &mut Draft<'_>, comma
     let found: Vec<_> = found.collect();
     if found.iter().any(|(.., has_messages)| *has_messages) {
         let places = found.iter().map(|(id, route, first, _)| (*id, *route, *first));
-        filters::refilter(cx, state, draft, ((tenant, &queue), &group), places);
+        filters::refilter(round, scans, GroupName { tenant, queue: &queue, group: &group }, places);
     }
     let moved = found.len() as u64;
     let firsts: BTreeMap<_, _> = found.iter().map(|(id, _, first, _)| (*id, *first)).collect();
-    job_notes::forget(cx, state, draft, (&group, None), |engine, _, note| {
+    job_notes.forget(round, &group, None, |engine, _, note| {
         firsts.get(&note.partition).is_some_and(|first| {
             let key = (note.partition, engine.group(tenant, &queue, &group));
             !engine.stays_open(state, key, *first, note.offset)
         })
     });
     for (partition, route, first, _) in found {
-        let key = (partition, cx.engine.group(tenant, &queue, &group));
-        cx.engine.seek_cursor(state, key, route, Place::Next(first));
+        let key = (partition, round.engine.group(tenant, &queue, &group));
+        round.engine.seek_cursor(state, key, route, Place::Next(first));
     }
     // Its rows join this plan when it is finished.
-    cx.plans.after_this(Ready::Done(Box::new(move || drop(reply.send(Ok(moved))))));
+    round.respond_after_entry(reply, Ok(moved));
 }
 
 pub(super) fn extend(
-    cx: &mut Context,
-    state: &State,
-    draft: &Draft<'_>,
+    round: &mut Round<'_>,
     LeaseExtension { tenant, lease, seconds, filter, .. }: &LeaseExtension,
     reply: Reply<Renewed>,
 ) {
+    let state = round.state;
     let is_allowed = |queue: &str, partition: &str, group: &str| {
         filter.as_ref().is_none_or(|filter| filter.may_consume(queue, Some(partition), group))
     };
-    let (mut answer, now) = (Renewed::from(Extended { renewed: 0, expires: None }), draft.now());
+    let (mut answer, now) = (Renewed::from(Extended { renewed: 0, expires: None }), round.now);
     if let Some(lease) = Uuid::parse(lease).map(|lease| (*tenant, lease)) {
-        let (renewed, expires) = cx.engine.extend_where(state, lease, (now, *seconds), is_allowed);
-        let cancelled = cx.engine.cancelled_under(state, lease, now, is_allowed).into_iter();
-        let held = cx.engine.held_under(state, lease, now, is_allowed).into_iter();
+        let (renewed, expires) =
+            round.engine.extend_where(state, lease, (now, *seconds), is_allowed);
+        let cancelled = round.engine.cancelled_under(state, lease, now, is_allowed).into_iter();
+        let held = round.engine.held_under(state, lease, now, is_allowed).into_iter();
         let name = |id| Some(state.partition_name(state.partition(id)?).into());
         answer.extended = Extended { renewed, expires };
         answer.cancelled = cancelled.filter_map(|(id, at)| Some((id, name(id)?, at))).collect();
         answer.held = held.filter_map(|id| Some((id, name(id)?))).collect();
     }
-    cx.plans.after_this(Ready::Done(Box::new(move || drop(reply.send(Ok(answer))))));
+    round.respond_after_entry(reply, Ok(answer));
 }
 
-pub(super) fn configure(
-    cx: &mut Context,
-    state: &State,
-    draft: &mut Draft<'_>,
-    request: QueueChange,
-    reply: Reply<Configured>,
-) {
-    let answer: Box<dyn FnOnce() + Send> = match plan_configure(cx, state, draft, request) {
-        Ok(configured) => Box::new(move || drop(reply.send(Ok(configured)))),
-        Err(refusal) => refuse(reply, refusal.into()),
-    };
-    cx.plans.after_plan(draft, Ready::Done(answer));
+pub(super) fn configure(round: &mut Round<'_>, request: QueueChange, reply: Reply<Configured>) {
+    let result = plan_configure(round, request).map_err(Into::into);
+    round.respond(reply, result);
 }
 
-fn plan_configure(
-    cx: &mut Context,
-    state: &State,
-    draft: &mut Draft<'_>,
-    request: QueueChange,
-) -> Result<Configured, Refusal> {
+fn plan_configure(round: &mut Round<'_>, request: QueueChange) -> Result<Configured, Refusal> {
+    let state = round.state;
     let QueueChange { tenant, queue, changes, replace, only_if_unused } = request;
     let name = (tenant, queue.as_str());
     if only_if_unused {
         check_names(&queue, "")?;
-        let mut catalog = Catalog { state, overlay: &mut cx.overlay, plan: cx.plans.current() };
+        let mut catalog = Catalog { state, overlay: round.overlay, plan: round.plan };
         // Created as by a push, so that it still inherits the encryption of a job that writes to it.
-        let queue_id = catalog.queue_or_new(draft, name).id;
+        let queue_id = catalog.queue_or_new(&mut round.draft, name).id;
         let is_unused =
             catalog.has_first_options(tenant, &queue) && job_queues::is_new(state, name);
-        if !(is_unused && throttle::lacks_limits(cx, state, draft, name)?) {
-            let options = cx.overlay.options(state, tenant, &queue).cloned().unwrap_or_default();
+        if !(is_unused && throttle::lacks_limits(round, tenant, &queue)?) {
+            let options = round.overlay.options(state, tenant, &queue).cloned().unwrap_or_default();
             return Ok(Configured { queue_id, options });
         }
     }
     // Checked before the options are planned, so that the entry has both them and the limits, or
     // neither.
     let new_limits = match changes.preset_limits() {
-        Some(limits) if throttle::lacks_limits(cx, state, draft, name)? => Some(limits),
+        Some(limits) if throttle::lacks_limits(round, tenant, &queue)? => Some(limits),
         _ => None,
     };
-    let plan = cx.plans.current();
-    let mut catalog = Catalog { state, overlay: &mut cx.overlay, plan };
-    let (queue_id, options) = catalog.configure_queue(draft, name, &changes, replace)?;
+    let plan = round.plan;
+    let mut catalog = Catalog { state, overlay: round.overlay, plan };
+    let (queue_id, options) = catalog.configure_queue(&mut round.draft, name, &changes, replace)?;
     if let Some(limits) = new_limits {
-        throttle::add_limits(cx, state, draft, name, queue_id, &limits);
+        throttle::add_limits(round, tenant, &queue, queue_id, &limits);
     }
-    cx.engine.release_held(tenant, &queue);
+    round.engine.release_held(tenant, &queue);
     if changes.ends_encryption() {
-        encryption::forget_encrypted(cx, state, draft, name);
+        encryption::forget_encrypted(round, tenant, &queue);
     }
     Ok(Configured { queue_id, options })
 }
 
-pub(super) fn delete_queue(
-    cx: &mut Context,
-    state: &State,
-    draft: &mut Draft<'_>,
-    (tenant, queue): &(Tenant, String),
-    reply: Reply<bool>,
-) {
-    let plan = cx.plans.current();
-    if cx.overlay.stays_encrypted(state, *tenant, queue) {
-        encryption::remember_encrypted(cx, state, draft, (*tenant, queue));
-    } else if state.was_encrypted(*tenant, queue) {
-        encryption::forget_encrypted(cx, state, draft, (*tenant, queue));
+pub(super) fn delete_queue(round: &mut Round<'_>, command: DeleteQueueCommand) {
+    let DeleteQueueCommand((tenant, queue), reply) = command;
+    let queue = queue.as_str();
+    let state = round.state;
+    let plan = round.plan;
+    if round.overlay.stays_encrypted(state, tenant, queue) {
+        encryption::remember_encrypted(round, tenant, queue);
+    } else if state.was_encrypted(tenant, queue) {
+        encryption::forget_encrypted(round, tenant, queue);
     }
-    throttle::delete_limits(cx, state, draft, (*tenant, queue));
-    if let Some(stored) = state.queue(*tenant, queue) {
-        super::consumption::forget(cx, state, draft, stored);
-        job_queues::remember_deleted(cx, state, draft, stored);
+    throttle::delete_limits(round, tenant, queue);
+    if let Some(stored) = state.queue(tenant, queue) {
+        consumption::forget(round, stored);
+        job_queues::remember_deleted(round, stored);
     }
-    let mut catalog = Catalog { state, overlay: &mut cx.overlay, plan };
-    let existed = catalog.delete_queue(draft, *tenant, queue);
+    let mut catalog = Catalog { state, overlay: round.overlay, plan };
+    let existed = catalog.delete_queue(&mut round.draft, tenant, queue);
     if existed {
-        cx.engine.drop_queue(plan, *tenant, queue);
+        round.engine.drop_queue(plan, tenant, queue);
     }
-    cx.plans.after_plan(draft, Ready::Done(Box::new(move || drop(reply.send(Ok(existed))))));
+    round.respond(reply, Ok(existed));
 }
 
-pub(super) fn mark_read_by_offset(
-    cx: &mut Context,
-    state: &State,
-    draft: &mut Draft<'_>,
-    ids: &[PartitionId],
-    reply: Reply<()>,
-) {
-    let (terms, plan) = (&cx.limits.retention_terms(), cx.plans.current());
-    let (overlay, engine) = (&mut cx.overlay, &cx.engine);
+pub(super) fn mark_read_by_offset(round: &mut Round<'_>, ids: &[PartitionId], reply: Reply<()>) {
+    let state = round.state;
+    let (terms, plan) = (&round.limits.retention_terms(), round.plan);
+    let (overlay, engine) = (&mut *round.overlay, &*round.engine);
     let mut context = RetentionContext { state, overlay, engine, terms, plan };
     for id in ids {
-        context.mark_read_by_offset(draft, *id);
+        context.mark_read_by_offset(&mut round.draft, *id);
     }
-    cx.plans.after_plan(draft, Ready::Done(Box::new(move || drop(reply.send(Ok(()))))));
+    round.respond(reply, Ok(()));
 }
 
 pub(super) fn delete_group(
-    cx: &mut Context,
-    state: &State,
-    draft: &mut Draft<'_>,
+    round: &mut Round<'_>,
+    scans: &mut Scans,
+    job_notes: &JobNotes,
     command: DeleteGroupCommand,
 ) {
+    let state = round.state;
     let DeleteGroupCommand { tenant, group, queue, metadata, reply } = command;
-    let plan = cx.plans.current();
+    let plan = round.plan;
     let queues = match &queue {
         Some(queue) => vec![queue.clone()],
         None => state.catalog().queues(tenant).map(|queue| queue.name.to_string()).collect(),
     };
     let too_long = queues.iter().find_map(|queue| check_names(queue, &group).err());
     if let Some(refusal) = too_long.or_else(|| check_names("", &group).err()) {
-        return cx.plans.after_plan(draft, Ready::Done(refuse(reply, refusal.into())));
+        return round.respond(reply, Err(refusal.into()));
     }
     let mut deleted = GroupDeleted::default();
     for queue in queues {
-        let mut catalog = Catalog { state, overlay: &mut cx.overlay, plan };
-        let found = catalog.delete_group(draft, (tenant, &queue), &group, metadata);
+        let mut catalog = Catalog { state, overlay: round.overlay, plan };
+        let found = catalog.delete_group(&mut round.draft, (tenant, &queue), &group, metadata);
         let Some((cursors, subscription)) = found else { continue };
-        if cx.overlay.is_filter_changing((tenant, &queue), &group) {
-            cx.scans.restart((tenant, &queue), &group, plan);
+        if round.overlay.is_filter_changing((tenant, &queue), &group) {
+            scans.restart(GroupName { tenant, queue: &queue, group: &group }, plan);
         }
         deleted.partitions += cursors;
         deleted.metadata |= subscription;
@@ -309,11 +278,11 @@ pub(super) fn delete_group(
                     .queues(tenant)
                     .any(|it| &*it.name != *name && it.group(&group).is_some())
         };
-        kv::delete_kafka_rows(cx, state, draft, (tenant, &group), queue.as_deref().filter(remains));
+        delete_kafka_rows(round, tenant, &group, queue.as_deref().filter(remains));
     }
-    job_notes::forget(cx, state, draft, (&group, None), |_, queue, _| {
+    job_notes.forget(round, &group, None, |_, queue, _| {
         queue.tenant == tenant && deleted.queues.iter().any(|name| **name == *queue.name)
     });
-    cx.engine.drop_group(plan, tenant, &deleted.queues, &group);
-    cx.plans.after_plan(draft, Ready::Done(Box::new(move || drop(reply.send(Ok(deleted))))));
+    round.engine.drop_group(plan, tenant, &deleted.queues, &group);
+    round.respond(reply, Ok(deleted));
 }

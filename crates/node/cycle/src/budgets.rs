@@ -1,6 +1,6 @@
 //! Memory budgets.
 
-use queen_api::{MemoryPressure, PopRequest};
+use queen_api::MemoryPressure;
 
 /// The smallest budget of any kind.
 const BUDGET_BYTES_MIN: usize = 256 << 10;
@@ -29,11 +29,6 @@ impl Budgets {
             outcomes: share(16, 64 << 20),
             filter_table: share(32, 64 << 20),
         }
-    }
-
-    /// A pop's share of the response that carries it.
-    pub(crate) fn of_pop(&self, request: &PopRequest) -> u64 {
-        self.pop / request.response_shares.max(1)
     }
 }
 

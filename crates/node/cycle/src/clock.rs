@@ -6,15 +6,16 @@
 mod doubt;
 
 use queen_clock::Calendar;
+use queen_cycle_core::{Plans, Round};
+use queen_cycle_pops::Pops;
 use queen_model::Effect;
 use queen_model::{ClockReading, ExtensionEffect};
 use queen_planner::consume::LeaseSet;
-use queen_planner_ingest::draft::{Draft, Route};
+use queen_planner_ingest::draft::Route;
 use queen_record::ids::Micros;
 use queen_state::State;
 
-use super::pops::Pops;
-use super::{Context, Cycle};
+use crate::Cycle;
 use doubt::LeadChange;
 
 /// A smaller increase of the offset is not a jump.
@@ -30,6 +31,8 @@ const OLD_REPORTS_US: i64 = 5_000_000;
 #[derive(Default)]
 pub(super) struct Timeline {
     reading: Option<ClockReading>,
+    /// `None` if the node does not report its trusted time.
+    calendar: Option<Calendar>,
     /// The offset of the last plan.
     planned_us: Option<i64>,
     /// Whether that is from a plan of this leader.
@@ -51,29 +54,28 @@ pub(super) struct Timeline {
 impl Cycle {
     /// Call before each plan, with the reading that gives that plan its time.
     pub fn observe_clock(&mut self, reading: ClockReading) {
-        self.timeline.reading = Some(reading);
+        self.planners.timeline.reading = Some(reading);
         let offset_us = reading.now.0 - reading.monotonic_us;
-        self.timeline.planned_us.get_or_insert(offset_us);
+        self.planners.timeline.planned_us.get_or_insert(offset_us);
     }
 
     /// Call before each plan, so that schedules and dates follow the trusted time.
     pub fn observe_calendar(&mut self, calendar: Calendar) {
-        self.cx.calendar = Some(calendar);
+        self.planners.timeline.calendar = Some(calendar);
     }
 
     /// How far this node's time is ahead of the entries that it receives; 0 if unknown.
     pub fn ahead_of_log_us(&self) -> i64 {
-        let timeline = &self.timeline;
+        let timeline = &self.planners.timeline;
         timeline.change_since(timeline.applied_us.filter(|_| timeline.is_current)).max(0)
     }
 }
 
-fn lead_change(cx: &Context, state: &State) -> Option<LeadChange> {
-    let calendar = cx.calendar.filter(|_| !cx.plans.is_barred())?;
-    LeadChange::between(state.doubted_lead_us(), calendar.doubted.0.saturating_sub(calendar.now.0))
-}
-
 impl Timeline {
+    pub(super) fn calendar(&self) -> Option<Calendar> {
+        self.calendar
+    }
+
     pub(super) fn monotonic(&self) -> Option<Micros> {
         self.reading.map(|reading| Micros(reading.monotonic_us))
     }
@@ -100,15 +102,22 @@ impl Timeline {
 
     /// Forgets this node's own plans, which may not have committed (T6).
     pub(super) fn after_role_change(self) -> Self {
-        let Self { reading, applied_us, .. } = self;
+        let Self { reading, calendar, applied_us, .. } = self;
         let role_since_us = reading.map(|reading| reading.monotonic_us);
-        Self { reading, role_since_us, applied_us, planned_us: applied_us, ..Self::default() }
+        Self {
+            reading,
+            calendar,
+            role_since_us,
+            applied_us,
+            planned_us: applied_us,
+            ..Self::default()
+        }
     }
 
     /// The change of the doubted clock that a plan at `now` must record, and its step.
-    fn due_change(&self, cx: &Context, state: &State, now: Micros) -> Option<(LeadChange, i64)> {
-        let change = lead_change(cx, state)?;
-        let gap_us = now.0 - cx.plans.last_time(state).0 - 1;
+    fn due_change(&self, plans: &Plans, state: &State, now: Micros) -> Option<(LeadChange, i64)> {
+        let change = self.lead_change(plans, state)?;
+        let gap_us = now.0 - plans.last_time(state).0 - 1;
         let measured_us = self.change_since(self.planned_us);
         // After a start, the whole time since the last entry may be a jump (T7).
         let is_measured = self.has_planned || self.applied_us.is_some();
@@ -128,68 +137,66 @@ impl Timeline {
     }
 
     /// Whether a plan is needed for [`Timeline::record_doubt`].
-    pub(super) fn must_record_doubt(&self, cx: &Context, state: &State) -> bool {
-        cx.calendar.is_some_and(|calendar| self.due_change(cx, state, calendar.now).is_some())
+    pub(super) fn must_record_doubt(&self, plans: &Plans, state: &State) -> bool {
+        self.calendar.is_some_and(|calendar| self.due_change(plans, state, calendar.now).is_some())
     }
 
     /// Records a change of the doubted clock, and returns whether there was one. The draft must
     /// then get nothing more, because ages are wrong until its entry is applied.
-    pub(super) fn record_doubt(
-        &mut self,
-        cx: &mut Context,
-        pops: &mut Pops,
-        state: &State,
-        draft: &mut Draft<'_>,
-    ) -> bool {
-        let now = draft.now();
-        let Some((change, step_us)) = self.due_change(cx, state, now) else { return false };
+    pub(super) fn record_doubt(&mut self, round: &mut Round<'_>, pops: &mut Pops) -> bool {
+        let now = round.now;
+        let Some((change, step_us)) = self.due_change(round.plans, round.state, now) else {
+            return false;
+        };
         let measured_us = self.change_since(self.planned_us);
         if step_us > 0 {
             tracing::warn!(seconds = step_us / 1_000_000, "a doubted clock is adopted");
             // Leases and locks move by the step, also if this node did not see it happen.
             self.planned_us = self.planned_us.map(|it| it - (step_us - measured_us).max(0));
         }
-        cx.plans.raise_version(state, draft, Route::Anywhere);
-        self.compensate_clock(cx, pops, state, draft);
-        cx.engine.flush(cx.plans.current(), draft);
+        round.plans.raise_version(round.state, &mut round.draft, Route::Anywhere);
+        self.compensate_clock(round, pops);
+        round.engine.flush(round.plan, &mut round.draft);
         let effect = ExtensionEffect::ClockDoubt { now, step_us, lead_us: change.lead_us };
-        draft.add(effect.into(), Route::System, 40);
-        cx.plans.bar_next();
+        round.draft.add(effect.into(), Route::System, 40);
+        round.plans.bar_next();
         true
     }
 
-    /// The first step of a plan.
-    pub(super) fn compensate_clock(
-        &mut self,
-        cx: &mut Context,
-        pops: &mut Pops,
-        state: &State,
-        draft: &mut Draft<'_>,
-    ) {
-        let now = draft.now();
+    /// Moves the leases, the locks and the deadlines of pops by as much as the clock has jumped.
+    pub(super) fn compensate_clock(&mut self, round: &mut Round<'_>, pops: &mut Pops) {
+        let now = round.now;
         let Some(reading) = &mut self.reading else { return };
         reading.now = now;
         self.has_planned = true;
         let offset_us = now.0 - reading.monotonic_us;
         let change_us = offset_us - self.planned_us.replace(offset_us).unwrap_or(offset_us);
         if change_us >= JUMP_MIN_US {
-            cx.engine.clock_stepped(now, change_us);
+            round.engine.clock_stepped(now, change_us);
             pops.move_pop_deadlines(now, change_us);
-            cx.kv.extend_locks(state, draft, cx.plans.current(), change_us);
-            if cx.plans.confirms_leadership() && change_us >= JITTER_US {
+            round.kv.extend_locks(round.state, &mut round.draft, round.plan, change_us);
+            if round.plans.confirms_leadership() && change_us >= JITTER_US {
                 // Followers compare their clocks with the last entry.
-                draft.add(Effect::Noop, Route::Anywhere, 16);
+                round.draft.add(Effect::Noop, Route::Anywhere, 16);
             }
             return;
         }
         let lost_us = (self.lost_us - change_us).max(0);
         self.lost_us = lost_us;
         if lost_us >= LOSS_MIN_US {
-            cx.engine.move_leases(&self.marked_leases, -lost_us);
+            round.engine.move_leases(&self.marked_leases, -lost_us);
             pops.move_pop_deadlines(self.marked, -lost_us);
-            self.marked_leases = cx.engine.live_leases(now);
+            self.marked_leases = round.engine.live_leases(now);
             (self.marked, self.lost_us) = (now, 0);
         }
+    }
+
+    fn lead_change(&self, plans: &Plans, state: &State) -> Option<LeadChange> {
+        let calendar = self.calendar.filter(|_| !plans.is_barred())?;
+        LeadChange::between(
+            state.doubted_lead_us(),
+            calendar.doubted.0.saturating_sub(calendar.now.0),
+        )
     }
 }
 
@@ -207,7 +214,7 @@ mod tests {
         for (second, age_s) in (0..).zip(ages_s) {
             let now = Micros(0).plus_seconds(1000 + second);
             cycle.observe_clock(ClockReading { now, monotonic_us: now.0, step_us: 0 });
-            cycle.timeline.applied(now.plus_seconds(-age_s));
+            cycle.planners.timeline.applied(now.plus_seconds(-age_s));
         }
         cycle.ahead_of_log_us() / 1_000_000
     }

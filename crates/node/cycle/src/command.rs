@@ -165,6 +165,18 @@ impl Command {
         }
     }
 
+    /// Whether it waits until no entry is in flight (C5).
+    pub(super) fn needs_applied_state(&self) -> bool {
+        match self {
+            Self::DeleteQueue(_) | Self::DeleteGroup(_) | Self::Resubscribe(_) | Self::Seek(_) => {
+                true
+            }
+            Self::Import(step, _) => step.changes_groups(),
+            Self::Register(command) => command.registration.reset,
+            _ => false,
+        }
+    }
+
     /// Whether it is a pop that completes its messages. Such a pop may be sent again only if it is known to have had no effect.
     pub fn is_committing_pop(&self) -> bool {
         matches!(self, Self::Pop(_, request, _) if request.commit_on_delivery)

@@ -1,16 +1,15 @@
 //! An operator's requests in the cycle: pause, resume, unblock and cancel. Also a consumer's release of its lease.
 
+use queen_api::LeasedPartitions;
 use queen_api::{CallError, LeaseRelease, PauseChange, PauseChanged, Retried, Unblock, Unblocked};
+use queen_cycle_core::{Reply, Round, Table};
 use queen_lookup::{Known, Lookup, LookupError};
 use queen_model::{ExtensionEffect, PauseScope, Refusal};
 use queen_ops::consume::{NotUnblocked, UnblockAction};
 use queen_planner::consume::{AckQuestion, DeadMessage, EngineGroup};
-use queen_planner_ingest::draft::{Draft, Route};
+use queen_planner_ingest::draft::Route;
 use queen_planner_ingest::limits::check_names;
 use queen_record::ids::{Offset, PartitionId, QueueId, Tenant};
-use queen_state::State;
-
-use super::{Context, Ready, Reply, Table};
 
 /// Pauses of one queue, which are stored in its row. Those of the whole queue and of its existing
 /// groups do not count.
@@ -32,77 +31,80 @@ impl Unblocks {
     /// `read` is the message that the log was asked for. The request is decided anew with it, because the cursor may have moved.
     pub(super) fn unblock(
         &mut self,
-        cx: &mut Context,
-        state: &State,
-        draft: &mut Draft<'_>,
-        (mut request, reply): (Unblock, Reply<Unblocked>),
+        round: &mut Round<'_>,
+        mut request: Unblock,
+        reply: Reply<Unblocked>,
         read: Option<(Offset, DeadMessage)>,
     ) {
-        let now = draft.now();
+        let state = round.state;
+        let now = round.now;
         let found =
-            cursor_of(cx, state, &request).ok_or(NotUnblocked::Missing).and_then(|(key, route)| {
-                let offset =
-                    cx.engine.blocking_offset(state, key, (request.action, request.offset), now)?;
+            cursor_of(round, &request).ok_or(NotUnblocked::Missing).and_then(|(key, route)| {
+                let offset = round.engine.blocking_offset(
+                    state,
+                    key,
+                    (request.action, request.offset),
+                    now,
+                )?;
                 Ok((key, route, offset))
             });
         let result = match (found, read) {
-            (Err(NotUnblocked::NotBlocked), _) => Ok(end_delay_only(cx, state, &request)),
+            (Err(NotUnblocked::NotBlocked), _) => Ok(end_delay_only(round, &request)),
             (Err(refused), _) => Ok(Err(refused)),
             (Ok((key, _, offset)), _) if request.action == UnblockAction::Retry => {
-                cx.engine.retry_now(state, key, now);
+                round.engine.retry_now(state, key, now);
                 Ok(Ok(offset))
             }
             (Ok((key, _, offset)), _)
-                if let Err(refusal) = cx.engine.check_dead_letter(state, key, offset) =>
+                if let Err(refusal) = round.engine.check_dead_letter(state, key, offset) =>
             {
                 Err(refusal.into())
             }
-            (Ok(_), Some((_, message))) if !cx.engine.disk().fits_letter(&message) => {
+            (Ok(_), Some((_, message))) if !round.engine.disk().fits_letter(&message) => {
                 Err(CallError::StorageFull)
             }
             (Ok((key, _, offset)), Some(read)) if read.0 == offset => {
-                cx.engine.dead_letter_now(state, draft, key, read);
+                round.engine.dead_letter_now(state, &mut round.draft, key, read);
                 Ok(Ok(offset))
             }
             (Ok(((partition, _), route, offset)), _) => {
-                let (ticket, of) = (cx.lookups.ticket(), Known::of(state, partition));
+                let (ticket, of) = (round.lookups.ticket(), Known::of(state, partition));
                 let question = AckQuestion::Messages { route, offsets: vec![offset] };
-                cx.lookups.push(Lookup::Ack { ack: (ticket, 0), of, question });
+                round.lookups.push(Lookup::Ack { ack: (ticket, 0), of, question });
                 request.offset = Some(offset);
                 self.0.insert(ticket, (request, reply));
                 return;
             }
         };
         // The cursor's row joins this plan when it is finished.
-        cx.plans.after_this(Ready::Done(Box::new(move || drop(reply.send(result)))));
+        round.respond_after_entry(reply, result);
     }
 
     pub(super) fn blocker_read(
         &mut self,
-        cx: &mut Context,
-        state: &State,
-        draft: &mut Draft<'_>,
-        pending: (Unblock, Reply<Unblocked>),
+        round: &mut Round<'_>,
+        request: Unblock,
+        reply: Reply<Unblocked>,
         messages: Result<Vec<(Offset, DeadMessage)>, LookupError>,
     ) {
         let result = match messages.map(|mut messages| messages.pop()) {
-            Ok(Some(read)) => return self.unblock(cx, state, draft, pending, Some(read)),
+            Ok(Some(read)) => return self.unblock(round, request, reply, Some(read)),
             // Retention has removed it.
             Ok(None) => Ok(Err(NotUnblocked::NotBlocked)),
-            Err(error) => Err(cx.lookups.failed(&error)),
+            Err(error) => Err(round.lookups.failed(&error)),
         };
-        cx.plans.after_plan(draft, Ready::Done(Box::new(move || drop(pending.1.send(result)))));
+        round.respond(reply, result);
     }
 }
 
 /// A retry of a partition without a blocking message still ends the delay of its key. The result is
 /// the partition's next offset.
-fn end_delay_only(cx: &mut Context, state: &State, request: &Unblock) -> Unblocked {
-    let ((id, group), _) = cursor_of(cx, state, request).ok_or(NotUnblocked::Missing)?;
+fn end_delay_only(round: &mut Round<'_>, request: &Unblock) -> Unblocked {
+    let ((id, group), _) = cursor_of(round, request).ok_or(NotUnblocked::Missing)?;
     let has_ended = request.action == UnblockAction::Retry
         && request.offset.is_none()
-        && cx.engine.end_key_delay(state, group, &request.cursor.partition);
-    let row = state.partition(id).filter(|_| has_ended).ok_or(NotUnblocked::NotBlocked)?;
+        && round.engine.end_key_delay(round.state, group, &request.cursor.partition);
+    let row = round.state.partition(id).filter(|_| has_ended).ok_or(NotUnblocked::NotBlocked)?;
     Ok(row.next_offset())
 }
 
@@ -121,49 +123,41 @@ pub struct RetryCommand {
     pub delayed: Vec<String>,
 }
 
-pub(super) fn retry(
-    cx: &mut Context,
-    state: &State,
-    draft: &Draft<'_>,
-    command: &RetryCommand,
-    reply: Reply<Retried>,
-) {
+pub(super) fn retry(round: &mut Round<'_>, command: &RetryCommand, reply: Reply<Retried>) {
+    let state = round.state;
     let RetryCommand { tenant, queue, group, partitions, delayed } = command;
     let mut retried = Retried::default();
     if state.queue(*tenant, queue).is_some_and(|queue| queue.group(group).is_some()) {
-        let group = cx.engine.group(*tenant, queue, group);
+        let group = round.engine.group(*tenant, queue, group);
         // First, because the retry of a partition would end its key's delay without counting it.
         for name in delayed {
-            retried.keys += u64::from(cx.engine.end_key_delay(state, group, name));
+            retried.keys += u64::from(round.engine.end_key_delay(state, group, name));
         }
         for &id in partitions {
-            if cx.queue_of_partition(state, *tenant, id).is_some_and(|(name, _)| name == queue) {
-                let has_ended = cx.engine.retry_if_waiting(state, (id, group), draft.now());
+            if round.queue_of_partition(*tenant, id).is_some_and(|(name, _)| name == queue) {
+                let has_ended = round.engine.retry_if_waiting(state, (id, group), round.now);
                 retried.partitions += u64::from(has_ended);
             }
         }
     }
-    cx.plans.after_this(Ready::Done(Box::new(move || drop(reply.send(Ok(retried))))));
+    round.respond_after_entry(reply, Ok(retried));
 }
 
 pub(super) fn pause(
-    cx: &mut Context,
-    state: &State,
-    draft: &mut Draft<'_>,
+    round: &mut Round<'_>,
     request: PauseChange,
     reply: Reply<Option<PauseChanged>>,
 ) {
-    let result = plan_pause(cx, state, draft, request).map_err(CallError::from);
-    cx.plans.after_plan(draft, Ready::Done(Box::new(move || drop(reply.send(result)))));
+    let result = plan_pause(round, request).map_err(CallError::from);
+    round.respond(reply, result);
 }
 
 /// The effect is written even if the applied state already says the same, because the opposite may be in flight.
 fn plan_pause(
-    cx: &Context,
-    state: &State,
-    draft: &mut Draft<'_>,
+    round: &mut Round<'_>,
     request: PauseChange,
 ) -> Result<Option<PauseChanged>, Refusal> {
+    let state = round.state;
     let PauseChange { tenant, queue, scope, is_paused, .. } = request;
     for name in [&scope.group, &scope.partition, &scope.prefix].into_iter().flatten() {
         check_names(&queue, name)?;
@@ -173,12 +167,12 @@ fn plan_pause(
             ));
         }
     }
-    let Some(view) = cx.overlay.queue(state, tenant, &queue) else { return Ok(None) };
+    let Some(view) = round.overlay.queue(state, tenant, &queue) else { return Ok(None) };
     let mut found = PauseChanged::default();
     if let Some(row) = state.queue(tenant, &queue).filter(|_| !view.in_flight) {
         found.was_paused = row.pauses.contains(&scope);
         if found.was_paused && !is_paused {
-            cx.tallies.lock_releases().resume(row.number, &scope, draft.now());
+            round.tallies.resumed(row.number, &scope, round.now);
         }
         found.is_group_unknown = scope.group.as_ref().is_some_and(|name| row.group(name).is_none());
         found.is_partition_unknown = scope.prefix.is_none()
@@ -201,11 +195,11 @@ fn plan_pause(
             )));
         }
     }
-    let since = is_paused.then(|| draft.now());
+    let since = is_paused.then_some(round.now);
     let names =
         [&scope.group, &scope.partition, &scope.prefix].into_iter().flatten().map(String::len);
     let bytes = 64 + queue.len() + names.sum::<usize>();
-    draft.add(
+    round.draft.add(
         ExtensionEffect::Pause { tenant, queue, scope, since }.into(),
         Route::Queue(view.route),
         bytes,
@@ -214,24 +208,20 @@ fn plan_pause(
 }
 
 fn cursor_of(
-    cx: &mut Context,
-    state: &State,
+    round: &mut Round<'_>,
     request: &Unblock,
 ) -> Option<((PartitionId, EngineGroup), QueueId)> {
     let name = &request.cursor;
-    let queue =
-        state.queue(name.tenant, &name.queue).filter(|queue| queue.group(&name.group).is_some())?;
-    let partition = state.partition_named(queue, &name.partition)?;
-    let (_, view) = cx.queue_of_partition(state, name.tenant, partition)?;
-    Some(((partition, cx.engine.group(name.tenant, &name.queue, &name.group)), view.route))
+    let queue = round
+        .state
+        .queue(name.tenant, &name.queue)
+        .filter(|queue| queue.group(&name.group).is_some())?;
+    let partition = round.state.partition_named(queue, &name.partition)?;
+    let (_, view) = round.queue_of_partition(name.tenant, partition)?;
+    Some(((partition, round.engine.group(name.tenant, &name.queue, &name.group)), view.route))
 }
 
-pub(super) fn release_lease(
-    cx: &mut Context,
-    state: &State,
-    request: &LeaseRelease,
-    reply: Reply<u32>,
-) {
+pub(super) fn release_lease(round: &mut Round<'_>, request: &LeaseRelease, reply: Reply<u32>) {
     let is_allowed = |queue: &str, partition: &str, group: &str| {
         request
             .filter
@@ -239,26 +229,36 @@ pub(super) fn release_lease(
             .is_none_or(|filter| filter.may_consume(queue, Some(partition), group))
     };
     let (lease, partitions) = ((request.tenant, request.lease), request.partitions.as_ref());
-    let released = cx.engine.release_partitions(state, lease, partitions, is_allowed);
-    cx.plans.after_this(Ready::Done(Box::new(move || drop(reply.send(Ok(released))))));
+    let released = round.engine.release_partitions(round.state, lease, partitions, is_allowed);
+    round.respond_after_entry(reply, Ok(released));
 }
 
 pub(super) fn cancel(
-    cx: &mut Context,
-    state: &State,
-    draft: &mut Draft<'_>,
-    (tenant, (id, mut offsets)): (Tenant, (PartitionId, Vec<Offset>)),
+    round: &mut Round<'_>,
+    tenant: Tenant,
+    id: PartitionId,
+    mut offsets: Vec<Offset>,
     reply: Reply<Vec<String>>,
 ) {
-    let row = cx.queue_of_partition(state, tenant, id).and_then(|_| state.partition(id));
+    let row = round.queue_of_partition(tenant, id).and_then(|_| round.state.partition(id));
     offsets.retain(|offset| {
         row.is_some_and(|row| (row.log_start()..row.next_offset()).contains(offset))
     });
     let holders = if offsets.is_empty() {
         Vec::new()
     } else {
-        let holders = cx.engine.cancel(state, (cx.plans.current(), draft), id, &offsets);
+        let holders =
+            round.engine.cancel(round.state, (round.plan, &mut round.draft), id, &offsets);
         holders.iter().map(ToString::to_string).collect()
     };
-    cx.plans.after_this(Ready::Done(Box::new(move || drop(reply.send(Ok(holders))))));
+    round.respond_after_entry(reply, Ok(holders));
+}
+
+pub(super) fn list_leases(
+    round: &Round<'_>,
+    tenant: Option<Tenant>,
+    reply: Reply<LeasedPartitions>,
+) {
+    let leased = round.engine.leased(tenant).into_iter();
+    drop(reply.send(Ok(leased.map(|(group, ids)| (round.engine.names(group), ids)).collect())));
 }

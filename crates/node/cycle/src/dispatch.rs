@@ -1,164 +1,129 @@
-//! Hands each command, and each result of a lookup, to the part of the cycle that plans it.
+//! Hands each command, and each result of a lookup, to its planner.
 
-use queen_lookup::{Answer, FilterAnswer, Found, Reader};
-use queen_planner_ingest::draft::Draft;
-use queen_state::State;
+use queen_cycle_core::Round;
+use queen_cycle_pops::{filters, groups};
+use queen_cycle_writes::{AckFact, Fact, PushReply, claim_quiet, request_digest, set_flags};
+use queen_lookup::{Answer, FilterAnswer, Found};
 
-use super::acks::AckFact;
-use super::pushes::PushReply;
-use super::transactions::Fact;
-use super::upkeep::Cleanup;
-use super::{
-    Command, Cycle, admin, control, ephemeral, filters, flags, kv, outcome, retries, streams,
-    throttle, timers,
-};
+use crate::planners::Planners;
+use crate::upkeep::Cleanup;
+use crate::{Command, admin, control, encryption, ephemeral, key_conflict, throttle};
 
-impl Cycle {
-    #[expect(clippy::too_many_lines, reason = "one arm for each command")]
-    pub(super) fn take_command(
-        &mut self,
-        state: &State,
-        reader: &Reader,
-        draft: &mut Draft<'_>,
-        command: Command,
-    ) {
-        let Some(mut command) = crate::key_conflict::admit(reader.vault(), command) else { return };
-        let cx = &mut self.cx;
-        crate::encryption::seal_errors(cx, state, reader.vault(), &mut command);
+impl Planners {
+    pub(super) fn take_command(&mut self, round: &mut Round<'_>, command: Command) {
+        let Some(mut command) = key_conflict::admit(round.reader.vault(), command) else { return };
+        encryption::seal_errors(round, &mut command);
+        let Self { writer, pops, upkeep, .. } = self;
         match command {
-            Command::Push(parts, reply) => {
-                self.pushes.push(cx, state, draft, (parts, PushReply::Whole(reply)), Vec::new());
-            }
+            Command::Push(parts, reply) => writer.push(round, parts, PushReply::Whole(reply)),
             Command::PushBatches(parts, action, reply) => {
-                self.pushes.push_batches(cx, state, draft, parts, action, reply);
+                writer.push_batches(round, parts, action, reply);
             }
-            Command::Pop(token, request, reply) => {
-                self.pops.pop(cx, state, reader, draft, (token, request), reply);
+            Command::StoreEvents(push, reply) => push.plan(round, writer, reply),
+            Command::Ack(acks, reply) => writer.ack(round, acks, reply),
+            Command::Transaction(request, reply) => {
+                writer.transaction(round, pops.scans_mut(), *request, reply);
             }
-            Command::StoreEvents(push, reply) => {
-                push.plan(cx, &mut self.pushes, state, draft, reply);
-            }
-            Command::Abandon(token) => self.pops.abandon(cx, state, token),
-            Command::GiveBack(lease) => self.pops.give_back(lease),
-            Command::Ack(acks, reply) => self.acks.ack(cx, state, draft, acks, reply),
-            Command::RenewLease(request, reply) => {
-                admin::extend(cx, state, draft, &request, reply);
-            }
-            Command::Cancel(tenant, messages, reply) => {
-                control::cancel(cx, state, draft, (tenant, messages), reply);
-            }
-            Command::Erase(ids, reply) => self.upkeep.add_cleanup(Cleanup::Erase(ids, reply)),
-            Command::ReleaseLease(request, reply) => {
-                control::release_lease(cx, state, &request, reply);
-            }
-            Command::Pause(request, reply) => control::pause(cx, state, draft, request, reply),
-            Command::PatchLimits(scope, patch, reply) => {
-                throttle::patch_limits(cx, state, draft, &scope, &patch, reply);
-            }
-            Command::SchedulerBytes(reply) => drop(reply.send(Ok(cx.engine.scheduler_bytes()))),
-            Command::SetLimits(scope, limits, reply) => {
-                throttle::set_limits(cx, state, draft, (scope, limits), reply);
-            }
+            Command::Import(step, reply) => writer.import(round, pops.scans_mut(), *step, reply),
+            Command::Kv(command) => writer.kv(round, command),
+            Command::Timers(request, reply) => writer.set_timers(round, request, reply),
+            Command::Register(command) => writer.register_query(round, command),
+            Command::Claim(request, reply) => claim_quiet(round, &request, reply),
+            Command::Flags(command) => set_flags(round, command),
+            Command::Digest => request_digest(round),
+
+            Command::Pop(token, request, reply) => pops.pop(round, token, request, reply),
+            Command::Abandon(token) => pops.abandon(round, token),
+            Command::GiveBack(lease) => pops.give_back(lease),
+            Command::Stop => pops.stop_pops(round),
             Command::DeclareGroup(declaration, reply) => {
-                super::groups::declare(cx, state, draft, &declaration, reply);
+                groups::declare(round, pops.scans_mut(), &declaration, reply);
             }
             Command::SetFilter(change, reply) => {
-                filters::set_filter(cx, state, draft, &change, reply);
+                filters::set_filter(round, pops.scans_mut(), &change, reply);
             }
             Command::IsScanning(names, reply) => {
-                drop(reply.send(Ok(cx.scans.passes_ahead(&names) > 0)));
+                drop(reply.send(Ok(pops.scans().passes_ahead(&names) > 0)));
             }
-            Command::FilterAnswer(FilterAnswer::Scanned(scan)) => {
-                filters::scanned(cx, state, draft, scan);
+
+            Command::RenewLease(request, reply) => admin::extend(round, &request, reply),
+            Command::ReleaseLease(request, reply) => control::release_lease(round, &request, reply),
+            Command::Cancel(tenant, (partition, offsets), reply) => {
+                control::cancel(round, tenant, partition, offsets, reply);
             }
+            Command::Pause(request, reply) => control::pause(round, request, reply),
+            Command::Unblock(request, reply) => self.unblocks.unblock(round, request, reply, None),
+            Command::Retry(command, reply) => control::retry(round, &command, reply),
+            Command::ListLeases(tenant, reply) => control::list_leases(round, tenant, reply),
+
+            Command::SetLimits(scope, limits, reply) => {
+                throttle::set_limits(round, &scope, limits.as_deref(), reply);
+            }
+            Command::PatchLimits(scope, patch, reply) => {
+                throttle::patch_limits(round, &scope, &patch, reply);
+            }
+            Command::ExplainLimits(names, reply) => throttle::explain_limits(round, &names, reply),
             Command::ScanLimits(mut scan, reply) => {
-                cx.engine.scan_limits(state, &mut scan);
+                round.engine.scan_limits(round.state, &mut scan);
                 drop(reply.send(Ok(scan)));
             }
-            Command::ListLeases(tenant, reply) => {
-                let leased = cx.engine.leased(tenant).into_iter();
-                drop(reply.send(Ok(leased.map(|(it, ids)| (cx.engine.names(it), ids)).collect())));
-            }
-            Command::ExplainLimits(names, reply) => {
-                throttle::explain_limits(cx, state, &names, reply);
-            }
-            Command::Unblock(request, reply) => {
-                self.unblocks.unblock(cx, state, draft, (request, reply), None);
-            }
-            Command::Retry(command, reply) => control::retry(cx, state, draft, &command, reply),
-            Command::Transaction(request, reply) => {
-                self.transactions.transaction(cx, state, draft, *request, reply);
-            }
-            Command::Claim(request, reply) => {
-                streams::claim_quiet(cx, state, draft, &request, reply);
-            }
-            Command::Import(step, reply) => crate::import::import(cx, state, draft, *step, reply),
-            Command::Kv(command) => kv::kv(cx, state, draft, command),
-            Command::Timers(request, reply) => timers::set_timers(cx, state, draft, request, reply),
-            Command::Register(command) => streams::register_query(cx, state, draft, command),
-            Command::Declare(command) => ephemeral::declare(cx, state, draft, command),
-            Command::Flags(command) => flags::set_flags(cx, draft, command),
-            Command::ConfigureQueue(request, reply) => {
-                admin::configure(cx, state, draft, request, reply);
-            }
-            Command::DeleteQueue(command) => {
-                admin::delete_queue(cx, state, draft, &command.0, command.1);
-            }
+            Command::SchedulerBytes(reply) => drop(reply.send(Ok(round.engine.scheduler_bytes()))),
+
+            Command::Declare(command) => ephemeral::declare(round, &mut self.ephemeral, command),
+            Command::ConfigureQueue(request, reply) => admin::configure(round, request, reply),
+            Command::DeleteQueue(command) => admin::delete_queue(round, command),
             Command::DeleteGroup(command) => {
-                self.pops.retry_pinned(command.tenant, &command.group);
-                admin::delete_group(cx, state, draft, command);
+                pops.retry_pinned(command.tenant, &command.group);
+                admin::delete_group(round, pops.scans_mut(), writer.job_notes(), command);
             }
-            Command::DeleteLetters(command) => admin::delete_letters(cx, state, draft, command),
             Command::Resubscribe(command) => {
-                self.pops.retry_pinned(command.tenant, &command.group);
-                admin::resubscribe(cx, state, draft, command);
+                pops.retry_pinned(command.tenant, &command.group);
+                admin::resubscribe(round, pops.scans_mut(), command);
             }
-            Command::Seek(command) => admin::seek(cx, state, draft, command),
-            Command::MarkReadByOffset(ids, reply) => {
-                admin::mark_read_by_offset(cx, state, draft, &ids, reply);
+            Command::Seek(command) => {
+                admin::seek(round, pops.scans_mut(), writer.job_notes(), command);
             }
-            Command::Retention(proposals) => self.upkeep.propose_retention(proposals),
-            Command::Compact(step, reply) => self.upkeep.add_cleanup(Cleanup::Compact(step, reply)),
-            Command::Trim(trims, reply) => self.upkeep.add_cleanup(Cleanup::Trim(trims, reply)),
-            Command::FilterAnswer(FilterAnswer::Found(found)) => {
-                self.found(state, reader, draft, found);
+            Command::DeleteLetters(command) => admin::delete_letters(round, command),
+            Command::MarkReadByOffset(ids, reply) => admin::mark_read_by_offset(round, &ids, reply),
+
+            // These wait for the phase `reclaim`.
+            Command::Retention(proposals) => upkeep.propose_retention(proposals),
+            Command::Compact(step, reply) => upkeep.add_cleanup(Cleanup::Compact(step, reply)),
+            Command::Trim(trims, reply) => upkeep.add_cleanup(Cleanup::Trim(trims, reply)),
+            Command::Erase(ids, reply) => upkeep.add_cleanup(Cleanup::Erase(ids, reply)),
+
+            Command::Answer(answer) => self.looked_up(round, answer),
+            Command::FilterAnswer(FilterAnswer::Found(found)) => self.found(round, found),
+            Command::FilterAnswer(FilterAnswer::Scanned(scan)) => {
+                pops.scans_mut().scanned(round, scan);
             }
-            Command::Answer(answer) => self.looked_up(state, reader, draft, answer),
-            Command::Digest => {
-                let id = draft.mint();
-                draft.remember(id, outcome::of_digest());
-            }
-            Command::Stop => self.pops.stop_pops(cx, state),
             Command::Progress => {}
         }
     }
 
     /// Continues the request that a lookup was made for.
-    fn looked_up(&mut self, state: &State, reader: &Reader, draft: &mut Draft<'_>, answer: Answer) {
+    fn looked_up(&mut self, round: &mut Round<'_>, answer: Answer) {
         let Answer { found, metadata, .. } = answer;
         if let Found::Messages { ack: (ticket, _), of, .. } = &found {
-            self.cx.engine.note_metadata(*ticket, of.partition, metadata);
+            round.engine.note_metadata(*ticket, of.partition, metadata);
         }
-        self.found(state, reader, draft, found);
-        self.cx.engine.retain_metadata(|ticket| {
-            self.acks.contains(ticket) || self.transactions.contains(ticket)
-        });
+        self.found(round, found);
+        round.engine.retain_metadata(|ticket| self.writer.is_ack_waiting(ticket));
     }
 
-    fn found(&mut self, state: &State, reader: &Reader, draft: &mut Draft<'_>, found: Found) {
-        let (at, fact) = match found {
+    fn found(&mut self, round: &mut Round<'_>, found: Found) {
+        let state = round.state;
+        let ((ticket, at), fact) = match found {
             Found::Claims { pop, reads } if self.starts.contains(pop) => {
-                if let Some(command) = self.starts.found(&mut self.cx, state, pop, reads) {
-                    self.take_command(state, reader, draft, command);
+                if let Some(command) = self.starts.found(round, pop, reads) {
+                    self.take_command(round, command);
                 }
                 return;
             }
             Found::Claims { pop, reads } if self.starts.is_of_caps(pop) => {
-                return self.starts.found_for_caps(&mut self.cx, pop, reads);
+                return self.starts.found_for_caps(round, pop, reads);
             }
-            Found::Claims { pop, reads } => {
-                return self.pops.claims_read(&mut self.cx, state, reader, draft, pop, reads);
-            }
+            Found::Claims { pop, reads } => return self.pops.claims_read(round, pop, reads),
             Found::Originals { push, of, facts } => {
                 (push, Fact::Push(of.unless_forgotten(state, facts)))
             }
@@ -167,33 +132,16 @@ impl Cycle {
             }
             Found::Messages { ack, of, messages } => {
                 let messages = of.unless_overtaken(state, messages);
-                if let Some(pending) = self.unblocks.take(ack.0) {
-                    return self.unblocks.blocker_read(
-                        &mut self.cx,
-                        state,
-                        draft,
-                        pending,
-                        messages,
-                    );
+                if let Some((request, reply)) = self.unblocks.take(ack.0) {
+                    return self.unblocks.blocker_read(round, request, reply, messages);
                 }
-                if let Some(exhausted) = self.retries.take(ack.0) {
-                    return retries::exhausted_read(
-                        &mut self.cx,
-                        state,
-                        draft,
-                        &exhausted,
-                        messages,
-                    );
+                let retries = self.pops.retries_mut();
+                if let Some(exhausted) = retries.take(ack.0) {
+                    return retries.exhausted_read(round, &exhausted, messages);
                 }
                 (ack, Fact::Ack(AckFact::Messages(messages)))
             }
         };
-        match fact {
-            fact if self.transactions.contains(at.0) => {
-                self.transactions.transaction_fact(&mut self.cx, state, draft, at, fact);
-            }
-            Fact::Push(facts) => self.pushes.originals_found(&mut self.cx, state, draft, at, facts),
-            Fact::Ack(fact) => self.acks.ack_fact(&mut self.cx, state, draft, at, fact),
-        }
+        self.writer.found(round, self.pops.scans_mut(), ticket, at, fact);
     }
 }

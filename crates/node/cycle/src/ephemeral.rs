@@ -1,12 +1,9 @@
 //! Declarations of ephemeral queues, in the cycle.
 
+use queen_cycle_core::{Reply, Round};
 use queen_model::EphemeralOptions;
-use queen_planner_ingest::draft::Draft;
-use queen_planner_ingest::ephemeral;
+use queen_planner_ingest::ephemeral::{self, EphemeralOverlay};
 use queen_record::ids::Tenant;
-use queen_state::State;
-
-use super::{Context, Ready, Reply};
 
 /// Declares an ephemeral queue, or declares it no more.
 #[derive(Debug)]
@@ -22,14 +19,13 @@ pub struct DeclareCommand {
 }
 
 pub(super) fn declare(
-    cx: &mut Context,
-    state: &State,
-    draft: &mut Draft<'_>,
+    round: &mut Round<'_>,
+    overlay: &mut EphemeralOverlay,
     command: DeclareCommand,
 ) {
     let DeclareCommand { tenant, queue, options, reply } = command;
-    let plan = (cx.plans.current(), tenant);
-    let was = ephemeral::declare(state, &mut cx.ephemeral, draft, plan, queue, options);
+    let plan = (round.plan, tenant);
+    let was = ephemeral::declare(round.state, overlay, &mut round.draft, plan, queue, options);
     let answer = was.map_err(Into::into);
-    cx.plans.after_plan(draft, Ready::Done(Box::new(move || drop(reply.send(answer)))));
+    round.respond(reply, answer);
 }

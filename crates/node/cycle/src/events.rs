@@ -5,14 +5,13 @@ use std::sync::Arc;
 use std::task::Waker;
 
 use parking_lot::Mutex;
+use queen_cycle_core::{Ready, Reply, Round};
+use queen_cycle_writes::{PartAnswer, PushReply, Writer};
 use queen_planner::consume::DeliveryEvent;
-use queen_planner_ingest::draft::Draft;
 use queen_planner_ingest::push::PushPart;
 use queen_record::ids::{PartitionId, Tenant};
-use queen_state::State;
 
-use super::pushes::{PushReply, Pushes};
-use super::{Context, Cycle, PartAnswer, Ready, Reply};
+use crate::Cycle;
 
 /// With errors of 1 KiB, these take about 20 MiB.
 const BUFFERED_MAX: usize = 16_384;
@@ -80,15 +79,13 @@ impl EventPush {
     /// event that passes this check.
     pub(super) fn plan(
         self,
-        cx: &mut Context,
-        pushes: &mut Pushes,
-        state: &State,
-        draft: &mut Draft<'_>,
+        round: &mut Round<'_>,
+        writer: &mut Writer,
         reply: Reply<Vec<PartAnswer>>,
     ) {
-        let exists = |id: &PartitionId| cx.queue_of_partition(state, self.tenant, *id).is_some();
+        let exists = |id: &PartitionId| round.queue_of_partition(self.tenant, *id).is_some();
         let parts = if self.subjects.iter().all(exists) { self.parts } else { Vec::new() };
-        pushes.push(cx, state, draft, (parts, PushReply::Parts(reply)), Vec::new());
+        writer.push(round, parts, PushReply::Parts(reply));
     }
 }
 
@@ -96,16 +93,19 @@ impl Cycle {
     /// Passes the events of jobs to this buffer.
     #[must_use]
     pub fn with_events(mut self, buffer: Arc<EventBuffer>) -> Self {
-        self.cx.events = buffer;
+        self.planners.events = buffer;
         self
     }
 }
 
 /// Buffers the events of this plan once it is applied, so none tells of an ack that was lost.
-pub(super) fn buffer_when_applied(cx: &mut Context, state: &State, draft: &Draft<'_>) {
-    let (events, dropped) = cx.engine.take_events(state);
+pub(super) fn buffer_when_applied(round: &mut Round<'_>, buffer: &Arc<EventBuffer>) {
+    let (events, dropped) = round.engine.take_events(round.state);
     if !events.is_empty() {
-        let buffer = cx.events.clone();
-        cx.plans.after_planned(draft, Ready::Done(Box::new(move || buffer.add(events, dropped))));
+        let buffer = buffer.clone();
+        round.plans.after_planned(
+            &round.draft,
+            Ready::Done(Box::new(move || buffer.add(events, dropped))),
+        );
     }
 }

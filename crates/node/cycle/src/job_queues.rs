@@ -4,14 +4,12 @@
 //! creates it without the preset. So a deleted queue with that preset leaves a KV row for a while.
 //! The row also tells an erasure the separator of that queue.
 
+use queen_cycle_core::Round;
 use queen_model::INTERNAL_TENANT;
 use queen_ops::kv::{Expiry, KvAction};
-use queen_planner_ingest::draft::Draft;
 use queen_record::hash::tx_hash;
 use queen_record::ids::{Tenant, Uuid};
 use queen_state::{Queue, State};
-
-use crate::{Context, kv};
 
 /// Clients cannot name it, because it contains a space.
 const NAMESPACE: &str = "deleted job queues";
@@ -22,14 +20,9 @@ fn key(tenant: Tenant, queue: &str) -> String {
     format!("{tenant}/{}", Uuid(tx_hash(queue).0))
 }
 
-pub(super) fn remember_deleted(
-    cx: &mut Context,
-    state: &State,
-    draft: &mut Draft<'_>,
-    queue: &Queue,
-) {
+pub(super) fn remember_deleted(round: &mut Round<'_>, queue: &Queue) {
     let key = key(queue.tenant, &queue.name);
-    let action = match state.key_rule(queue).separator.as_deref() {
+    let action = match round.state.key_rule(queue).separator.as_deref() {
         Some(SEPARATOR) if queue.options.unordered_spread => KvAction::Put {
             key,
             value: "true".into(),
@@ -40,7 +33,7 @@ pub(super) fn remember_deleted(
         // The row of an earlier queue with this name would now give the wrong separator.
         Some(_) => KvAction::Delete { key, expect: None },
     };
-    kv::change_internal_rows(cx, state, draft, NAMESPACE, vec![action]);
+    round.change_internal_rows(NAMESPACE, vec![action]);
 }
 
 /// The separator of a deleted queue, if it had the preset `jobs` and its row is still there.

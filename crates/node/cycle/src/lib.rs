@@ -1,123 +1,73 @@
-//! The cycle: takes commands, plans them into one entry, and answers them once that entry is applied.
+//! The cycle: plans the waiting commands into one entry, and responds once that entry is applied.
 //!
-//! No thread, no clock, no disk but the reader it is handed: the shell calls [`Cycle::plan`] with what arrived,
-//! proposes the entry, applies it when it has committed, and calls [`Cycle::applied`]. The simulator is another shell.
+//! It has no thread, no clock, and no disk except the reader that it is given. The caller passes the
+//! commands to [`Cycle::plan`], proposes the entry, applies it when it has committed, and calls
+//! [`Cycle::applied`]. `phases.rs` has the order of the work in one plan.
 //!
-//! C1. An answer leaves only after every entry that it depends on, or saw, is applied.
-//! C2. A claim is granted only after its messages were read and verified, or with the entry that stores them.
-//! C3. A granted claim whose caller is gone is revoked in the next plan.
+//! - C1: a response is sent only after every entry that it depends on, or has seen, is applied.
+//! - C2: a claim is granted only after its messages were read and verified, or with the entry that
+//!   stores them.
+//! - C3: a granted claim whose caller has left is revoked in the next plan.
 //!
-//! A plan may be made while earlier entries are in flight. `pipeline.rs` has the rules for that (C4 to C7).
+//! A plan may be made while earlier entries are in flight. `pipeline.rs` in `queen-cycle-core` has
+//! the rules for that (C4 to C8).
 #![forbid(unsafe_code)]
 
-mod acks;
 mod admin;
 mod budgets;
 mod clock;
-pub mod codec;
 mod command;
-mod consumption;
-mod context;
 mod control;
 mod dispatch;
-mod duplicates;
 mod encryption;
 mod ephemeral;
 mod events;
-mod filters;
-mod flags;
-mod groups;
-mod hashes;
-mod idempotency;
-mod import;
-mod job_notes;
 mod job_queues;
 mod key_conflict;
-mod kv;
-mod last;
-mod limits;
-mod lookups;
-mod open_transactions;
-mod outcome;
-mod pipeline;
-mod pops;
-mod pushes;
-mod refusals;
-mod releases;
-mod replay;
-mod requests;
+mod phases;
+mod planners;
 mod restore;
-mod results;
-mod retries;
 mod riders;
-mod spare_parts;
+mod settings;
 mod starts;
-mod streams;
-mod tallies;
 mod throttle;
-mod timers;
-mod transaction_outcome;
-mod transactions;
-mod unknown_kinds;
-mod unordered;
 mod upkeep;
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 
-use foldhash::fast::FixedState;
-use hashbrown::HashMap;
-use queen_api::{CallError, QuietClaimed};
-use queen_lookup::{Lookup, Reader};
-use queen_model::{Effect, Entry};
-use queen_planner::consume::EngineStats;
-use queen_planner_ingest::draft::{Draft, Route, Stamp};
+use queen_cycle_core::{Context, Hashes, Ready};
+use queen_lookup::{FilterRead, Lookup, Reader};
+use queen_model::Entry;
+use queen_planner::consume::{DiskRoom, EngineStats};
+use queen_planner_ingest::draft::{Route, Stamp};
 use queen_planner_ingest::filter::DuplicateFilter;
 use queen_qlog::Damage;
 use queen_record::ids::{EntryIndex, Micros};
 use queen_state::State;
-use tokio::sync::oneshot;
 
-pub use acks::AckDoneItem;
 pub use admin::{
     DeleteGroupCommand, DeleteLettersCommand, DeleteQueueCommand, ResubscribeCommand, SeekCommand,
 };
 pub use budgets::Budgets;
 pub use command::Command;
-use context::Context;
 pub use control::RetryCommand;
-pub use duplicates::note_leaders;
 pub use ephemeral::DeclareCommand;
 pub use events::{EventBuffer, EventPush};
-pub use filters::FilterStats;
-pub use flags::FlagsCommand;
-pub use hashes::hash_window_s;
-pub use idempotency::IDEMPOTENCY_NAMESPACE;
-pub use idempotency::{CANCELLED_TIMERS_NAMESPACE, is_erased_timer};
-pub use import::{ImportStep, import_began};
 pub use job_queues::separator_of_deleted;
-pub use kv::KvCommand;
-pub use limits::CycleLimits;
-pub use outcome::wants_digest;
-pub use pops::{ClaimData, PopGranted};
-use pushes::PendingPush;
-pub use pushes::{PartAnswer, Pushed};
-pub use replay::ReplayedLetter;
-pub use requests::RequestId;
-pub use spare_parts::take_spare_parts;
-pub use streams::RegisterCommand;
-pub use tallies::{Tallies, TimersFired};
+use phases::Prepared;
+use planners::Planners;
 pub use throttle::EncodedPatched;
-pub use timers::TimerChanges;
-pub use transaction_outcome::{Missing, TransactionOutcome};
-pub use transactions::{PreparedTransaction, Writes};
 pub use upkeep::RetentionDone;
-
-/// A map without iteration order.
-type Table<K, V> = HashMap<K, V, FixedState>;
-
-/// Where an answer goes.
-pub type Reply<T> = oneshot::Sender<Result<T, CallError>>;
+// This crate is the cycle's only entry point, so it has the types of its commands and responses.
+pub use queen_cycle_core::{ClaimData, CycleLimits, PopGranted, Reply, hash_window_s};
+pub use queen_cycle_pops::FilterStats;
+pub use queen_cycle_writes::{
+    AckDoneItem, CANCELLED_TIMERS_NAMESPACE, FlagsCommand, IDEMPOTENCY_NAMESPACE, ImportStep,
+    KvCommand, Missing, PartAnswer, PreparedTransaction, Pushed, RegisterCommand, ReplayedLetter,
+    TimerChanges, TransactionOutcome, Writes, codec, import_began, is_erased_timer, note_leaders,
+    take_spare_parts, wants_digest,
+};
+pub use queen_tallies::{Tallies, TimersFired};
 
 /// What a plan wants done.
 #[derive(Default)]
@@ -130,70 +80,17 @@ pub struct Planned {
     pub retention: RetentionDone,
 }
 
-/// An answer that waits for its entry.
-enum Ready {
-    Push(PendingPush),
-    Pop(u64, Box<PopGranted>, Reply<PopGranted>),
-    Claim(QuietClaimed, Reply<Option<QuietClaimed>>),
-    Done(Box<dyn FnOnce() + Send>),
-}
-
-/// The cycle. It passes each command to the component that plans it, and owns no other state.
+/// The cycle of one Raft group.
 pub struct Cycle {
     cx: Context,
-    /// Commands that did not fit the last plan.
-    left_over: VecDeque<Command>,
-    pushes: pushes::Pushes,
-    pops: pops::Pops,
-    acks: acks::PendingAcks,
-    riders: riders::Riders,
-    transactions: transactions::Transactions,
-    unblocks: control::Unblocks,
-    starts: starts::Starts,
-    retries: retries::Retries,
-    upkeep: upkeep::Upkeep,
-    timeline: clock::Timeline,
-    restore: restore::Restore,
+    planners: Planners,
 }
 
 impl Cycle {
-    /// The cycle of a node that starts on this state. The filter is fed from the logs before.
+    /// The cycle of a node that starts on this state. Fill the filter from the logs first.
     pub fn new(state: &State, filter: DuplicateFilter, limits: CycleLimits) -> Self {
-        Self::with_context(
-            state,
-            Context::new(state, hashes::Hashes::new(filter, limits.hash_window_min_s), limits),
-        )
-    }
-
-    fn with_context(state: &State, cx: Context) -> Self {
-        let (
-            left_over,
-            pushes,
-            pops,
-            acks,
-            transactions,
-            unblocks,
-            starts,
-            retries,
-            timeline,
-            restore,
-        ) = Default::default();
-        let upkeep = upkeep::Upkeep::new(state);
-        Self {
-            cx,
-            left_over,
-            pushes,
-            pops,
-            acks,
-            riders: riders::Riders::default(),
-            transactions,
-            unblocks,
-            starts,
-            retries,
-            upkeep,
-            timeline,
-            restore,
-        }
+        let hashes = Hashes::new(filter, limits.hash_window_min_s);
+        Self { cx: Context::new(state, hashes, limits), planners: Planners::new(state) }
     }
 
     /// Counts what is done for each queue where others see it.
@@ -205,13 +102,18 @@ impl Cycle {
 
     /// This node's own clock moves on, whether it plans or not.
     pub fn clock(&mut self, now: Micros) {
-        self.cx.requests.clock(self.timeline.monotonic().unwrap_or(now));
+        self.planners.writer.expire_outcomes(self.planners.timeline.monotonic().unwrap_or(now));
     }
 
     /// Sets the memory budgets of the following plans.
     pub fn set_budgets(&mut self, budgets: Budgets) {
-        self.cx.budgets = budgets;
-        self.cx.requests.bytes_max = Some(budgets.outcomes);
+        self.planners.pops.set_response_bytes_max(budgets.pop);
+        self.planners.writer.set_outcome_bytes_max(budgets.outcomes);
+    }
+
+    /// Sets the disk space for dead letters and commits. Timers wait while the disk is full.
+    pub fn set_disk_room(&mut self, room: DiskRoom) {
+        self.cx.engine.disk_mut().set_room(room);
     }
 
     /// All other members read this catalogue of effects.
@@ -234,14 +136,12 @@ impl Cycle {
         self.cx.plans.last_time(state)
     }
 
-    /// Whether the next command waits for the entries in flight (C5, C7). No plan should be made meanwhile.
+    /// Whether the next command waits for the entries in flight (C5, C7). Make no plan meanwhile.
     pub fn is_draining(&self) -> bool {
-        self.cx.plans.proposed() > self.cx.plans.applied()
-            && (self.cx.plans.is_barred()
-                || self.left_over.front().is_some_and(pipeline::needs_applied_state))
+        self.planners.is_draining(&self.cx.plans)
     }
 
-    /// Plans what arrived. Call again, with nothing, while [`Cycle::has_work`] says so.
+    /// Plans the commands that have arrived. Call it again while [`Cycle::has_work`] is true.
     pub fn plan(
         &mut self,
         state: &State,
@@ -249,104 +149,23 @@ impl Cycle {
         stamp: Stamp<'_>,
         inputs: impl Iterator<Item = Command>,
     ) -> Planned {
-        let now = stamp.now;
-        let mut draft = self.cx.plans.new_draft(state, stamp);
-        self.cx.lookups.begin_plan();
-        self.left_over.extend(inputs);
+        self.planners.commands.extend(inputs);
         if self.cx.plans.is_barred() {
             return Planned::default();
         }
-        if self.cx.plans.raise_to_floor(state, &mut draft) {
-            return Planned { entry: self.cx.plans.finish(draft), ..Planned::default() };
-        }
-        self.retries.apply_defaults(&mut self.cx);
-        self.cx.overlay.set_key(encryption::key_status(reader.vault()));
-        if self.timeline.record_doubt(&mut self.cx, &mut self.pops, state, &mut draft)
-            || self.restore.plan(&mut self.cx, (state, reader), &mut draft)
-            || self.restore.raise_versions(&self.left_over, &mut draft)
-        {
-            return Planned { entry: self.cx.plans.finish(draft), ..Planned::default() };
-        }
-        self.timeline.compensate_clock(&mut self.cx, &mut self.pops, state, &mut draft);
-        self.cx.engine.fire_due(now);
-        self.cx.hashes.expire(state, now);
-        self.starts.count_backlogs(&mut self.cx, state);
-        self.pops.revoke_undelivered(&mut self.cx, state);
-        self.upkeep.collect_groups(&mut self.cx, &self.pops, now);
-        timers::realign(&mut self.cx, state, &mut draft);
-        timers::fire_timers(&mut self.cx, &mut self.pushes, state, reader.vault(), &mut draft);
-        open_transactions::time_out_transactions(&mut self.cx, state, &mut draft);
-        self.pops.continue_unfinished(&mut self.cx, state, reader, &mut draft);
-        for _ in 0..self.cx.limits.plan_commands_max {
-            if self.is_draining() {
-                break;
-            }
-            let Some(command) = self.left_over.pop_front() else { break };
-            let rest = &mut self.left_over;
-            if let Some(command) = self.riders.admit(&mut self.cx, (state, &draft), command, rest)
-                && let Some(command) = self.starts.admit(&mut self.cx, state, command)
-            {
-                self.take_command(state, reader, &mut draft, command);
-            }
-            if draft.bytes() >= self.cx.limits.plan_bytes_max {
-                break;
-            }
-        }
-        self.follow_writes(state, reader, &mut draft);
-        filters::advance_scans(&mut self.cx, &mut self.pops, state, reader, &mut draft);
-        self.pops.serve_woken(&mut self.cx, state, reader, &mut draft);
-        self.plan_riders(state, reader, &mut draft);
-        self.pops.time_out_pops(&mut self.cx, state, now);
-        self.pops.hand_over_appended(&mut self.cx, state, reader, &mut draft);
-        self.retries.read_exhausted(&mut self.cx, state);
-        retries::log_held(&mut self.cx, state, now);
-        throttle::store_key_delays(&mut self.cx, state, &mut draft);
-        filters::evaluate_appended(&mut self.cx, state, reader, &mut draft);
-        self.cx.engine.flush(self.cx.plans.current(), &mut draft);
-        if self.cx.engine.has_events() {
-            events::buffer_when_applied(&mut self.cx, state, &draft);
-        }
-        self.cx.tallies.add_results(&self.cx.engine, state, now);
-        consumption::record_completions(&mut self.cx, state, &mut draft);
-        let flows = self.cx.engine.take_flows();
-        self.cx.tallies.add_flows(flows);
-        let is_held = self.restore.holds_retention(self.cx.plans.applied());
-        let mut retention = self.upkeep.judge_retention(&mut self.cx, state, &mut draft, is_held);
-        self.upkeep.judge_cleanups(&mut self.cx, state, &mut draft, &mut retention);
-        consumption::record_deletions(&mut self.cx, state, &mut draft);
-        Planned { entry: self.finish(state, draft), lookups: self.cx.lookups.take(), retention }
-    }
 
-    fn follow_writes(&mut self, state: &State, reader: &Reader, draft: &mut Draft<'_>) {
-        let first_write = || self.acks.tickets().chain(self.transactions.tickets()).min();
-        self.pops.follow_writes(&mut self.cx, state, reader, draft, first_write);
-    }
-
-    fn plan_riders(&mut self, state: &State, reader: &Reader, draft: &mut Draft<'_>) {
-        if self.riders.is_empty()
-            || !(self.pops.is_stopping() || self.riders.are_due(&self.cx, draft))
-        {
-            return;
+        let mut round =
+            self.cx.begin_round(state, reader, stamp, self.planners.timeline.calendar());
+        if self.planners.prepare(&mut round) == Prepared::OwnEntry {
+            return Planned { entry: round.finish(), ..Planned::default() };
         }
-        for command in self.riders.take(draft.now()) {
-            self.take_command(state, reader, draft, command);
+        let retention = self.planners.run_phases(&mut round);
+        let mut entry = round.finish();
+        if let Some((entry, _)) = &mut entry {
+            entry.prefer_runs();
+            self.cx.proposed(entry);
         }
-        self.follow_writes(state, reader, draft);
-        self.pops.serve_woken(&mut self.cx, state, reader, draft);
-    }
-
-    fn finish(&mut self, state: &State, mut draft: Draft<'_>) -> Option<(Entry, Vec<Route>)> {
-        self.cx.plans.raise_version(state, &mut draft, Route::Anywhere);
-        self.upkeep.sweep_keys(&mut self.cx, state, &mut draft);
-        job_notes::sweep(&mut self.cx, state, &mut draft);
-        if self.cx.plans.may_sweep(state) {
-            let limit = self.cx.limits.sweep_rows_max;
-            draft.add(Effect::DeleteChunk { limit }, Route::System, 16);
-        }
-        let (mut entry, routes) = self.cx.plans.finish(draft)?;
-        entry.prefer_runs();
-        self.cx.proposed(&entry);
-        Some((entry, routes))
+        Planned { entry, lookups: self.cx.lookups.take(), retention }
     }
 
     /// The entry of a plan is applied to `state`.
@@ -356,22 +175,16 @@ impl Cycle {
             "entry {index} is applied after {}",
             self.cx.plans.applied()
         );
-        // The time of that entry is no reading of a clock.
-        if !pipeline::is_rise_to_floor(entry) {
-            self.timeline.applied(entry.now);
-        }
-        self.upkeep.applied(state);
         self.cx.applied(state, index.0, entry);
+        self.planners.applied(state, index.0, entry);
     }
 
     /// An entry of another node is applied: its hashes and its outcomes are of use here.
     pub fn followed(&mut self, state: &State, index: EntryIndex, entry: &Entry) {
         self.passed(index);
-        self.restore.followed(index, entry);
-        self.timeline.applied(entry.now);
+        self.planners.followed(index, entry);
         self.cx.hashes.expire(state, entry.now);
         self.cx.hashes.followed(state, index, entry);
-        self.cx.requests.applied(entry);
     }
 
     /// An entry that changes no state has this place: no plan has its number.
@@ -379,31 +192,25 @@ impl Cycle {
         self.cx.plans.set_applied(index.0);
     }
 
-    /// Begins anew on this state, as a node that starts does, with what the filter knows. Whoever waits for an answer
-    /// gets none.
+    /// Starts again on this state after a change of role, with the same duplicate filter. The
+    /// commands that wait for a response get none.
     pub fn begin(&mut self, state: &State) {
-        self.left_over.drain(..).chain(self.riders.take(Micros(0))).for_each(Command::discard);
         self.cx.tallies.forget_recent();
-        *self = Self {
-            restore: self.restore.after_role_change(self.cx.plans.applied()),
-            pops: self.pops.after_role_change(),
-            retries: self.retries.after_role_change(),
-            timeline: std::mem::take(&mut self.timeline).after_role_change(),
-            ..Self::with_context(state, self.cx.after_role_change(state))
-        };
+        let planners = self.planners.after_role_change(state, self.cx.plans.applied());
+        *self = Self { cx: self.cx.after_role_change(state), planners };
     }
 
     /// Hands out every answer whose entries are applied; returns how many.
     pub fn release(&mut self) -> usize {
+        let pops = &mut self.planners.pops;
         let mut released = 0;
         while let Some(answers) = self.cx.plans.take_answers() {
             released += answers.len();
             for answer in answers {
                 match answer {
-                    Ready::Push(push) => push.answer(),
                     Ready::Done(answer) => answer(),
-                    Ready::Claim(claimed, reply) => self.pops.hand_out_quiet(claimed, reply),
-                    Ready::Pop(token, granted, reply) => self.pops.hand_out(token, *granted, reply),
+                    Ready::Claim(claimed, reply) => pops.hand_out_quiet(claimed, reply),
+                    Ready::Pop(token, granted, reply) => pops.hand_out(token, *granted, reply),
                 }
             }
         }
@@ -412,32 +219,25 @@ impl Cycle {
 
     /// Whether another plan should follow at once.
     pub fn has_work(&self, state: &State) -> bool {
-        !self.left_over.is_empty()
+        self.planners.has_work(&self.cx, state)
             || self.cx.plans.is_below_floor(state)
-            || self.upkeep.has_work()
             || self.cx.overlay.caps().has_work()
-            || self.cx.scans.next_group(self.cx.plans.applied()).is_some()
-            || self.timeline.is_due()
-            || self.timeline.must_record_doubt(&self.cx, state)
-            || timers::must_realign(&self.cx)
-            || self.pops.has_work(&self.cx)
             || self.cx.plans.may_sweep(state)
     }
 
     /// When the next plan is due although nothing arrives.
     pub fn next_due(&self) -> Option<Micros> {
-        let own = [
-            self.cx.engine.next_due(),
-            self.pops.next_due(),
-            self.riders.next_due(),
-            self.upkeep.sweep_due(),
-            self.cx.job_notes.sweep_due(),
-            timers::timers_due(&self.cx),
-        ];
-        own.into_iter()
-            .chain([self.cx.open_transactions.due(), self.cx.scans.retry_at()])
-            .flatten()
-            .min()
+        self.cx.engine.next_due().into_iter().chain(self.planners.next_due(self.cx.flags)).min()
+    }
+
+    /// The reads for the filter threads. Each result must come back as [`Command::FilterAnswer`].
+    pub fn take_filter_reads(&mut self) -> Vec<FilterRead> {
+        self.cx.lookups.take_filter_reads()
+    }
+
+    /// The counts of filtered groups.
+    pub fn filter_stats(&self) -> FilterStats {
+        self.planners.pops.scans().stats()
     }
 
     /// Damage met since the last call.
@@ -447,7 +247,7 @@ impl Cycle {
 
     /// Pops that wait for a message.
     pub fn parked(&self) -> usize {
-        self.pops.parked()
+        self.planners.pops.parked()
     }
 
     /// What the engine holds.
@@ -480,26 +280,19 @@ impl Cycle {
         self.cx.hashes.filter().bytes()
     }
 
-    /// Whether anything is under way: an answer is owed, or a question is out.
+    /// Whether a command waits for a plan, a lookup, a message or its entry.
     pub fn is_busy(&self) -> bool {
-        !self.pushes.is_empty()
-            || !self.acks.is_empty()
-            || !self.riders.is_empty()
-            || !self.transactions.is_empty()
-            || !self.pops.is_empty()
-            || !self.unblocks.is_empty()
-            || !self.starts.is_empty()
-            || self.has_answers()
+        !self.planners.is_idle() || self.has_answers()
     }
 
     /// Whether commands did not fit the last plan.
     pub fn is_behind(&self) -> bool {
-        !self.left_over.is_empty()
+        !self.planners.commands.is_empty()
     }
 
     /// Whether answers or inputs wait for the next call.
     pub fn has_answers(&self) -> bool {
-        self.cx.plans.has_answers() || !self.left_over.is_empty()
+        self.cx.plans.has_answers() || !self.planners.commands.is_empty()
     }
 }
 

@@ -6,16 +6,18 @@
 
 use std::collections::VecDeque;
 
+use queen_cycle_core::Round;
+use queen_cycle_writes::Writer;
 use queen_lookup::{Reader, overdue};
 use queen_model::{Effect, Entry, LinkEffect};
 use queen_ops::kv::{Expiry, KvAction, KvOp};
-use queen_planner_ingest::draft::{Draft, Route};
+use queen_planner_ingest::draft::Route;
 use queen_record::ids::{EntryIndex, Micros};
 use queen_state::{
     Queue, SUSPENDED_EXPIRY_NAMESPACE, State, TRUNCATIONS_NAMESPACE, truncation_key,
 };
 
-use super::{Command, Context, Cycle, kv, open_transactions};
+use super::{Command, Cycle};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Progress {
@@ -41,75 +43,68 @@ pub(super) struct Restore {
 impl Cycle {
     /// Makes the next plan skip key versions, before it serves any request.
     pub fn skip_key_versions(&mut self) {
-        self.restore.progress = Progress::Due;
+        self.planners.restore.progress = Progress::Due;
     }
 
     /// Makes the key versions rise to the clock before a client gets the next one.
     pub fn raise_key_versions(&mut self) {
-        self.restore.must_raise_versions = true;
+        self.planners.restore.must_raise_versions = true;
     }
 
     /// Makes the plan that skips key versions also suspend the expiry of queues with [`overdue`] data. That is not done if
     /// another node has planned an entry since `started`.
     pub fn suspend_overdue_expiry(&mut self, started: Micros, letter_age_s: u64) {
-        self.restore.suspends = Some((started, letter_age_s));
+        self.planners.restore.suspends = Some((started, letter_age_s));
     }
 
     /// Makes a skip by another node count as this one's, if its entry is above `last`. Otherwise each restored member would abort
     /// the open transactions when it is first elected.
     pub fn accept_skips_after(&mut self, last: EntryIndex) {
-        self.restore.last_restored = Some(last);
+        self.planners.restore.last_restored = Some(last);
     }
 
     /// Whether a skip was asked for, and is not applied yet.
     pub fn is_skipping_key_versions(&self) -> bool {
-        self.restore.is_pending(self.cx.plans.applied())
+        self.planners.restore.is_pending(self.cx.plans.applied())
     }
 }
 
 impl Restore {
     /// Returns whether the draft has the skip. It must get nothing more, because an entry numbers its keys from its base.
-    pub(super) fn plan(
-        &mut self,
-        cx: &mut Context,
-        (state, reader): (&State, &Reader),
-        draft: &mut Draft<'_>,
-    ) -> bool {
+    pub(super) fn plan(&mut self, round: &mut Round<'_>, writer: &mut Writer) -> bool {
+        let state = round.state;
         if self.progress != Progress::Due {
             return false;
         }
-        cx.plans.raise_version(state, draft, Route::System);
+        round.plans.raise_version(state, &mut round.draft, Route::System);
         if let Some((_, letter_age_s)) = self.suspends {
-            let queues = endangered(state, reader, draft.now(), letter_age_s);
+            let queues = endangered(state, round.reader, round.now, letter_age_s);
             let put = |queue: &Queue| KvAction::Put {
                 key: queue.suspension_key(),
                 value: "true".into(),
                 expires: Expiry::Never,
                 expect: None,
             };
-            kv::change_internal_rows(
-                cx,
-                state,
-                draft,
+            round.change_internal_rows(
                 SUSPENDED_EXPIRY_NAMESPACE,
                 queues.into_iter().map(put).collect(),
             );
         }
-        open_transactions::abort_all(cx, state, draft);
-        let key = truncation_key(draft.now());
+        writer.abort_transactions(round);
+        let key = truncation_key(round.now);
         let put = KvAction::Put { key, value: "true".into(), expires: Expiry::Never, expect: None };
-        kv::change_internal_rows(cx, state, draft, TRUNCATIONS_NAMESPACE, vec![put]);
-        let count = state.versions_lost_in_restore(draft.now());
-        draft.add(Effect::Link(LinkEffect::SkipKeyVersions { count }), Route::System, 16);
-        (self.progress, self.must_raise_versions) = (Progress::Planned(cx.plans.current()), false);
+        round.change_internal_rows(TRUNCATIONS_NAMESPACE, vec![put]);
+        let count = state.versions_lost_in_restore(round.now);
+        round.draft.add(Effect::Link(LinkEffect::SkipKeyVersions { count }), Route::System, 16);
+        (self.progress, self.must_raise_versions) = (Progress::Planned(round.plan), false);
         true
     }
 
     /// Returns whether the draft raises the key versions. As with a skip, it must get nothing more.
     pub(super) fn raise_versions(
         &mut self,
+        round: &mut Round<'_>,
         waiting: &VecDeque<Command>,
-        draft: &mut Draft<'_>,
     ) -> bool {
         let writes_key = |command: &Command| match command {
             Command::Kv(command) => command.ops.iter().any(KvOp::is_write),
@@ -120,9 +115,9 @@ impl Restore {
             return false;
         }
         self.must_raise_versions = false;
-        let clock = u64::try_from(draft.now().0).unwrap_or(0);
-        let count = clock.saturating_sub(draft.next_key_version());
-        draft.add(Effect::Link(LinkEffect::SkipKeyVersions { count }), Route::System, 16);
+        let clock = u64::try_from(round.now.0).unwrap_or(0);
+        let count = clock.saturating_sub(round.draft.next_key_version());
+        round.draft.add(Effect::Link(LinkEffect::SkipKeyVersions { count }), Route::System, 16);
         true
     }
 

@@ -6,11 +6,10 @@
 use std::collections::VecDeque;
 
 use queen_api::{AckStatus, Acks, PopRequest, PopTarget};
-use queen_planner_ingest::draft::Draft;
+use queen_cycle_core::Round;
 use queen_record::ids::Micros;
-use queen_state::State;
 
-use super::{Command, Context};
+use super::Command;
 
 /// The longest wait.
 const WAIT_US: i64 = 5000;
@@ -44,29 +43,28 @@ impl Riders {
     /// Keeps `command` and the first of `rest` if they are a rider. Otherwise returns `command`.
     pub(super) fn admit(
         &mut self,
-        cx: &mut Context,
-        (state, draft): (&State, &Draft<'_>),
+        round: &mut Round<'_>,
         command: Command,
         rest: &mut VecDeque<Command>,
     ) -> Option<Command> {
         if let (Command::Ack(acks, _), Some(Command::Pop(_, pop, _))) = (&command, rest.front())
             && pop.may_wait
             && self.acks + acks.items.len() <= ACKS_MAX
-            && !makes_entry(cx, draft)
-            && delays_nothing(cx, state, draft.now(), acks, pop)
+            && !makes_entry(round)
+            && delays_nothing(round, acks, pop)
             && let Some(pop) = rest.pop_front()
         {
             self.acks += acks.items.len();
-            self.waiting.push(Rider { since: draft.now(), ack: command, pop });
+            self.waiting.push(Rider { since: round.now, ack: command, pop });
             return None;
         }
         Some(command)
     }
 
     /// Whether the riders must join this plan.
-    pub(super) fn are_due(&self, cx: &Context, draft: &Draft<'_>) -> bool {
+    pub(super) fn are_due(&self, round: &Round<'_>) -> bool {
         self.waiting.first().is_some_and(|first| {
-            !(0..WAIT_US).contains(&(draft.now().0 - first.since.0)) || makes_entry(cx, draft)
+            !(0..WAIT_US).contains(&(round.now.0 - first.since.0)) || makes_entry(round)
         })
     }
 
@@ -84,33 +82,28 @@ impl Riders {
     }
 }
 
-fn makes_entry(cx: &Context, draft: &Draft<'_>) -> bool {
-    !draft.is_empty() || cx.engine.has_rows_to_write()
+fn makes_entry(round: &Round<'_>) -> bool {
+    !round.draft.is_empty() || round.engine.has_rows_to_write()
 }
 
 /// Whether every ack completes a job, and no job would start earlier without the wait.
-fn delays_nothing(
-    cx: &mut Context,
-    state: &State,
-    now: Micros,
-    acks: &Acks,
-    request: &PopRequest,
-) -> bool {
-    let pop = request;
+fn delays_nothing(round: &mut Round<'_>, acks: &Acks, pop: &PopRequest) -> bool {
+    let state = round.state;
+
     let PopTarget::Queue(name) = &pop.target else { return false };
     let Some(queue) = state.queue(pop.tenant, name) else { return false };
     if (acks.tenant, &acks.group) != (pop.tenant, &pop.group) || queue.group(&pop.group).is_none() {
         return false;
     }
-    let group = cx.engine.group(pop.tenant, name, &pop.group);
-    let until = now.plus_seconds(LEASE_LEFT_S);
-    cx.engine.load(state, &cx.overlay, group).ready == 0
-        && cx.engine.allows_spare_leases(state, group)
+    let group = round.engine.group(pop.tenant, name, &pop.group);
+    let until = round.now.plus_seconds(LEASE_LEFT_S);
+    round.engine.load(state, round.overlay, group).ready == 0
+        && round.engine.allows_spare_leases(state, group)
         && acks.items.iter().all(|item| {
             item.status == AckStatus::Completed
                 && item.lease.is_some()
                 && item.partition_id.is_some_and(|id| {
-                    cx.engine.holds_up_nothing(state, &cx.overlay, (id, group), until)
+                    round.engine.holds_up_nothing(state, round.overlay, (id, group), until)
                 })
         })
 }

@@ -3,21 +3,19 @@
 mod rows;
 
 use queen_api::{CallError, CursorName, LimitScope, LimitsChanged, LimitsPatched};
+use queen_cycle_core::{Reply, Round};
 use queen_model::{DeliveryLimits, LimitsPatch, Refusal};
 use queen_ops::consume::Throttle;
 use queen_ops::kv::{Expiry, KvAction, KvRead};
 use queen_planner::consume::KeyDelay;
 use queen_planner_ingest::catalog::Catalog;
-use queen_planner_ingest::draft::Draft;
 use queen_planner_ingest::limits::check_names;
 use queen_record::ids::{Tenant, Uuid};
 use queen_state::{
-    KEY_DELAYS_NAMESPACE, LIMIT_CHUNKS_NAMESPACE, LIMITS_NAMESPACE, State, key_delay_row,
-    limit_chunk_in, limits_row,
+    KEY_DELAYS_NAMESPACE, LIMIT_CHUNKS_NAMESPACE, LIMITS_NAMESPACE, key_delay_row, limit_chunk_in,
+    limits_row,
 };
 
-use super::kv::{change_internal_rows, read_rows};
-use super::{Context, Ready, Reply};
 use rows::{INLINE_KEYS_MAX, Rows};
 
 /// Groups of one queue that have limits of their own.
@@ -48,52 +46,47 @@ struct Change<'a> {
 }
 
 pub(super) fn set_limits(
-    cx: &mut Context,
-    state: &State,
-    draft: &mut Draft<'_>,
-    (scope, limits): (LimitScope, Option<Box<DeliveryLimits>>),
+    round: &mut Round<'_>,
+    scope: &LimitScope,
+    limits: Option<&DeliveryLimits>,
     reply: Reply<LimitsChanged>,
 ) {
     let group = scope.group.as_deref().unwrap_or_default();
-    let limits = limits.as_deref();
-    let before = &planned_rows(cx, state, draft, &scope, group);
+
+    let before = &planned_rows(round, scope, group);
     let after = &limits.map(|limits| encode(before, limits, group)).unwrap_or_default();
-    let result = plan_limits(cx, state, draft, &scope, Change { before, after, limits })
-        .map_err(CallError::from);
-    cx.plans.after_plan(draft, Ready::Done(Box::new(move || drop(reply.send(result)))));
+    let result =
+        plan_limits(round, scope, Change { before, after, limits }).map_err(CallError::from);
+    round.respond(reply, result);
 }
 
 pub(super) fn patch_limits(
-    cx: &mut Context,
-    state: &State,
-    draft: &mut Draft<'_>,
+    round: &mut Round<'_>,
     scope: &LimitScope,
     patch: &LimitsPatch,
     reply: Reply<EncodedPatched>,
 ) {
-    let result = plan_patch(cx, state, draft, scope, patch).map_err(CallError::from);
-    cx.plans.after_plan(draft, Ready::Done(Box::new(move || drop(reply.send(result)))));
+    let result = plan_patch(round, scope, patch).map_err(CallError::from);
+    round.respond(reply, result);
 }
 
 fn plan_patch(
-    cx: &mut Context,
-    state: &State,
-    draft: &mut Draft<'_>,
+    round: &mut Round<'_>,
     scope: &LimitScope,
     patch: &LimitsPatch,
 ) -> Result<EncodedPatched, Refusal> {
     let group = scope.group.as_deref().unwrap_or_default();
-    let before = &planned_rows(cx, state, draft, scope, group);
+    let before = &planned_rows(round, scope, group);
     if let Some(chunks) = before.chunks_changed_by(patch)
         && let Some(part) = before.decode_part(chunks.iter())
     {
         let part = patch.apply(part);
         let rows = before.with(&part, group, chunks.iter());
         let change = Change { before, after: &rows, limits: Some(&part) };
-        return Ok(EncodedPatched { found: plan_limits(cx, state, draft, scope, change)?, rows });
+        return Ok(EncodedPatched { found: plan_limits(round, scope, change)?, rows });
     }
     let inherited = (before.head.is_none() && patch.inherits)
-        .then(|| planned_rows(cx, state, draft, scope, "").decode()?.without_caps());
+        .then(|| planned_rows(round, scope, "").decode()?.without_caps());
     let inherited = inherited.flatten().unwrap_or_default();
     let limits = patch.apply(before.decode().unwrap_or_else(|| inherited.clone()));
     // A removal leaves no row that changes nothing. A group's empty row does: it hides the queue's.
@@ -108,7 +101,7 @@ fn plan_patch(
     } else {
         Change { before, after: &rows, limits: Some(&limits) }
     };
-    Ok(EncodedPatched { found: plan_limits(cx, state, draft, scope, change)?, rows })
+    Ok(EncodedPatched { found: plan_limits(round, scope, change)?, rows })
 }
 
 fn encode(before: &Rows, limits: &DeliveryLimits, group: &str) -> Rows {
@@ -120,18 +113,12 @@ fn encode(before: &Rows, limits: &DeliveryLimits, group: &str) -> Rows {
 }
 
 /// The limits of a group on the scope's queue, including changes in flight.
-fn planned_rows(
-    cx: &Context,
-    state: &State,
-    draft: &Draft<'_>,
-    scope: &LimitScope,
-    group: &str,
-) -> Rows {
-    let Some(queue) = cx.overlay.queue(state, scope.tenant, &scope.queue) else {
+fn planned_rows(round: &Round<'_>, scope: &LimitScope, group: &str) -> Rows {
+    let Some(queue) = round.overlay.queue(round.state, scope.tenant, &scope.queue) else {
         return Rows::default();
     };
     let row = limits_row(queue.id, group);
-    let read = |namespace| read_rows(cx, state, draft, namespace, &row, false);
+    let read = |namespace| round.read_rows(namespace, &row, false);
     let chunks = read(LIMIT_CHUNKS_NAMESPACE).into_iter();
     Rows {
         head: read(LIMITS_NAMESPACE).pop().and_then(|head| head.value),
@@ -144,40 +131,33 @@ fn planned_rows(
 /// # Errors
 /// It has none, but its groups have used up its sets of limits.
 pub(super) fn lacks_limits(
-    cx: &Context,
-    state: &State,
-    draft: &Draft<'_>,
-    (tenant, queue): (Tenant, &str),
+    round: &Round<'_>,
+    tenant: Tenant,
+    queue: &str,
 ) -> Result<bool, Refusal> {
-    let Some(view) = cx.overlay.queue(state, tenant, queue) else { return Ok(true) };
-    if !read_rows(cx, state, draft, LIMITS_NAMESPACE, &limits_row(view.id, ""), true).is_empty() {
+    let Some(view) = round.overlay.queue(round.state, tenant, queue) else { return Ok(true) };
+    if !round.read_rows(LIMITS_NAMESPACE, &limits_row(view.id, ""), true).is_empty() {
         return Ok(false);
     }
-    check_room_for_scope(cx, state, draft, view.id).map(|()| true)
+    check_room_for_scope(round, view.id).map(|()| true)
 }
 
 /// Stores valid limits without named keys, for a queue that [`lacks_limits`].
 pub(super) fn add_limits(
-    cx: &mut Context,
-    state: &State,
-    draft: &mut Draft<'_>,
-    (tenant, queue): (Tenant, &str),
+    round: &mut Round<'_>,
+    tenant: Tenant,
+    queue: &str,
     queue_id: Uuid,
     limits: &DeliveryLimits,
 ) {
     debug_assert!(limits.keys.is_empty() && limits.check().is_ok());
     let head = Rows::inline(limits, "").head_change(&Rows::default(), &limits_row(queue_id, ""));
-    change_internal_rows(cx, state, draft, LIMITS_NAMESPACE, head.into_iter().collect());
-    cx.engine.limits_change(cx.plans.current(), tenant, queue);
+    round.change_internal_rows(LIMITS_NAMESPACE, head.into_iter().collect());
+    round.engine.limits_change(round.plan, tenant, queue);
 }
 
-fn check_room_for_scope(
-    cx: &Context,
-    state: &State,
-    draft: &Draft<'_>,
-    queue: Uuid,
-) -> Result<(), Refusal> {
-    if rows_of_queue(cx, state, draft, LIMITS_NAMESPACE, queue).len() >= SCOPES_MAX {
+fn check_room_for_scope(round: &Round<'_>, queue: Uuid) -> Result<(), Refusal> {
+    if rows_of_queue(round, LIMITS_NAMESPACE, queue).len() >= SCOPES_MAX {
         let problem = format!("the queue already has {SCOPES_MAX} sets of limits");
         return Err(Refusal::BadRequest(problem));
     }
@@ -185,12 +165,11 @@ fn check_room_for_scope(
 }
 
 fn plan_limits(
-    cx: &mut Context,
-    state: &State,
-    draft: &mut Draft<'_>,
+    round: &mut Round<'_>,
     scope: &LimitScope,
     Change { before, after, limits }: Change<'_>,
 ) -> Result<LimitsChanged, Refusal> {
+    let state = round.state;
     let (tenant, queue) = (scope.tenant, scope.queue.as_str());
     let group = scope.group.as_deref().unwrap_or_default();
     let refuse = |text: String| Err(Refusal::BadRequest(text));
@@ -198,14 +177,14 @@ fn plan_limits(
     if queue.is_empty() || scope.group.as_ref().is_some_and(String::is_empty) {
         return refuse("the name of the queue or the group is empty".to_owned());
     }
-    let view = cx.overlay.queue(state, tenant, queue);
+    let view = round.overlay.queue(state, tenant, queue);
     let found = LimitsChanged {
         had_limits: before.head.is_some(),
         is_queue_unknown: view.is_none(),
         is_group_unknown: !group.is_empty()
             && state.queue(tenant, queue).is_none_or(|row| row.group(group).is_none()),
     };
-    let plan = cx.plans.current();
+    let plan = round.plan;
     let id = match (limits, view) {
         (None, None) => return Ok(found),
         (None, Some(view)) => view.id,
@@ -218,62 +197,54 @@ fn plan_limits(
             }
             after.check().map_err(Refusal::BadRequest)?;
             if let Some(view) = view.filter(|_| !found.had_limits) {
-                check_room_for_scope(cx, state, draft, view.id)?;
+                check_room_for_scope(round, view.id)?;
             }
-            let mut catalog = Catalog { state, overlay: &mut cx.overlay, plan };
-            catalog.queue_or_new(draft, (tenant, queue)).id
+            let mut catalog = Catalog { state, overlay: round.overlay, plan };
+            catalog.queue_or_new(&mut round.draft, (tenant, queue)).id
         }
     };
     let row = limits_row(id, group);
     let head = after.head_change(before, &row).into_iter().collect();
-    change_internal_rows(cx, state, draft, LIMITS_NAMESPACE, head);
+    round.change_internal_rows(LIMITS_NAMESPACE, head);
     let chunks = after.chunk_changes(before, &row);
-    change_internal_rows(cx, state, draft, LIMIT_CHUNKS_NAMESPACE, chunks);
+    round.change_internal_rows(LIMIT_CHUNKS_NAMESPACE, chunks);
     match after.key_changes(before) {
         Some(keys) if keys.is_empty() => {}
-        Some(keys) => cx.engine.key_limits_change(plan, tenant, queue, group, keys),
-        None => cx.engine.limits_change(plan, tenant, queue),
+        Some(keys) => round.engine.key_limits_change(plan, tenant, queue, group, keys),
+        None => round.engine.limits_change(plan, tenant, queue),
     }
     Ok(found)
 }
 
 /// The rows of a queue without their values, including those in flight.
-fn rows_of_queue(
-    cx: &Context,
-    state: &State,
-    draft: &Draft<'_>,
-    namespace: &str,
-    queue: Uuid,
-) -> Vec<KvRead> {
-    read_rows(cx, state, draft, namespace, &queue.to_string(), true)
+fn rows_of_queue(round: &Round<'_>, namespace: &str, queue: Uuid) -> Vec<KvRead> {
+    round.read_rows(namespace, &queue.to_string(), true)
 }
 
 /// Removes the limits of a queue that this plan deletes. The delays of its keys expire.
-pub(super) fn delete_limits(
-    cx: &mut Context,
-    state: &State,
-    draft: &mut Draft<'_>,
-    (tenant, queue): (Tenant, &str),
-) {
-    let Some(id) = cx.overlay.queue(state, tenant, queue).map(|view| view.id) else { return };
+pub(super) fn delete_limits(round: &mut Round<'_>, tenant: Tenant, queue: &str) {
+    let Some(id) = round.overlay.queue(round.state, tenant, queue).map(|view| view.id) else {
+        return;
+    };
     for namespace in [LIMITS_NAMESPACE, LIMIT_CHUNKS_NAMESPACE] {
-        let rows = rows_of_queue(cx, state, draft, namespace, id).into_iter();
+        let rows = rows_of_queue(round, namespace, id).into_iter();
         let actions = rows.map(|row| KvAction::Delete { key: row.key, expect: None }).collect();
-        change_internal_rows(cx, state, draft, namespace, actions);
+        round.change_internal_rows(namespace, actions);
     }
 }
 
 /// Adds the delays that the acks of this plan have set.
-pub(super) fn store_key_delays(cx: &mut Context, state: &State, draft: &mut Draft<'_>) {
-    for KeyDelay { group, key, until, .. } in cx.engine.take_key_delays() {
-        let (tenant, queue, name) = cx.engine.names(group);
-        let view = cx.overlay.queue(state, tenant, &queue);
+pub(super) fn store_key_delays(round: &mut Round<'_>) {
+    let state = round.state;
+    for KeyDelay { group, key, until, .. } in round.engine.take_key_delays() {
+        let (tenant, queue, name) = round.engine.names(group);
+        let view = round.overlay.queue(state, tenant, &queue);
         // This plan may have deleted the queue since, and created it again.
         let Some(view) = view.filter(|view| !view.in_flight) else { continue };
         if let Some(row) = state.queue(tenant, &queue) {
-            let was_delayed = || state.key_delay(row, &name, key) > Some(draft.now());
-            if let Some(end) = until.or_else(|| was_delayed().then(|| draft.now())) {
-                cx.tallies.lock_releases().delay(row.number, name.clone(), key, end);
+            let was_delayed = || state.key_delay(row, &name, key) > Some(round.now);
+            if let Some(end) = until.or_else(|| was_delayed().then_some(round.now)) {
+                round.tallies.key_delayed(row.number, name.clone(), key, end);
             }
         }
         let key = key_delay_row(view.id, &name, key);
@@ -281,27 +252,27 @@ pub(super) fn store_key_delays(cx: &mut Context, state: &State, draft: &mut Draf
             Some(until) => KvAction::Put {
                 key,
                 value: until.0.to_le_bytes().to_vec().into(),
-                expires: Expiry::After((until.0 - draft.now().0) / 1_000_000 + 1),
+                expires: Expiry::After((until.0 - round.now.0) / 1_000_000 + 1),
                 expect: None,
             },
             None => KvAction::Delete { key, expect: None },
         };
-        change_internal_rows(cx, state, draft, KEY_DELAYS_NAMESPACE, vec![action]);
+        round.change_internal_rows(KEY_DELAYS_NAMESPACE, vec![action]);
     }
 }
 
 /// The limit that keeps each of these partitions waiting.
 pub(super) fn explain_limits(
-    cx: &mut Context,
-    state: &State,
+    round: &mut Round<'_>,
     names: &[CursorName],
     reply: Reply<Vec<Option<Throttle>>>,
 ) {
+    let state = round.state;
     let mut explain = |name: &CursorName| {
         let partition =
             state.partition_named(state.queue(name.tenant, &name.queue)?, &name.partition)?;
-        let group = cx.engine.group(name.tenant, &name.queue, &name.group);
-        cx.engine.throttle_of(state, (partition, group))
+        let group = round.engine.group(name.tenant, &name.queue, &name.group);
+        round.engine.throttle_of(state, (partition, group))
     };
     drop(reply.send(Ok(names.iter().map(&mut explain).collect())));
 }

@@ -5,14 +5,13 @@ mod retention;
 
 use std::collections::VecDeque;
 
+use queen_cycle_core::Round;
+use queen_cycle_pops::Pops;
 use queen_planner::retention::Proposal;
-use queen_planner_ingest::draft::Draft;
 use queen_planner_ingest::kv;
 use queen_record::ids::Micros;
 use queen_state::State;
 
-use crate::Context;
-use crate::pops::Pops;
 pub(super) use cleanup::Cleanup;
 pub use retention::RetentionDone;
 
@@ -50,27 +49,27 @@ impl Upkeep {
     }
 
     /// Forgets groups that nobody used for a while.
-    pub(super) fn collect_groups(&mut self, cx: &mut Context, pops: &Pops, now: Micros) {
-        if now < self.collects {
+    pub(super) fn collect_groups(&mut self, round: &mut Round<'_>, pops: &Pops) {
+        if round.now < self.collects {
             return;
         }
-        if self.collects > Micros(0) && cx.limits.idle_unload_s > 0 {
-            cx.engine.collect(|group| pops.uses(group));
+        if self.collects > Micros(0) && round.limits.idle_unload_s > 0 {
+            round.engine.collect(|group| pops.uses(group));
         }
-        self.collects = now.plus_seconds(cx.limits.idle_unload_s.max(1));
+        self.collects = round.now.plus_seconds(round.limits.idle_unload_s.max(1));
     }
 
     /// Removes keys that have expired, now and then.
-    pub(super) fn sweep_keys(&mut self, cx: &mut Context, state: &State, draft: &mut Draft<'_>) {
-        let now = draft.now();
+    pub(super) fn sweep_keys(&mut self, round: &mut Round<'_>) {
+        let now = round.now;
         if self.sweep_due().is_none_or(|due| due > now) {
             return;
         }
-        let (plan, most) = (cx.plans.current(), cx.limits.key_sweep_rows);
-        let removed = kv::sweep(state, &mut cx.kv, draft, plan, most);
+        let (plan, most) = (round.plan, round.limits.key_sweep_rows);
+        let removed = kv::sweep(round.state, round.kv, &mut round.draft, plan, most);
         // Whatever expires faster than that is removed as fast: what counts as absent must not fill the memory.
-        let pause_us = if removed < most { cx.limits.key_sweep_us } else { BEHIND_PAUSE_US };
-        self.sweeps_keys = Micros(now.0 + pause_us.min(cx.limits.key_sweep_us));
+        let pause_us = if removed < most { round.limits.key_sweep_us } else { BEHIND_PAUSE_US };
+        self.sweeps_keys = Micros(now.0 + pause_us.min(round.limits.key_sweep_us));
     }
 
     /// When keys are to be removed next.

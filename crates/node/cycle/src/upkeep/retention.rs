@@ -1,11 +1,9 @@
 //! Retention in the cycle: what was proposed is judged at the end of a plan, after everything else is in it.
 
+use queen_cycle_core::Round;
 use queen_planner::retention::{Dropped, Judged, Proposal, RetentionContext};
-use queen_planner_ingest::draft::Draft;
-use queen_state::State;
 
 use super::Upkeep;
-use crate::Context;
 
 /// What became of the proposals of one plan.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -53,34 +51,33 @@ impl Upkeep {
     /// Judges what was proposed, as much as one plan may. While `is_held`, proposals are dropped; the next round repeats them.
     pub(crate) fn judge_retention(
         &mut self,
-        cx: &mut Context,
-        state: &State,
-        draft: &mut Draft<'_>,
+        round: &mut Round<'_>,
         is_held: bool,
     ) -> RetentionDone {
+        let state = round.state;
         let mut done = RetentionDone::default();
-        let terms = cx.limits.retention_terms();
+        let terms = round.limits.retention_terms();
         // Whatever else the plan is full of: a node that is never idle must remove what is old too.
-        while done.judged < cx.limits.proposals_max
+        while done.judged < round.limits.proposals_max
             && let Some(proposal) = self.proposed_retention.pop_front()
         {
             let mut context = RetentionContext {
                 state,
-                overlay: &mut cx.overlay,
-                engine: &cx.engine,
+                overlay: round.overlay,
+                engine: round.engine,
                 terms: &terms,
-                plan: cx.plans.current(),
+                plan: round.plan,
             };
             let judged = if is_held {
                 Judged::Dropped(Dropped::InFlight)
             } else {
-                context.judge(draft, &proposal)
+                context.judge(&mut round.draft, &proposal)
             };
             if let (Judged::Moved { messages, cause: Some(cause), .. }, Proposal::Expire(expiry)) =
                 (judged, &proposal)
                 && let Some(row) = state.partition(expiry.partition)
             {
-                cx.tallies.removed(row.queue, cause, messages);
+                round.tallies.removed(row.queue, cause, messages);
             }
             done.note(judged);
         }

@@ -1,0 +1,155 @@
+//! Writes and removes the progress and the checkpoints of jobs.
+//!
+//! - N1: a note is written only under the job's live lease, and not after its cancellation.
+//! - N2: a seek or a position removes the notes of the jobs that it does not leave open in their
+//!   place ([`Engine::stays_open`]), and the deletion of a group removes all of its own. That happens
+//!   in the same entry, so a job that runs again after it has ended starts without a checkpoint.
+//! - N3: a sweep removes the notes of jobs that have ended. No ack pays for that.
+
+use std::ops::Bound;
+
+use queen_api::{RefusalKind, Rollback};
+use queen_cycle_core::Round;
+use queen_model::INTERNAL_TENANT;
+use queen_ops::job::{JobNote, JobPlace};
+use queen_ops::kv::{Expiry, KvAction};
+use queen_planner::consume::{Engine, EngineGroup, Hold, Passes};
+use queen_record::ids::{Micros, Offset, PartitionId, Tenant};
+use queen_state::{JOB_NOTES_NAMESPACE as NAMESPACE, NoteKey, Queue, State, StoredNote};
+
+use crate::acks;
+
+/// The rows that one step of the sweep looks at.
+const SWEEP_ROWS: usize = 256;
+/// The pause after a whole pass, and that between its steps.
+const PASS_PAUSE_US: i64 = 1_000_000;
+const STEP_PAUSE_US: i64 = 10_000;
+
+/// What the leader knows of the rows.
+#[derive(Default)]
+pub struct JobNotes {
+    /// False if no row is applied or in flight.
+    may_exist: bool,
+    /// The last plan that has written one.
+    written_by: u64,
+    sweeps_at: Micros,
+    /// The key at which the sweep continues.
+    sweeps_from: String,
+}
+
+impl JobNotes {
+    pub(super) fn new(state: &State) -> Self {
+        Self { may_exist: has_rows(state), ..Self::default() }
+    }
+
+    pub(super) fn applied(&mut self, state: &State, plan: u64) {
+        self.may_exist = self.may_exist && (self.written_by > plan || has_rows(state));
+    }
+
+    pub(super) fn sweep_due(&self) -> Option<Micros> {
+        self.may_exist.then_some(self.sweeps_at)
+    }
+
+    pub(super) fn write(&mut self, round: &mut Round<'_>, key: NoteKey, note: &JobNote) {
+        let value =
+            StoredNote { data: &note.value, is_encrypted: note.is_encrypted }.to_bytes().into();
+        let put =
+            KvAction::Put { key: key.to_string(), value, expires: Expiry::Never, expect: None };
+        round.change_internal_rows(NAMESPACE, vec![put]);
+        (self.may_exist, self.written_by) = (true, round.plan);
+    }
+
+    /// Removes the selected notes of a group (N2). `only` spares the search of the other partitions.
+    /// Call it before the cursors move.
+    pub fn forget(
+        &self,
+        round: &mut Round<'_>,
+        group: &str,
+        only: Option<PartitionId>,
+        is_selected: impl Fn(&mut Engine, &Queue, NoteKey) -> bool,
+    ) {
+        if !self.may_exist {
+            return;
+        }
+        let prefix = only.map(NoteKey::prefix).unwrap_or_default();
+        let rows = round.read_rows(NAMESPACE, &prefix, true).into_iter();
+        let mut is_forgotten = |key: NoteKey| {
+            let queue = round
+                .state
+                .partition(key.partition)
+                .and_then(|it| round.state.queue_by_number(it.queue));
+            queue.is_some_and(|queue| {
+                queue.group(group).is_some_and(|group| group.number == key.group)
+                    && is_selected(round.engine, queue, key)
+            })
+        };
+        let forgotten = rows.filter(|row| NoteKey::parse(&row.key).is_some_and(&mut is_forgotten));
+        let deletes =
+            forgotten.map(|row| KvAction::Delete { key: row.key, expect: None }).collect();
+        round.change_internal_rows(NAMESPACE, deletes);
+    }
+
+    /// Takes one step of the sweep, if that is due (N3).
+    pub fn sweep(&mut self, round: &mut Round<'_>) {
+        let now = round.now;
+        if self.sweep_due().is_none_or(|due| due > now) {
+            return;
+        }
+        let from = std::mem::take(&mut self.sweeps_from);
+        let mut rows = round.state.kv_from(INTERNAL_TENANT, NAMESPACE, Bound::Included(&from));
+        let ended = rows.by_ref().take(SWEEP_ROWS).filter(|row| {
+            NoteKey::parse(row.key()).is_some_and(|key| !round.state.is_note_needed(key))
+        });
+        // The version spares a note that was written again after a seek which is not applied yet.
+        let deletes = ended
+            .map(|row| KvAction::Delete { key: row.key().to_owned(), expect: Some(row.version()) })
+            .collect();
+        let next = rows.next().map(|row| row.key().to_owned());
+        let pause_us = if next.is_some() { STEP_PAUSE_US } else { PASS_PAUSE_US };
+        self.sweeps_at = Micros(now.0 + pause_us);
+        self.sweeps_from = next.unwrap_or_default();
+        round.change_internal_rows(NAMESPACE, deletes);
+    }
+}
+
+fn has_rows(state: &State) -> bool {
+    state.kv_from(INTERNAL_TENANT, NAMESPACE, Bound::Unbounded).next().is_some()
+}
+
+/// Returns the key of a note that may be written (N1).
+pub(super) fn judge(
+    round: &mut Round<'_>,
+    tenant: Tenant,
+    note: &JobNote,
+) -> Result<NoteKey, Rollback> {
+    let rollback =
+        |reason, error| Rollback { reason, error: format!("transaction rolled back: {error}") };
+    let lost = || rollback(RefusalKind::RejectedAck, acks::LEASE_LOST);
+    let place = &note.place;
+    let queue = round.state.queue(tenant, &place.queue).ok_or_else(lost)?;
+    let cursor @ (partition, _) = cursor_of(round, tenant, place).ok_or_else(lost)?;
+    let group = queue.group(&place.group).ok_or_else(lost)?.number;
+    match round.engine.hold_of(round.state, cursor, place.offset, (note.lease, round.now)) {
+        Hold::Live => Ok(NoteKey { partition, group, offset: place.offset, kind: note.kind }),
+        Hold::Cancelled => Err(rollback(RefusalKind::JobCancelled, "the job has been cancelled")),
+        Hold::Lost => Err(lost()),
+    }
+}
+
+/// The cursor that delivers a job. `None` if its partition or its group does not exist.
+fn cursor_of(
+    round: &mut Round<'_>,
+    tenant: Tenant,
+    place: &JobPlace,
+) -> Option<(PartitionId, EngineGroup)> {
+    let queue =
+        round.state.queue(tenant, &place.queue).filter(|it| it.group(&place.group).is_some())?;
+    let partition = round.state.partition_named(queue, &place.partition)?;
+    Some((partition, round.engine.group(tenant, &place.queue, &place.group)))
+}
+
+/// The job's own message, as its ack would pass it.
+pub(super) fn pass_of(round: &mut Round<'_>, tenant: Tenant, job: &JobPlace) -> Passes {
+    let own = job.offset..Offset(job.offset.0.saturating_add(1));
+    cursor_of(round, tenant, job).map(|cursor| (cursor, vec![own])).into_iter().collect()
+}

@@ -1,0 +1,184 @@
+//! Judges the pushes of a transaction: their size, their duplicates and the caps.
+
+mod links;
+
+use std::collections::BTreeSet;
+
+use queen_api::Rollback;
+use queen_cycle_core::Round;
+use queen_lookup::{Known, Lookup};
+use queen_model::{Refusal, RefusalKind};
+use queen_planner::consume::Passes;
+use queen_planner_ingest::caps::Earlier;
+use queen_planner_ingest::overlay::Original;
+use queen_planner_ingest::push::{PushContext, PushJudged, PushPart};
+use queen_record::hash::queue_id;
+
+use super::{Duplicates, PendingTransaction};
+use crate::transaction_outcome::{TransactionOutcome, of_refusal};
+use crate::{streams, timers};
+
+/// Why a transaction is rolled back.
+pub(super) struct Rejection {
+    pub(super) outcome: TransactionOutcome,
+    /// The first part that a cap or quota has no room for.
+    full_part: Option<usize>,
+}
+
+impl From<TransactionOutcome> for Rejection {
+    fn from(outcome: TransactionOutcome) -> Self {
+        Self { outcome, full_part: None }
+    }
+}
+
+impl Rejection {
+    /// The cause, if it is a cap or quota.
+    fn cap(&self) -> Option<RefusalKind> {
+        let TransactionOutcome::RolledBack(rollback) = &self.outcome else {
+            return None;
+        };
+        Some(rollback.reason).filter(|kind| kind.is_cap())
+    }
+}
+
+/// `passes` returns the offsets that its acks pass. They are measured only if a cap would refuse it.
+pub(super) fn judge(
+    round: &mut Round<'_>,
+    ticket: u64,
+    pending: &PendingTransaction,
+    passes: impl FnOnce() -> Passes,
+    lookups: &mut Vec<Lookup>,
+    duplicates: &mut Duplicates,
+) -> Result<(), Rejection> {
+    let first = judge_after(round, ticket, pending, Earlier::default(), lookups, duplicates);
+    if first.as_ref().err().and_then(Rejection::cap).is_none() {
+        return first;
+    }
+    let (freed, passed) = round.engine.relief_by((round.state, round.overlay.caps()), &passes());
+    if passed == 0 {
+        return first;
+    }
+    let pushed: usize = pending.parts.iter().map(|(part, _)| part.items.len()).sum();
+    let earlier = round.overlay.caps().after_acks(round.state, freed, pushed as u64 <= passed);
+    duplicates.clear();
+    judge_after(round, ticket, pending, earlier, lookups, duplicates)
+}
+
+/// Counts the messages that a transaction had for the full key, queue or tenant.
+pub(super) fn count_refusal(
+    round: &Round<'_>,
+    pending: &PendingTransaction,
+    rejection: &Rejection,
+) {
+    let Some(kind) = rejection.cap() else { return };
+    let full = rejection.full_part.and_then(|at| pending.parts.get(at));
+    let shares_cap = |part: &PushPart| match (kind, full) {
+        (RefusalKind::BacklogFull { is_whole_queue, .. }, Some((full, _))) => {
+            let key_of = |name| {
+                round.overlay.caps().key_of(round.state.queue(full.tenant, &full.queue)?, name)
+            };
+            part.queue == full.queue
+                && (is_whole_queue || key_of(&part.partition) == key_of(&full.partition))
+        }
+        _ => true,
+    };
+    for (part, _) in pending.parts.iter().filter(|(part, _)| shares_cap(part)) {
+        round.tallies.refused(part, kind, round.now);
+    }
+}
+
+fn judge_after(
+    round: &mut Round<'_>,
+    ticket: u64,
+    pending: &PendingTransaction,
+    mut earlier: Earlier,
+    lookups: &mut Vec<Lookup>,
+    duplicates: &mut Duplicates,
+) -> Result<(), Rejection> {
+    let refused =
+        |refusal: Refusal| Rejection::from(TransactionOutcome::RolledBack(of_refusal(&refusal)));
+    let pushed: usize = pending.parts.iter().map(|(part, _)| part.bytes()).sum();
+    let kept = streams::bytes_of(pending.prepared.cycle.as_ref());
+    let bytes = pushed + kept + timers::bytes_of(&pending.prepared.timers);
+    let max = round.limits.planning.command_bytes_max;
+    if bytes > max {
+        return Err(refused(Refusal::TooLarge { bytes, max }));
+    }
+    let now = round.now;
+    let mut context = round.push_context();
+    let mut capped = Ok(());
+    if !pending.prepared.copies.is_empty() {
+        // A replay restores a backlog, so only the quota applies.
+        let (mut earlier, mut parts) = (Earlier::ignoring_backlogs(), pending.parts.iter());
+        let fits = parts.try_for_each(|(part, _)| context.check_caps(part, &[], &mut earlier));
+        return fits.map_err(refused);
+    }
+    for (at, (part, facts)) in pending.parts.iter().enumerate() {
+        let is_link = |item| {
+            u32::try_from(at)
+                .is_ok_and(|at| pending.prepared.links.binary_search(&(at, item)).is_ok())
+        };
+        let judged = if pending.prepared.links.is_empty() {
+            context.judge(now, part, facts)
+        } else {
+            links::judge(&context, now, part, facts, is_link)
+        };
+        let stored = match judged {
+            PushJudged::Decided(stored) => stored,
+            PushJudged::Refused(refusal) => return Err(refused(refusal)),
+            PushJudged::NeedLog(partition, questions) => {
+                let route = queue_id(part.tenant, &part.queue);
+                let (push, of) = ((ticket, at), Known::of_hashes(context.state, partition));
+                lookups.push(Lookup::Originals { push, of, route, questions });
+                continue;
+            }
+        };
+        capped = capped.and_then(|()| {
+            let fits = context.check_caps(part, &stored, &mut earlier);
+            fits.map_err(|refusal| Rejection { full_part: Some(at), ..refused(refusal) })
+        });
+        if pending.adds_to().is_some() {
+            duplicates.push(stored);
+            continue;
+        }
+        let mut repeated = (0..).zip(&stored).filter(|(item, it)| it.is_some() && !is_link(*item));
+        if let Some((_, Some(original))) = repeated.next() {
+            return Err(duplicate(part, *original).into());
+        }
+        duplicates.extend((!pending.prepared.links.is_empty()).then_some(stored));
+    }
+    // A duplicate is reported first, because it shows that the transaction has committed before.
+    if !lookups.is_empty() {
+        return Ok(());
+    }
+    capped.and_then(|()| check_new_partitions(&mut context, pending, &mut earlier).map_err(refused))
+}
+
+/// A position creates its partition.
+fn check_new_partitions(
+    context: &mut PushContext<'_>,
+    pending: &PendingTransaction,
+    earlier: &mut Earlier,
+) -> Result<(), Refusal> {
+    if pending.prepared.positions.is_empty() || context.overlay.caps().is_empty() {
+        return Ok(());
+    }
+    let is_kafka = pending.prepared.positions_may_pass_end || pending.prepared.step.is_some();
+    let earlier = if is_kafka { &mut Earlier::for_kafka_offsets() } else { earlier };
+    let positions = pending.prepared.positions.iter().filter(|set| set.offset.is_some());
+    let mut places: BTreeSet<_> = positions.map(|set| (&*set.queue, &*set.partition)).collect();
+    for (part, _) in &pending.parts {
+        places.remove(&(&*part.queue, &*part.partition));
+    }
+    places.into_iter().try_for_each(|(queue, partition)| {
+        context.check_partition((pending.prepared.tenant, queue, partition), earlier)
+    })
+}
+
+fn duplicate(part: &PushPart, original: Original) -> TransactionOutcome {
+    let error = format!(
+        "transaction rolled back: a pushed transactionId is already in queue {:?}, partition {:?}, at offset {}",
+        part.queue, part.partition, original.offset
+    );
+    TransactionOutcome::Duplicate(Rollback { reason: RefusalKind::Duplicate, error }, original)
+}
