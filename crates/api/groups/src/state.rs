@@ -46,6 +46,18 @@ impl Record {
     /// Its key. The value is a JSON array with the text of each placement.
     pub const KEY: &str = "placement";
 
+    /// The stored value.
+    pub fn encode(&self) -> String {
+        self.0.iter().map(Placement::to_string).collect::<serde_json::Value>().to_string()
+    }
+
+    /// Reads what [`Record::encode`] has written. `None` for any other bytes.
+    pub fn decode(value: &[u8]) -> Option<Self> {
+        let texts: Vec<String> = serde_json::from_slice(value).ok()?;
+        let placements: Option<Vec<_>> = texts.iter().map(|text| text.parse().ok()).collect();
+        placements.filter(|all| !all.is_empty()).map(Self)
+    }
+
     /// Whether every placement gives the tenant to this group.
     pub fn owns(&self, tenant: Tenant, group: usize) -> bool {
         self.0.iter().all(|placement| placement.group_of(tenant) == group)

@@ -83,8 +83,8 @@ fn recorded_placement(node: &Node) -> anyhow::Result<Placement> {
     let Some(value) = node.api().internal_value(Record::NAMESPACE, Record::KEY) else {
         return Ok(Placement::default());
     };
-    let texts: Vec<String> = serde_json::from_slice(&value)?;
-    Ok(texts.first().context("it is empty")?.parse()?)
+    let oldest = Record::decode(&value).and_then(|record| record.0.into_iter().next());
+    oldest.with_context(|| format!("invalid placement {:?}", String::from_utf8_lossy(&value)))
 }
 
 /// New groups form like a new cluster, so the settings must describe the cluster as it is now.

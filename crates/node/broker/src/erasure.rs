@@ -18,7 +18,6 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use parking_lot::{Mutex, RwLock};
-use queen_model::Erasure;
 use queen_service::Service;
 use queen_state::State;
 use tokio::time::Instant;
@@ -141,24 +140,12 @@ impl Job for Eraser {
     }
 }
 
-/// An erasure with the key and the version of its row.
-struct Row {
-    id: String,
-    version: u64,
-    erasure: Erasure,
-}
-
 /// Whatever fails is tried again by the next pass, or by the next leader.
 async fn pass(handles: Arc<Handles>, reported: Instant) -> Instant {
     let Handles { state, service, lifecycle, erasures, .. } = &*handles;
     let (begun, removed): (Vec<_>, Vec<_>) = {
         let state = state.read();
-        let rows = state.erasures().map(|(row, erasure)| Row {
-            id: row.key().to_owned(),
-            version: row.version(),
-            erasure,
-        });
-        rows.partition(|row| row.erasure.partitions.is_some())
+        state.erasures().partition(|row| row.erasure.partitions.is_some())
     };
     let is_planning = lifecycle.is_planning();
     for row in begun.into_iter().filter(|_| is_planning) {

@@ -26,6 +26,7 @@ pub use lookups::Lookups;
 pub use pipeline::{Plans, is_rise_to_floor};
 pub use responses::{ClaimData, PopGranted, Ready, Reply};
 pub use round::Round;
+pub use rows::PlannedRow;
 
 /// A hash map with a fixed seed. No decision may depend on its order of iteration.
 pub type Table<K, V> = HashMap<K, V, FixedState>;

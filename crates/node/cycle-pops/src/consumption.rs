@@ -1,4 +1,4 @@
-//! Decides when a queue has had a real reader, and writes the rows that [`State::was_consumed`] reads.
+//! Decides when a queue has had a real reader, and writes the rows that [`queen_state::State::was_consumed`] reads.
 //!
 //! A group that reads the whole queue is one from its first message, in the partitions that it reads.
 //! Any other group may be somebody's look at a backlog that no worker has read yet. Those count once
@@ -7,11 +7,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use queen_cycle_core::Round;
-use queen_model::{CursorSet, Effect, INTERNAL_TENANT};
-use queen_ops::kv::{Expiry, KvAction};
+use queen_model::{CursorSet, Effect};
 use queen_planner_ingest::overlay::Subscription;
 use queen_record::ids::Micros;
-use queen_state::{CONSUMED_QUEUES_NAMESPACE, PartialReads, Queue, QueueNumber};
+use queen_state::internal::{
+    Consumption, ConsumptionTable, InternalTable, PartialReadTable, PartialReaders, PartialReads,
+    RowChange,
+};
+use queen_state::{Queue, QueueNumber};
 
 /// The occasions that make partial reads steady. Each is a tenth of the retention after the last.
 const OCCASIONS: u32 = 10;
@@ -24,7 +27,7 @@ pub fn record_completions(round: &mut Round<'_>) {
         if !is_whole {
             record_partial_read(round, queue);
         } else if retention_s(queue) > 0 {
-            put(round, queue, row(queue.consumption_key(), &true, None));
+            put(round, queue, ConsumptionTable::put(queue.number, &Consumption::Whole));
         }
     }
 }
@@ -46,33 +49,37 @@ pub(super) fn record_declaration(round: &mut Round<'_>, queue: &Queue, group: &s
         && reads_whole_queue(round, queue, group) == Some(false)
     {
         let steady = PartialReads { count: OCCASIONS, ..PartialReads::first(Micros(0)) };
-        put(round, queue, row(queue.partial_reads_key(), &steady, None));
+        put(round, queue, PartialReadTable::put(queue.number, &PartialReaders::Counting(steady)));
     }
 }
 
 fn record_partial_read(round: &mut Round<'_>, queue: &Queue) {
-    let (now, retention_s) = (round.now, retention_s(queue));
+    let now = round.now;
     // The cursors of these groups must not count as those of a real reader.
-    let key = queue.consumption_key();
-    if !queue.has_consuming_cursor()
-        && round.state.kv(INTERNAL_TENANT, CONSUMED_QUEUES_NAMESPACE, &key).is_none()
+    if !queue.has_consuming_cursor() && round.state.row::<ConsumptionTable>(queue.number).is_none()
     {
-        put(round, queue, row(key, &now.0, Some(0)));
+        let partial = ConsumptionTable::put(queue.number, &Consumption::Partial(now));
+        put(round, queue, partial.if_absent());
     }
+    let retention_s = retention_s(queue);
     if retention_s == 0 {
         return;
     }
-    let key = queue.partial_reads_key();
-    let Some((reads, version)) = round.state.partial_reads(queue) else {
-        return put(round, queue, row(key, &PartialReads::first(now), Some(0)));
+    let change = |readers| PartialReadTable::put(queue.number, &readers);
+    let stored = round.state.row::<PartialReadTable>(queue.number);
+    let Some((Some(PartialReaders::Counting(reads)), version)) =
+        stored.map(|row| (row.value(), row.version()))
+    else {
+        let first = PartialReaders::Counting(PartialReads::first(now));
+        return put(round, queue, change(first).if_absent());
     };
     if reads.count >= OCCASIONS {
         if reads.first.plus_seconds(retention_s) <= now {
-            put(round, queue, row(key, &true, Some(version)));
+            put(round, queue, change(PartialReaders::Steady).if_version(version));
         }
     } else if reads.latest.plus_millis(retention_s * 1000 / i64::from(OCCASIONS)) <= now {
         let reads = PartialReads { latest: now, count: reads.count + 1, ..reads };
-        put(round, queue, row(key, &reads, Some(version)));
+        put(round, queue, change(PartialReaders::Counting(reads)).if_version(version));
     }
 }
 
@@ -151,16 +158,18 @@ pub fn record_deletions(round: &mut Round<'_>) {
     let losing: BTreeSet<QueueNumber> = losing.collect();
     for queue in losing.into_iter().filter_map(|number| state.queue_by_number(number)) {
         if retention_s(queue) > 0 && queue.has_consuming_cursor() {
-            put(round, queue, row(queue.consumption_key(), &true, Some(0)));
+            let whole = ConsumptionTable::put(queue.number, &Consumption::Whole);
+            put(round, queue, whole.if_absent());
         }
     }
 }
 
 /// Deletes the rows of a queue that this plan deletes.
 pub fn forget(round: &mut Round<'_>, queue: &Queue) {
-    let keys = [queue.consumption_key(), queue.partial_reads_key()];
-    let deletes = keys.map(|key| KvAction::Delete { key, expect: None });
-    round.change_internal_rows(CONSUMED_QUEUES_NAMESPACE, deletes.into());
+    round.change_rows([
+        ConsumptionTable::delete(queue.number),
+        PartialReadTable::delete(queue.number),
+    ]);
 }
 
 /// How long the queue keeps completed messages, or 0 for ever.
@@ -169,16 +178,11 @@ fn retention_s(queue: &Queue) -> i64 {
     queue.options.own_completed_retention().unwrap_or(default_s).max(0).into()
 }
 
-/// With `expect`, it leaves a row that has another version. 0 stands for none.
-fn row(key: String, value: &dyn ToString, expect: Option<u64>) -> KvAction {
-    KvAction::Put { key, value: value.to_string().into(), expires: Expiry::Never, expect }
-}
-
-fn put(round: &mut Round<'_>, queue: &Queue, put: KvAction) {
+fn put(round: &mut Round<'_>, queue: &Queue, change: RowChange) {
     let planned = round.overlay.queue(round.state, queue.tenant, &queue.name);
     let is_deleted = planned.is_none_or(|view| view.id != queue.id);
     if is_deleted {
         return;
     }
-    round.change_internal_rows(CONSUMED_QUEUES_NAMESPACE, vec![put]);
+    round.change_rows([change]);
 }

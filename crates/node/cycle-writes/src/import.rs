@@ -3,7 +3,7 @@
 //! Deduplication is bypassed: an export can have one transactionId twice, and a purge keeps the hashes of what is to be restored.
 
 mod groups;
-mod rows;
+
 mod settled;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,11 +21,15 @@ use queen_planner_ingest::overlay::QueueView;
 use queen_planner_ingest::push::{PushPart, PushVerdict};
 use queen_record::hash::tx_hash;
 use queen_record::ids::{Offset, PartitionId, Tenant, Uuid};
+use queen_state::internal::{
+    ImportKey, ImportPositionTable, ImportTerms, ImportTermsTable, InternalTable,
+};
 
-pub use self::rows::import_began;
-use self::rows::{Rows, Terms};
 use super::{flags, replay, timers};
 use crate::participants::Participants;
+
+/// How long the rows of an import are kept after its last step.
+const ROWS_KEPT_S: i64 = 90 * 86_400;
 
 /// The part and the item of a message.
 type Item = (u32, u32);
@@ -112,24 +116,29 @@ fn plan(
     let state = round.state;
     let mut report =
         ImportReport { position: std::mem::take(&mut step.to), ..ImportReport::default() };
-    let rows = |view: &QueueView| Rows { queue: view.id, export: step.export };
+    let key_of = |view: &QueueView| ImportKey { queue: view.id, export: step.export };
+    let position = |view: &QueueView| {
+        Some(round.row::<ImportPositionTable>(key_of(view))?.value()?.to_owned())
+    };
     let (view, terms) = if let Some(from) = &step.from {
         let view = round.overlay.queue(state, step.tenant, &step.queue);
-        match view.and_then(|view| Some((view, rows(&view).position(round)?))) {
+        match view.and_then(|view| Some((view, position(&view)?))) {
             None => return Ok(Imported::NotBegun),
             Some((_, position)) if position != *from => {
                 report.position = position;
                 return Ok(Imported::of(report, step.reports));
             }
-            Some((view, _)) => (view, rows(&view).terms(round)),
+            Some((view, _)) => {
+                (view, round.row::<ImportTermsTable>(key_of(&view)).and_then(|row| row.value()))
+            }
         }
     } else {
         step.hidden_groups.iter().try_for_each(|name| check_names(&step.queue, name))?;
         let hidden = step.hidden_groups.iter().map(|name| tx_hash(name)).collect();
-        let terms = Terms { began: round.now, keeps_groups: step.keeps_groups, hidden };
+        let terms = ImportTerms { began: round.now, keeps_groups: step.keeps_groups, hidden };
         (groups::create(round, participants.scans, &step, &mut report)?, Some(terms))
     };
-    let rows = rows(&view);
+    let key = key_of(&view);
     groups::select_positions(round, &mut step, terms.as_ref(), &mut report);
     let (kept, replaced) = select_letters(round, &mut step);
     report.known_letters = kept + replaced.len() as u64;
@@ -148,7 +157,9 @@ fn plan(
             step.parts.get(part as usize).map(|it| it.partition.clone()).unwrap_or_default();
         return Ok(Imported::Busy { partition, group });
     }
-    rows.write(round, &report.position, terms);
+    let position = ImportPositionTable::put(key, &report.position.as_str());
+    let rows = [position].into_iter().chain(terms.map(|terms| ImportTermsTable::put(key, &terms)));
+    round.change_rows(rows.map(|row| row.kept_for(ROWS_KEPT_S)));
     for id in replaced {
         replay::remove_letter(round, step.tenant, &step.queue, id, PassReason::Purged);
     }

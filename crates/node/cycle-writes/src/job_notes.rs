@@ -6,16 +6,13 @@
 //!   in the same entry, so a job that runs again after it has ended starts without a checkpoint.
 //! - N3: a sweep removes the notes of jobs that have ended. No ack pays for that.
 
-use std::ops::Bound;
-
 use queen_api::{RefusalKind, Rollback};
-use queen_cycle_core::Round;
-use queen_model::INTERNAL_TENANT;
+use queen_cycle_core::{PlannedRow, Round};
 use queen_ops::job::{JobNote, JobPlace};
-use queen_ops::kv::{Expiry, KvAction};
 use queen_planner::consume::{Engine, EngineGroup, Hold, Passes};
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant};
-use queen_state::{JOB_NOTES_NAMESPACE as NAMESPACE, NoteKey, Queue, State, StoredNote};
+use queen_state::internal::{InternalTable, JobNoteTable, NoteKey, Prefix, StoredNote};
+use queen_state::{Queue, State};
 
 use crate::acks;
 
@@ -34,7 +31,7 @@ pub struct JobNotes {
     written_by: u64,
     sweeps_at: Micros,
     /// The key at which the sweep continues.
-    sweeps_from: String,
+    sweeps_from: Option<NoteKey>,
 }
 
 impl JobNotes {
@@ -51,11 +48,8 @@ impl JobNotes {
     }
 
     pub(super) fn write(&mut self, round: &mut Round<'_>, key: NoteKey, note: &JobNote) {
-        let value =
-            StoredNote { data: &note.value, is_encrypted: note.is_encrypted }.to_bytes().into();
-        let put =
-            KvAction::Put { key: key.to_string(), value, expires: Expiry::Never, expect: None };
-        round.change_internal_rows(NAMESPACE, vec![put]);
+        let stored = StoredNote { data: &note.value, is_encrypted: note.is_encrypted };
+        round.change_rows([JobNoteTable::put(key, &stored)]);
         (self.may_exist, self.written_by) = (true, round.plan);
     }
 
@@ -71,22 +65,19 @@ impl JobNotes {
         if !self.may_exist {
             return;
         }
-        let prefix = only.map(NoteKey::prefix).unwrap_or_default();
-        let rows = round.read_rows(NAMESPACE, &prefix, true).into_iter();
-        let mut is_forgotten = |key: NoteKey| {
-            let queue = round
-                .state
-                .partition(key.partition)
-                .and_then(|it| round.state.queue_by_number(it.queue));
+        let state = round.state;
+        let rows = round.keys(&only.map_or_else(Prefix::all, JobNoteTable::of_partition));
+        let is_forgotten = |key: &NoteKey| {
+            let queue =
+                state.partition(key.partition).and_then(|it| state.queue_by_number(it.queue));
             queue.is_some_and(|queue| {
                 queue.group(group).is_some_and(|group| group.number == key.group)
-                    && is_selected(round.engine, queue, key)
+                    && is_selected(round.engine, queue, *key)
             })
         };
-        let forgotten = rows.filter(|row| NoteKey::parse(&row.key).is_some_and(&mut is_forgotten));
-        let deletes =
-            forgotten.map(|row| KvAction::Delete { key: row.key, expect: None }).collect();
-        round.change_internal_rows(NAMESPACE, deletes);
+        let forgotten: Vec<_> =
+            rows.iter().filter_map(PlannedRow::key).filter(is_forgotten).collect();
+        round.change_rows(forgotten.into_iter().map(JobNoteTable::delete));
     }
 
     /// Takes one step of the sweep, if that is due (N3).
@@ -95,25 +86,21 @@ impl JobNotes {
         if self.sweep_due().is_none_or(|due| due > now) {
             return;
         }
-        let from = std::mem::take(&mut self.sweeps_from);
-        let mut rows = round.state.kv_from(INTERNAL_TENANT, NAMESPACE, Bound::Included(&from));
-        let ended = rows.by_ref().take(SWEEP_ROWS).filter(|row| {
-            NoteKey::parse(row.key()).is_some_and(|key| !round.state.is_note_needed(key))
-        });
+        let state = round.state;
+        let mut rows = state.rows_from::<JobNoteTable>(self.sweeps_from);
+        let ended = rows.by_ref().take(SWEEP_ROWS).filter(|(key, _)| !state.is_note_needed(*key));
         // The version spares a note that was written again after a seek which is not applied yet.
-        let deletes = ended
-            .map(|row| KvAction::Delete { key: row.key().to_owned(), expect: Some(row.version()) })
-            .collect();
-        let next = rows.next().map(|row| row.key().to_owned());
-        let pause_us = if next.is_some() { STEP_PAUSE_US } else { PASS_PAUSE_US };
+        round.change_rows(
+            ended.map(|(key, row)| JobNoteTable::delete(key).if_version(row.version())),
+        );
+        self.sweeps_from = rows.next().map(|(key, _)| key);
+        let pause_us = if self.sweeps_from.is_some() { STEP_PAUSE_US } else { PASS_PAUSE_US };
         self.sweeps_at = Micros(now.0 + pause_us);
-        self.sweeps_from = next.unwrap_or_default();
-        round.change_internal_rows(NAMESPACE, deletes);
     }
 }
 
 fn has_rows(state: &State) -> bool {
-    state.kv_from(INTERNAL_TENANT, NAMESPACE, Bound::Unbounded).next().is_some()
+    state.has_rows(Prefix::<JobNoteTable>::all())
 }
 
 /// Returns the key of a note that may be written (N1).

@@ -181,7 +181,7 @@ fn plan_configure(round: &mut Round<'_>, request: QueueChange) -> Result<Configu
         // Created as by a push, so that it still inherits the encryption of a job that writes to it.
         let queue_id = catalog.queue_or_new(&mut round.draft, name).id;
         let is_unused =
-            catalog.has_first_options(tenant, &queue) && job_queues::is_new(state, name);
+            catalog.has_first_options(tenant, &queue) && job_queues::is_new(state, tenant, &queue);
         if !(is_unused && throttle::lacks_limits(round, tenant, &queue)?) {
             let options = round.overlay.options(state, tenant, &queue).cloned().unwrap_or_default();
             return Ok(Configured { queue_id, options });

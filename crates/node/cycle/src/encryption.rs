@@ -4,16 +4,13 @@
 //! Each deleted one has a KV row, written in the entry that deletes it. The row stays until the
 //! encryption is ended.
 
-use std::ops::Bound;
-
-use queen_api::{Ack, INTERNAL_TENANT};
+use queen_api::Ack;
 use queen_cipher::Vault;
 use queen_cycle_core::Round;
-use queen_ops::kv::{Expiry, KvAction};
 use queen_planner_ingest::limits::{REASON_BYTES_MAX, shorten};
 use queen_planner_ingest::overlay::KeyStatus;
 use queen_record::ids::Tenant;
-use queen_state::{DELETED_ENCRYPTED_NAMESPACE as NAMESPACE, deleted_encrypted_key};
+use queen_state::internal::{DeletedEncryptedTable, InternalTable, Prefix, QueueName};
 
 use super::Command;
 
@@ -47,23 +44,21 @@ pub(super) fn seal_errors(round: &Round<'_>, command: &mut Command) {
 }
 
 pub(super) fn remember_encrypted(round: &mut Round<'_>, tenant: Tenant, queue: &str) {
-    let key = deleted_encrypted_key(tenant, queue);
-    let rows = round.state.kv_from(INTERNAL_TENANT, NAMESPACE, Bound::Unbounded);
-    let mut others: Vec<_> = rows.filter(|row| row.key() != key).collect();
+    let name = QueueName { tenant, queue };
+    let rows = round.state.rows(Prefix::<DeletedEncryptedTable>::all());
+    let others = rows.filter(|(other, _)| *other != name).enumerate();
+    // Of two rows with the same time, the one that is listed first counts as older.
+    let mut others: Vec<_> =
+        others.map(|(at, (other, row))| ((row.updated(), at), other)).collect();
     // Deletions that are planned together remove the same oldest row, so there can be several too many.
     let excess = (others.len() + 1).saturating_sub(ROWS_MAX);
     if excess > 0 {
-        others.select_nth_unstable_by_key(excess - 1, |row| (row.updated(), row.key()));
+        others.select_nth_unstable_by_key(excess - 1, |(age, _)| *age);
     }
-    let oldest = others.iter().take(excess);
-    let mut actions: Vec<_> =
-        oldest.map(|row| KvAction::Delete { key: row.key().to_owned(), expect: None }).collect();
-    let value = "true".into();
-    actions.push(KvAction::Put { key, value, expires: Expiry::Never, expect: None });
-    round.change_internal_rows(NAMESPACE, actions);
+    let oldest = others.iter().take(excess).map(|(_, other)| DeletedEncryptedTable::delete(*other));
+    round.change_rows(oldest.chain([DeletedEncryptedTable::put(name, &())]));
 }
 
 pub(super) fn forget_encrypted(round: &mut Round<'_>, tenant: Tenant, queue: &str) {
-    let key = deleted_encrypted_key(tenant, queue);
-    round.change_internal_rows(NAMESPACE, vec![KvAction::Delete { key, expect: None }]);
+    round.change_rows([DeletedEncryptedTable::delete(QueueName { tenant, queue })]);
 }

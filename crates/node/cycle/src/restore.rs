@@ -10,12 +10,11 @@ use queen_cycle_core::Round;
 use queen_cycle_writes::Writer;
 use queen_lookup::{Reader, overdue};
 use queen_model::{Effect, Entry, LinkEffect};
-use queen_ops::kv::{Expiry, KvAction, KvOp};
+use queen_ops::kv::KvOp;
 use queen_planner_ingest::draft::Route;
 use queen_record::ids::{EntryIndex, Micros};
-use queen_state::{
-    Queue, SUSPENDED_EXPIRY_NAMESPACE, State, TRUNCATIONS_NAMESPACE, truncation_key,
-};
+use queen_state::internal::{InternalTable, SuspensionTable, TruncationTable};
+use queen_state::{Queue, State};
 
 use super::{Command, Cycle};
 
@@ -79,21 +78,10 @@ impl Restore {
         round.plans.raise_version(state, &mut round.draft, Route::System);
         if let Some((_, letter_age_s)) = self.suspends {
             let queues = endangered(state, round.reader, round.now, letter_age_s);
-            let put = |queue: &Queue| KvAction::Put {
-                key: queue.suspension_key(),
-                value: "true".into(),
-                expires: Expiry::Never,
-                expect: None,
-            };
-            round.change_internal_rows(
-                SUSPENDED_EXPIRY_NAMESPACE,
-                queues.into_iter().map(put).collect(),
-            );
+            round.change_rows(queues.iter().map(|queue| SuspensionTable::put(queue.number, &())));
         }
         writer.abort_transactions(round);
-        let key = truncation_key(round.now);
-        let put = KvAction::Put { key, value: "true".into(), expires: Expiry::Never, expect: None };
-        round.change_internal_rows(TRUNCATIONS_NAMESPACE, vec![put]);
+        round.change_rows([TruncationTable::put(round.now, &())]);
         let count = state.versions_lost_in_restore(round.now);
         round.draft.add(Effect::Link(LinkEffect::SkipKeyVersions { count }), Route::System, 16);
         (self.progress, self.must_raise_versions) = (Progress::Planned(round.plan), false);

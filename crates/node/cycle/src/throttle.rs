@@ -3,17 +3,15 @@
 mod rows;
 
 use queen_api::{CallError, CursorName, LimitScope, LimitsChanged, LimitsPatched};
-use queen_cycle_core::{Reply, Round};
+use queen_cycle_core::{PlannedRow, Reply, Round};
 use queen_model::{DeliveryLimits, LimitsPatch, Refusal};
 use queen_ops::consume::Throttle;
-use queen_ops::kv::{Expiry, KvAction, KvRead};
 use queen_planner::consume::KeyDelay;
 use queen_planner_ingest::catalog::Catalog;
 use queen_planner_ingest::limits::check_names;
 use queen_record::ids::{Tenant, Uuid};
-use queen_state::{
-    KEY_DELAYS_NAMESPACE, LIMIT_CHUNKS_NAMESPACE, LIMITS_NAMESPACE, key_delay_row, limit_chunk_in,
-    limits_row,
+use queen_state::internal::{
+    InternalTable, KeyDelayKey, KeyDelayTable, LimitChunkTable, LimitKey, LimitTable,
 };
 
 use rows::{INLINE_KEYS_MAX, Rows};
@@ -117,12 +115,11 @@ fn planned_rows(round: &Round<'_>, scope: &LimitScope, group: &str) -> Rows {
     let Some(queue) = round.overlay.queue(round.state, scope.tenant, &scope.queue) else {
         return Rows::default();
     };
-    let row = limits_row(queue.id, group);
-    let read = |namespace| round.read_rows(namespace, &row, false);
-    let chunks = read(LIMIT_CHUNKS_NAMESPACE).into_iter();
+    let key = LimitKey::new(queue.id, group);
+    let chunks = round.rows(&LimitChunkTable::of_limits(key)).into_iter();
     Rows {
-        head: read(LIMITS_NAMESPACE).pop().and_then(|head| head.value),
-        chunks: chunks.filter_map(|it| limit_chunk_in(&row, &it.key).zip(it.value)).collect(),
+        head: round.row::<LimitTable>(key).and_then(PlannedRow::into_bytes),
+        chunks: chunks.filter_map(|row| Some((row.key()?.chunk, row.into_bytes()?))).collect(),
     }
 }
 
@@ -136,7 +133,7 @@ pub(super) fn lacks_limits(
     queue: &str,
 ) -> Result<bool, Refusal> {
     let Some(view) = round.overlay.queue(round.state, tenant, queue) else { return Ok(true) };
-    if !round.read_rows(LIMITS_NAMESPACE, &limits_row(view.id, ""), true).is_empty() {
+    if round.row::<LimitTable>(LimitKey::new(view.id, "")).is_some() {
         return Ok(false);
     }
     check_room_for_scope(round, view.id).map(|()| true)
@@ -151,13 +148,13 @@ pub(super) fn add_limits(
     limits: &DeliveryLimits,
 ) {
     debug_assert!(limits.keys.is_empty() && limits.check().is_ok());
-    let head = Rows::inline(limits, "").head_change(&Rows::default(), &limits_row(queue_id, ""));
-    round.change_internal_rows(LIMITS_NAMESPACE, head.into_iter().collect());
+    let head = Rows::inline(limits, "").head_change(&Rows::default(), LimitKey::new(queue_id, ""));
+    round.change_rows(head);
     round.engine.limits_change(round.plan, tenant, queue);
 }
 
 fn check_room_for_scope(round: &Round<'_>, queue: Uuid) -> Result<(), Refusal> {
-    if rows_of_queue(round, LIMITS_NAMESPACE, queue).len() >= SCOPES_MAX {
+    if round.keys(&LimitTable::of_queue(queue)).len() >= SCOPES_MAX {
         let problem = format!("the queue already has {SCOPES_MAX} sets of limits");
         return Err(Refusal::BadRequest(problem));
     }
@@ -203,11 +200,9 @@ fn plan_limits(
             catalog.queue_or_new(&mut round.draft, (tenant, queue)).id
         }
     };
-    let row = limits_row(id, group);
-    let head = after.head_change(before, &row).into_iter().collect();
-    round.change_internal_rows(LIMITS_NAMESPACE, head);
-    let chunks = after.chunk_changes(before, &row);
-    round.change_internal_rows(LIMIT_CHUNKS_NAMESPACE, chunks);
+    let key = LimitKey::new(id, group);
+    round.change_rows(after.head_change(before, key));
+    round.change_rows(after.chunk_changes(before, key));
     match after.key_changes(before) {
         Some(keys) if keys.is_empty() => {}
         Some(keys) => round.engine.key_limits_change(plan, tenant, queue, group, keys),
@@ -216,21 +211,15 @@ fn plan_limits(
     Ok(found)
 }
 
-/// The rows of a queue without their values, including those in flight.
-fn rows_of_queue(round: &Round<'_>, namespace: &str, queue: Uuid) -> Vec<KvRead> {
-    round.read_rows(namespace, &queue.to_string(), true)
-}
-
 /// Removes the limits of a queue that this plan deletes. The delays of its keys expire.
 pub(super) fn delete_limits(round: &mut Round<'_>, tenant: Tenant, queue: &str) {
     let Some(id) = round.overlay.queue(round.state, tenant, queue).map(|view| view.id) else {
         return;
     };
-    for namespace in [LIMITS_NAMESPACE, LIMIT_CHUNKS_NAMESPACE] {
-        let rows = rows_of_queue(round, namespace, id).into_iter();
-        let actions = rows.map(|row| KvAction::Delete { key: row.key, expect: None }).collect();
-        round.change_internal_rows(namespace, actions);
-    }
+    let heads = round.keys(&LimitTable::of_queue(id));
+    round.change_rows(heads.iter().filter_map(PlannedRow::key).map(LimitTable::delete));
+    let chunks = round.keys(&LimitChunkTable::of_queue(id));
+    round.change_rows(chunks.iter().filter_map(PlannedRow::key).map(LimitChunkTable::delete));
 }
 
 /// Adds the delays that the acks of this plan have set.
@@ -247,17 +236,14 @@ pub(super) fn store_key_delays(round: &mut Round<'_>) {
                 round.tallies.key_delayed(row.number, name.clone(), key, end);
             }
         }
-        let key = key_delay_row(view.id, &name, key);
-        let action = match until {
-            Some(until) => KvAction::Put {
-                key,
-                value: until.0.to_le_bytes().to_vec().into(),
-                expires: Expiry::After((until.0 - round.now.0) / 1_000_000 + 1),
-                expect: None,
+        let key = KeyDelayKey { group: LimitKey::new(view.id, &name), key };
+        let change = until.map_or_else(
+            || KeyDelayTable::delete(key),
+            |until| {
+                KeyDelayTable::put(key, &until).kept_for((until.0 - round.now.0) / 1_000_000 + 1)
             },
-            None => KvAction::Delete { key, expect: None },
-        };
-        round.change_internal_rows(KEY_DELAYS_NAMESPACE, vec![action]);
+        );
+        round.change_rows([change]);
     }
 }
 

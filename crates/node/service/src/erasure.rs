@@ -7,10 +7,10 @@ mod absent;
 pub(crate) mod rows;
 mod traces;
 
-use queen_api::Expiry;
 use queen_cycle::{Command, Reply};
 use queen_model::Erasure;
-use queen_state::{ERASED_NAMESPACE, ERASURES_NAMESPACE};
+use queen_record::ids::Uuid;
+use queen_state::internal::{ErasedTable, ErasureTable, InternalTable};
 
 use crate::{Node, Service};
 
@@ -20,16 +20,14 @@ const DONE_KEPT_S: i64 = 90 * 86_400;
 impl<N: Node> Service<N> {
     /// Removes what the scope of an erasure has in the state, and then the scope from its row.
     /// Returns whether it has finished.
-    pub async fn remove_erased(&self, id: String, erasure: Erasure) -> bool {
+    pub async fn remove_erased(&self, id: Uuid, erasure: Erasure) -> bool {
         rows::remove(self, id, erasure).await.is_some()
     }
 
     /// Marks erasures as done, as many as fit one entry. Returns whether that was committed.
-    pub async fn finish_erasures(&self, done: Vec<(String, Erasure)>) -> bool {
+    pub async fn finish_erasures(&self, done: Vec<(Uuid, Erasure)>) -> bool {
         let ops = done.into_iter().take(rows::ROWS_PER_STEP).flat_map(|(id, erasure)| {
-            let kept = Expiry::After(DONE_KEPT_S);
-            let put = rows::put((ERASED_NAMESPACE, id.clone()), erasure.to_bytes(), kept, None);
-            [put, rows::delete((ERASURES_NAMESPACE, id))]
+            [ErasedTable::put(id, &erasure).kept_for(DONE_KEPT_S), ErasureTable::delete(id)]
         });
         let ops = ops.collect();
         self.ask(|reply| rows::command(ops, reply)).await.is_some()

@@ -3,17 +3,20 @@
 use std::time::Duration;
 
 use queen_api::{
-    CallError, CancelRequest, Cancelled, DeliveryStatus, Expiry, PartitionRef, PurgeRequest,
-    Purged, Selection,
+    CallError, CancelRequest, Cancelled, DeliveryStatus, PartitionRef, PurgeRequest, Purged,
+    Selection,
 };
 use queen_cycle::{Command, DeleteQueueCommand};
-use queen_model::{Erasure, INTERNAL_TENANT, Partitions, Quota, Refusal, Removed};
+use queen_model::{Erasure, Partitions, Quota, Refusal, Removed};
 use queen_ops::kafka;
 use queen_planner::cleanup::Trim;
 use queen_planner_ingest::limits::check_names;
 use queen_record::hash::tx_hash;
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant, Uuid};
-use queen_state::{ERASURES_NAMESPACE, QUOTAS_NAMESPACE, State};
+use queen_state::State;
+use queen_state::internal::{
+    ErasureTable, InternalTable, Purge, PurgeTable, QuotaTable, RowChange,
+};
 use tokio::time::Instant;
 
 use crate::Data;
@@ -22,8 +25,6 @@ use crate::timers::TimerWalk;
 use crate::{Node, Service};
 use queen_reclaim::cleanup::CleanupError;
 
-/// The namespace of the idempotency keys of purges. A value is the cutoff, i64, and the counts.
-const PURGES_NAMESPACE: &str = "purges";
 const PURGE_KEPT_S: i64 = 86_400;
 /// The erasures of one tenant that are not done.
 const ERASURES_MAX: usize = 10_000;
@@ -85,26 +86,18 @@ impl<N: Node> Service<N> {
             }
             (state.last_time(), queue)
         };
-        let row =
-            idempotency_key.map(|key| Uuid(tx_hash(&purge_key(&selection, &key)).0).to_string());
-        let stored = || stored_purge(&self.data.state.read(), row.as_deref()?);
-        let store = |key: &str, (cutoff, counts): (Micros, Removed), expect| {
-            let mut value = cutoff.0.to_le_bytes().to_vec();
-            counts.encode(&mut value);
-            let op = rows::put(
-                (PURGES_NAMESPACE, key.to_owned()),
-                value,
-                Expiry::After(PURGE_KEPT_S),
-                expect,
-            );
-            self.call(deadline, |reply| rows::command(vec![op], reply))
+        let row = idempotency_key.map(|key| Uuid(tx_hash(&purge_key(&selection, &key)).0));
+        let stored = || self.data.state.read().value::<PurgeTable>(row?);
+        let store = |change: RowChange| {
+            self.call(deadline, |reply| rows::command(vec![change.kept_for(PURGE_KEPT_S)], reply))
         };
+        let first = Purge { cutoff: now, counts: Removed::default() };
         let mut purged = Purged { is_repeated: stored().is_some(), ..Purged::default() };
-        let row = row.as_deref().filter(|_| !is_dry_run);
+        let row = row.filter(|_| !is_dry_run);
         if let Some(row) = row.filter(|_| !purged.is_repeated) {
-            store(row, (now, Removed::default()), Some(0)).await?;
+            store(PurgeTable::put(row, &first).if_absent()).await?;
         }
-        let (cutoff, before) = stored().unwrap_or((now, Removed::default()));
+        let Purge { cutoff, counts: before } = stored().unwrap_or(first);
         let limit = (!is_dry_run).then_some(deadline);
         let scope = (selection.tenant, &*selection.queue, &selection.partitions);
         let timers = self.cancel_timers(TimerWalk::sparing_replacements(scope), limit, |timer| {
@@ -122,7 +115,7 @@ impl<N: Node> Service<N> {
             let has_removed = purged.counts != Removed::default();
             purged.counts.add(before);
             if has_removed {
-                store(row, (cutoff, purged.counts), None).await?;
+                store(PurgeTable::put(row, &Purge { cutoff, counts: purged.counts })).await?;
             }
         }
         Ok(Some(purged))
@@ -193,7 +186,7 @@ impl<N: Node> Service<N> {
         self.node.read_barrier(deadline).await?;
         let id = idempotency_key
             .map_or_else(|| self.new_id(), |key| Uuid(tx_hash(&purge_key(&selection, &key)).0));
-        let is_own = |(_, known): (_, Erasure)| known.tenant == tenant;
+        let is_own = |known: queen_state::StoredErasure| known.erasure.tenant == tenant;
         if !is_dry_run && self.data.state.read().erasure(id).is_some_and(is_own) {
             return Ok(Erasing::Known(id));
         }
@@ -210,12 +203,7 @@ impl<N: Node> Service<N> {
         if is_dry_run {
             return Ok(Erasing::Counted(erasure));
         }
-        let op = rows::put(
-            (ERASURES_NAMESPACE, id.to_string()),
-            erasure.to_bytes(),
-            Expiry::Never,
-            Some(0),
-        );
+        let op = ErasureTable::put(id, &erasure).if_absent();
         self.call(deadline, |reply| rows::command(vec![op], reply)).await?;
         Ok(Erasing::Begun(id))
     }
@@ -227,11 +215,10 @@ impl<N: Node> Service<N> {
         quota: Quota,
         deadline: Duration,
     ) -> Result<(), CallError> {
-        let row = (QUOTAS_NAMESPACE, tenant.to_string());
         let op = if quota == Quota::default() {
-            rows::delete(row)
+            QuotaTable::delete(tenant)
         } else {
-            rows::put(row, quota.to_bytes(), Expiry::Never, None)
+            QuotaTable::put(tenant, &quota)
         };
         self.call(deadline, |reply| rows::command(vec![op], reply)).await.map(drop)
     }
@@ -242,12 +229,6 @@ fn purge_key(Selection { tenant, queue, partitions, .. }: &Selection, key: &str)
     let (partition, prefix) = partitions.fields();
     let names = [queue, partition.unwrap_or_default(), prefix.unwrap_or_default(), key];
     format!("{tenant}{}", names.map(|name| format!("{}:{name}", name.len())).concat())
-}
-
-fn stored_purge(state: &State, key: &str) -> Option<(Micros, Removed)> {
-    let row = state.kv(INTERNAL_TENANT, PURGES_NAMESPACE, key)?;
-    let (cutoff, counts) = row.value().split_first_chunk()?;
-    Some((Micros(i64::from_le_bytes(*cutoff)), Removed::decode(counts)?))
 }
 
 /// The messages that a request names, if there are any. Those that are cancelled already count.
@@ -336,7 +317,7 @@ fn count(
                     .to_owned(),
             );
         }
-        if state.erasures().filter(|(_, it)| it.tenant == *tenant).count() >= ERASURES_MAX {
+        if state.erasures().filter(|it| it.erasure.tenant == *tenant).count() >= ERASURES_MAX {
             return refuse(format!(
                 "{ERASURES_MAX} erasures are not done yet: see what they wait for"
             ));

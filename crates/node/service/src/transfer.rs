@@ -12,12 +12,12 @@ use queen_api::{
 };
 use queen_cycle::{Command, ImportStep};
 use queen_model::{
-    DlqInsert, INTERNAL_TENANT, MessageMetadata, Partitions, Patch, QUEUE_OPTIONS, Refusal,
-    TimerOptions, TimerSchedule,
+    DlqInsert, MessageMetadata, Partitions, Patch, QUEUE_OPTIONS, Refusal, TimerOptions,
+    TimerSchedule,
 };
 use queen_planner_ingest::limits::cut_reason;
 use queen_record::ids::{Micros, PartitionId, Tenant, Uuid};
-use queen_state::{IMPORTS_NAMESPACE, import_row};
+use queen_state::internal::{ImportKey, ImportPositionTable};
 use queen_transfer::{ConsumedRuns, Item, Kind};
 
 use crate::keys::ROW_COPIES;
@@ -94,8 +94,8 @@ impl<N: Node> Service<N> {
         let (stored, is_new, position) = {
             let state = self.data.state.read();
             let queue = state.queue(selection.tenant, &selection.queue);
-            let row = queue.and_then(|it| {
-                state.kv(INTERNAL_TENANT, IMPORTS_NAMESPACE, &import_row(it.id, export))
+            let position = queue.and_then(|it| {
+                state.value::<ImportPositionTable>(ImportKey { queue: it.id, export })
             });
             // An interrupted start may have left a queue without groups.
             let is_unused =
@@ -103,7 +103,7 @@ impl<N: Node> Service<N> {
             (
                 queue.map(|it| it.options.clone()),
                 queue.is_none_or(is_unused),
-                row.map(|row| String::from_utf8_lossy(row.value()).into_owned()),
+                position.map(str::to_owned),
             )
         };
         if let Some(position) = position.filter(|_| !restarts) {

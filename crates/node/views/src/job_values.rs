@@ -4,7 +4,7 @@ use bytes::Bytes;
 use queen_api::{CallError, JobPlace, JobValue, RunningState};
 use queen_ops::job::{NoteKind, StoredResult};
 use queen_record::ids::Tenant;
-use queen_state::{NoteKey, StoredNote};
+use queen_state::internal::{JobNoteTable, NoteKey};
 
 use crate::Views;
 use crate::opened::{opened, place};
@@ -46,8 +46,8 @@ pub(crate) fn note(
         let partition = state.partition_named(queue, &job.partition)?;
         let group = queue.group(&job.group)?.number;
         let key = NoteKey { partition, group, offset: job.offset, kind };
-        let row = state.job_note(key).filter(|_| state.is_note_needed(key))?;
-        let note = StoredNote::read(row.value())?;
+        let row = state.row::<JobNoteTable>(key).filter(|_| state.is_note_needed(key))?;
+        let note = row.value()?;
         Some((Bytes::copy_from_slice(note.data), note.is_encrypted, row.updated()))
     };
     let Some((data, is_encrypted, at)) = stored() else { return Ok(None) };

@@ -3,15 +3,14 @@
 //! A read that explains waits renews the copy first. A walk in the background uses the last one.
 
 use std::collections::{BTreeMap, HashMap};
-use std::ops::Bound;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 use queen_api::Throttle;
-use queen_model::INTERNAL_TENANT;
 use queen_planner::consume::{LimitScan, ReachedLimits};
 use queen_record::ids::{Tenant, TxHash};
-use queen_state::{LIMITS_NAMESPACE, Queue, State};
+use queen_state::internal::LimitTable;
+use queen_state::{Queue, State};
 
 use crate::Views;
 
@@ -113,7 +112,5 @@ impl Views {
 
 /// It does not decode them.
 fn has_limits(state: &State, queue: &Queue) -> bool {
-    let prefix = queue.id.to_string();
-    let mut rows = state.kv_from(INTERNAL_TENANT, LIMITS_NAMESPACE, Bound::Included(&prefix));
-    rows.next().is_some_and(|row| row.key().starts_with(&prefix))
+    state.has_rows(LimitTable::of_queue(queue.id))
 }

@@ -11,12 +11,13 @@ use queen_clock::LeaderClock;
 use queen_io::{ManualClock, SimDisk};
 use queen_lookup::Reader;
 use queen_model::{
-    Append, AppendPayload, DeliveryLimits, DlqInsert, Effect, GroupUpsert, INTERNAL_TENANT,
-    KeyLimits, KvPut, NIL, Partitions, SubscriptionMode,
+    Append, AppendPayload, DeliveryLimits, DlqInsert, Effect, GroupUpsert, KeyLimits, KvPut, NIL,
+    Partitions, SubscriptionMode,
 };
 use queen_qlog::{Damage, DurablePoint, Qlog};
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant, TxHash, Uuid};
-use queen_state::{Keyspace, LIMITS_NAMESPACE, State, fixtures, limits_row};
+use queen_state::internal::{InternalTable, LimitKey, LimitTable};
+use queen_state::{Keyspace, State, fixtures};
 
 use crate::figures::Gathering;
 use crate::walk::Target;
@@ -130,16 +131,8 @@ fn limits(group: &str, separator: &str, named: u64, version: u64) -> Effect {
     let mut own = KeyLimits::default();
     own.limit.max_in_flight = Some(2);
     limits.keys.extend((0..named).map(|n| (format!("customer-{n}"), own)));
-    Effect::KvPut(KvPut {
-        tenant: INTERNAL_TENANT,
-        namespace: LIMITS_NAMESPACE.to_owned(),
-        key: limits_row(NIL, group),
-        value: limits.to_bytes(group).into(),
-        version,
-        expires: None,
-        created: CREATED,
-        updated: CREATED,
-    })
+    let row = LimitTable::stored(LimitKey::new(NIL, group), &&*limits.to_bytes(group), CREATED);
+    Effect::KvPut(KvPut { version, ..row })
 }
 
 /// A walk just before its end, and the bytes that it holds.

@@ -12,7 +12,7 @@
 
 use bytes::{BufMut, Bytes};
 use queen_record::ids::{Offset, Uuid};
-pub use queen_state::NoteKind;
+pub use queen_state::internal::NoteKind;
 
 /// The KV namespace of results. A key is `GROUP/MESSAGE_ID`.
 pub const RESULTS_NAMESPACE: &str = "queen-results";

@@ -4,6 +4,7 @@ mod number;
 
 use bytes::Bytes;
 use queen_record::ids::Micros;
+use queen_state::internal::RowChange;
 
 pub use number::Number;
 
@@ -92,6 +93,21 @@ pub struct KvOp {
     pub action: KvAction,
     /// Whether a lost condition refuses the whole call.
     pub is_required: bool,
+}
+
+/// The caller must send the operation for the change's tenant.
+impl From<RowChange> for KvOp {
+    fn from(change: RowChange) -> Self {
+        let RowChange { namespace, key, value, kept_s, expected_version: expect, .. } = change;
+        let action = match value {
+            Some(value) => {
+                let expires = kept_s.map_or(Expiry::Never, Expiry::After);
+                KvAction::Put { key, value: value.into(), expires, expect }
+            }
+            None => KvAction::Delete { key, expect },
+        };
+        Self { namespace: namespace.to_owned(), action, is_required: false }
+    }
 }
 
 impl KvOp {

@@ -30,9 +30,8 @@ use queen_model::{
     Refusal, TransactionEffect,
 };
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant, TxHash, Uuid};
-use queen_state::{
-    Group, LIMIT_CHUNKS_NAMESPACE, LIMITS_NAMESPACE, Partition, QUOTAS_NAMESPACE, Queue, State,
-};
+use queen_state::internal::{LimitChunkTable, LimitTable, ListedTable, QuotaTable};
+use queen_state::{Group, Partition, Queue, State};
 
 use crate::consume::Claim;
 use crate::overlay::Overlay;
@@ -216,15 +215,14 @@ impl Caps {
         let counts = !self.backlogs.is_empty();
         for effect in &entry.effects {
             match effect {
-                Effect::KvPut(KvPut { tenant: INTERNAL_TENANT, namespace, key, .. })
-                | Effect::KvDelete { tenant: INTERNAL_TENANT, namespace, key } => {
-                    match (&**namespace, key.get(..36).and_then(Uuid::parse)) {
-                        (LIMITS_NAMESPACE, Some(queue)) => self.backlogs.reload(state, queue),
-                        (LIMIT_CHUNKS_NAMESPACE, Some(queue)) => {
-                            self.backlogs.reload_chunk(state, queue, key);
-                        }
-                        (QUOTAS_NAMESPACE, Some(id)) => self.quotas.load(state, Tenant(id)),
-                        _ => {}
+                Effect::KvPut(KvPut { tenant: INTERNAL_TENANT, .. })
+                | Effect::KvDelete { tenant: INTERNAL_TENANT, .. } => {
+                    if let Some(limits) = LimitTable::key_changed_by(effect) {
+                        self.backlogs.reload(state, limits.queue);
+                    } else if let Some(chunk) = LimitChunkTable::key_changed_by(effect) {
+                        self.backlogs.reload_chunk(state, chunk);
+                    } else if let Some(tenant) = QuotaTable::key_changed_by(effect) {
+                        self.quotas.load(state, tenant);
                     }
                 }
                 _ if counts => self.note_change(state, effect),

@@ -1,20 +1,22 @@
 //! The replicated list of the clusters that have a copy of the data, so that every later leader
 //! knows whom an erasure waits for.
 //!
-//! Each is a KV row of the internal tenant: the key is its link ID in hex, and the value its name.
+//! Each has a row in [`LinkedClusterTable`].
 //! Only the cluster that accepts writes changes the rows, and it always lists itself. A standby
 //! copies them, so after its promotion it knows the former source and that cluster's other
 //! standbys.
 
 use std::collections::BTreeMap;
-use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
-use queen_model::{Effect, Entry, Feature, INTERNAL_TENANT, KvPut, LinkEffect, LinkRole};
+use queen_model::{Effect, Entry, Feature, KvPut, LinkEffect, LinkRole};
 use queen_raft::remote::{Holds, Remote};
 use queen_record::ids::Micros;
-use queen_state::{KvView, State};
+use queen_state::State;
+use queen_state::internal::{
+    InternalTable, LinkedClusterTable, ListedTable, Prefix, Row, RowChange,
+};
 use tokio::time::{Instant, sleep};
 
 use crate::control::Control;
@@ -24,7 +26,6 @@ use crate::order::{Order, accepts_writes};
 use crate::protocol::HEARTBEAT;
 use crate::{LinkOptions, Standby};
 
-const NAMESPACE: &str = "linked-clusters";
 /// Stands for a primary, which gets a link ID only when it is demoted.
 const PRIMARY_ID: u32 = 0;
 /// The name of a primary without `QUEEN_LINK_NAME`. It is shown only after a failover.
@@ -41,18 +42,10 @@ pub(crate) struct Update {
     pub(crate) remove: Vec<u32>,
 }
 
-fn rows(state: &State) -> impl Iterator<Item = (u32, KvView<'_>)> {
-    let rows = state.kv_from(INTERNAL_TENANT, NAMESPACE, Bound::Unbounded);
-    rows.filter_map(|row| Some((id_of(row.key())?, row)))
-}
-
-fn id_of(key: &str) -> Option<u32> {
-    u32::from_str_radix(key, 16).ok()
-}
-
 /// Every listed cluster, including this one.
 pub(crate) fn listed(state: &State) -> Names {
-    rows(state).map(|(id, row)| (id, String::from_utf8_lossy(row.value()).into_owned())).collect()
+    let rows = state.rows(Prefix::<LinkedClusterTable>::all());
+    rows.map(|(id, row)| (id, row.value().unwrap_or_default().to_owned())).collect()
 }
 
 fn own_id(state: &State, options: &LinkOptions) -> u32 {
@@ -129,24 +122,17 @@ impl Update {
 
     /// The effects for an entry of the time `now`, whose next key gets `first_version`.
     pub(crate) fn effects(self, state: &State, now: Micros, first_version: u64) -> Vec<Effect> {
-        let key = |id: u32| format!("{id:08x}");
         let put = |((id, name), version): ((u32, String), u64)| {
-            let before = state.kv(INTERNAL_TENANT, NAMESPACE, &key(id));
+            let created = state.row::<LinkedClusterTable>(id).map_or(now, |row| row.created());
             Effect::KvPut(KvPut {
-                tenant: INTERNAL_TENANT,
-                namespace: NAMESPACE.to_owned(),
-                key: key(id),
-                value: name.into(),
                 version,
-                expires: None,
-                created: before.map_or(now, |row| row.created()),
-                updated: now,
+                created,
+                ..LinkedClusterTable::stored(id, &name.as_str(), now)
             })
         };
-        let delete = |id| Effect::KvDelete {
-            tenant: INTERNAL_TENANT,
-            namespace: NAMESPACE.to_owned(),
-            key: key(id),
+        let delete = |id| {
+            let RowChange { tenant, namespace, key, .. } = LinkedClusterTable::delete(id);
+            Effect::KvDelete { tenant, namespace: namespace.to_owned(), key }
         };
         let puts = self.add.into_iter().zip(first_version..).map(put);
         puts.chain(self.remove.into_iter().map(delete)).collect()
@@ -155,14 +141,8 @@ impl Update {
 
 /// The clusters that an entry removes from the list.
 pub(crate) fn removed_by(entry: &Entry) -> impl Iterator<Item = u32> {
-    entry.effects.iter().filter_map(|effect| match effect {
-        Effect::KvDelete { tenant, namespace, key }
-            if *tenant == INTERNAL_TENANT && namespace == NAMESPACE =>
-        {
-            id_of(key)
-        }
-        _ => None,
-    })
+    let removals = entry.effects.iter().filter(|effect| matches!(effect, Effect::KvDelete { .. }));
+    removals.filter_map(LinkedClusterTable::key_changed_by)
 }
 
 impl Standby {
@@ -192,8 +172,9 @@ impl Standby {
     pub(crate) fn reseeded(&self, holds: &Holds) -> Vec<u32> {
         let state = self.state.read();
         let own = own_id(&state, &self.options);
-        let others: Vec<_> = rows(&state).filter(|(id, _)| *id != own).collect();
-        let is_reseeded = |(id, old): &&(u32, KvView<'_>)| {
+        let rows = state.rows(Prefix::<LinkedClusterTable>::all());
+        let others: Vec<_> = rows.filter(|(id, _)| *id != own).collect();
+        let is_reseeded = |(id, old): &&(u32, Row<'_, LinkedClusterTable>)| {
             !holds.has(*id)
                 && others.iter().any(|(new_id, new)| {
                     new.value() == old.value()

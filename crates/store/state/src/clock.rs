@@ -3,24 +3,16 @@
 //! If that clock is adopted, the times that were stored meanwhile are too early by the step.
 //! Deadlines in the state move once. Timestamps stay, and are converted whenever an age is needed.
 //!
-//! Two KV rows of the internal tenant record this, in the namespace `clock`. They use no key
-//! version, and their values are little-endian `i64` microseconds.
-//!
-//! | key | value |
-//! | --- | --- |
-//! | `doubt` | the time after which the current doubt began, and the lead of the doubted clock |
-//! | `steps` | the fields of each [`Step`], the oldest first |
+//! [`ClockDoubtTable`] and [`ClockStepTable`] record this.
 
 use queen_model::{INTERNAL_TENANT, KvPut, LOCK_NAMESPACE};
 use queen_record::ids::{Micros, PartitionId};
 
-use crate::{Cursor, KEY_DELAYS_NAMESPACE, Queue, Spans, State};
+use crate::internal::{
+    ClockDoubtTable, ClockStepTable, Doubt, InternalTable, KeyDelayTable, Steps,
+};
+use crate::{Cursor, Queue, Spans, State};
 
-const NAMESPACE: &str = "clock";
-const DOUBT: &str = "doubt";
-const STEPS: &str = "steps";
-/// Bounds the work of a conversion. Older steps are forgotten.
-const STEPS_MAX: usize = 64;
 /// How long a single node doubts its clock.
 const DOUBT_S: i64 = 600;
 
@@ -29,9 +21,9 @@ const DOUBT_S: i64 = 600;
 /// The next entry is above `until + by_us`, so a correction keeps the order of all timestamps.
 #[derive(Clone, Copy)]
 pub(crate) struct Step {
-    after: Micros,
-    until: Micros,
-    by_us: i64,
+    pub(crate) after: Micros,
+    pub(crate) until: Micros,
+    pub(crate) by_us: i64,
 }
 
 impl Step {
@@ -60,7 +52,7 @@ impl Step {
 impl State {
     /// How far a doubted clock is ahead of entry time; 0 if none is doubted.
     pub fn doubted_lead_us(&self) -> i64 {
-        self.clock_row(DOUBT).next().map_or(0, |[_, lead_us]| lead_us)
+        self.doubt().map_or(0, |doubt| doubt.lead_us)
     }
 
     /// `now` without a step that no entry has recorded yet. Ages that are judged outside a plan
@@ -72,12 +64,12 @@ impl State {
     /// When data with this timestamp was written.
     pub fn real_time(&self, timestamp: Micros) -> Micros {
         let correct = |time, step: Step| if step.covers(time) { step.added_to(time) } else { time };
-        self.clock_steps().fold(timestamp, correct)
+        self.clock_steps().iter().fold(timestamp, correct)
     }
 
     /// The timestamp that separates the data written before `time` from that written after it.
     pub fn timestamp_at(&self, time: Micros) -> Micros {
-        self.clock_steps().rfold(time, |time, step| {
+        self.clock_steps().iter().rfold(time, |time, step| {
             let earlier = Micros(time.0.saturating_sub(step.by_us));
             if earlier > step.until { time } else { earlier.max(step.after).min(time) }
         })
@@ -93,11 +85,11 @@ impl State {
             let earlier = Micros(date.0.saturating_sub(step.by_us));
             if date <= stamps_end || earlier > step.until { date } else { earlier.max(step.after) }
         };
-        let date = self.clock_row(DOUBT).next().map_or(date, |[after, by_us]| {
+        let date = self.doubt().map_or(date, |Doubt { after, lead_us }| {
             let until = self.last_time().plus_seconds(DOUBT_S);
-            convert(date, Step { after: Micros(after), until, by_us }, self.last_time())
+            convert(date, Step { after, until, by_us: lead_us }, self.last_time())
         });
-        self.clock_steps().rfold(date, |date, step| convert(date, step, step.until))
+        self.clock_steps().iter().rfold(date, |date, step| convert(date, step, step.until))
     }
 
     /// The cursors that have a retry time, with their queues and groups. Visits every partition.
@@ -117,65 +109,41 @@ impl State {
         step_us: i64,
         lead_us: i64,
     ) -> Result<(), String> {
-        let began = self.clock_row(DOUBT).next().map(|[after, _]| after);
+        let began = self.doubt().map(|doubt| doubt.after);
         if step_us > 0 {
-            let after = Micros(began.ok_or("no clock is doubted")?);
+            let after = began.ok_or("no clock is doubted")?;
             let step = Step { after, until: self.last_time(), by_us: step_us };
-            let mut steps: Vec<[i64; 3]> = self.clock_row(STEPS).collect();
-            steps.push([step.after.0, step.until.0, step.by_us]);
-            steps.drain(..steps.len().saturating_sub(STEPS_MAX));
-            self.put_clock_row(STEPS, steps.as_flattened(), now)?;
+            self.put_kv(&ClockStepTable::stored((), &self.clock_steps().with(step), now))?;
             self.move_expiries(step)?;
             self.move_timers(step)?;
             self.move_retries(step)?;
             self.move_transaction_deadlines(step)?;
         }
         if lead_us > 0 {
-            self.put_clock_row(DOUBT, &[began.unwrap_or(now.0), lead_us], now)
+            let doubt = Doubt { after: began.unwrap_or(now), lead_us };
+            self.put_kv(&ClockDoubtTable::stored((), &doubt, now))
         } else {
-            self.delete_kv(INTERNAL_TENANT, NAMESPACE, DOUBT)
+            let row = ClockDoubtTable::delete(());
+            self.delete_kv(row.tenant, row.namespace, &row.key)
         }
     }
 
-    fn clock_steps(&self) -> impl DoubleEndedIterator<Item = Step> {
-        let step = |[after, until, by_us]: [i64; 3]| Step {
-            after: Micros(after),
-            until: Micros(until),
-            by_us,
-        };
-        self.clock_row(STEPS).map(step)
+    fn doubt(&self) -> Option<Doubt> {
+        self.value::<ClockDoubtTable>(())
     }
 
-    fn clock_row<const N: usize>(
-        &self,
-        key: &'static str,
-    ) -> impl DoubleEndedIterator<Item = [i64; N]> {
-        let value = self.kv(INTERNAL_TENANT, NAMESPACE, key).map_or(&[][..], |row| row.value());
-        let (records, _) = value.as_chunks::<8>().0.as_chunks::<N>();
-        records.iter().map(|record| record.map(i64::from_le_bytes))
-    }
-
-    fn put_clock_row(&mut self, key: &str, numbers: &[i64], now: Micros) -> Result<(), String> {
-        self.put_kv(&KvPut {
-            tenant: INTERNAL_TENANT,
-            namespace: NAMESPACE.to_owned(),
-            key: key.to_owned(),
-            value: numbers.iter().flat_map(|number| number.to_le_bytes()).collect(),
-            version: 0,
-            expires: None,
-            created: now,
-            updated: now,
-        })
+    fn clock_steps(&self) -> Steps<'_> {
+        self.value::<ClockStepTable>(()).unwrap_or_default()
     }
 
     fn move_expiries(&mut self, step: Step) -> Result<(), String> {
         // Locks have their own effect.
         for (name, expires) in self.kv.moved_by(step, |namespace, _| namespace != LOCK_NAMESPACE) {
             let mut put = KvPut { expires: Some(expires), ..name.to_put() };
-            if put.tenant == INTERNAL_TENANT && put.namespace == KEY_DELAYS_NAMESPACE {
-                let end = put.value.first_chunk().ok_or("the delay of a key has no end")?;
-                let end = step.added_to(Micros(i64::from_le_bytes(*end)));
-                put.value = end.0.to_le_bytes().to_vec().into();
+            if put.tenant == INTERNAL_TENANT && put.namespace == KeyDelayTable::NAMESPACE {
+                let end =
+                    KeyDelayTable::decode(&put.value).ok_or("the delay of a key has no end")?;
+                put.value = KeyDelayTable::encode(&step.added_to(end)).into();
             }
             self.put_kv(&put)?;
         }

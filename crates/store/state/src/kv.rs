@@ -2,6 +2,9 @@
 //!
 //! A row is one allocation that both indexes share: two ordered sets of thin pointers cost less than a copy of the key.
 
+#[cfg(any(test, feature = "invariants"))]
+mod check;
+
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;

@@ -32,6 +32,7 @@ pub mod fixtures;
 mod flags;
 mod group_log;
 mod intake;
+pub mod internal;
 mod job_notes;
 mod keyspace;
 mod kv;
@@ -65,34 +66,25 @@ use removals::{cancelled, compaction, gaps, purged};
 
 pub use apply::ApplyError;
 pub use catalog::{Catalog, Group, GroupFilter, Pauses, Queue, Tally};
-pub use consumption::{CONSUMED_QUEUES_NAMESPACE, PartialReads};
 pub use counts::{GroupBacklog, PartitionCounts, QUEUE_MODE};
 pub use cursor::{Cursor, GroupNumber};
 pub use cut::StoredRow;
-pub use delivery_limits::{
-    KEY_DELAYS_NAMESPACE, LIMIT_CHUNKS_NAMESPACE, LIMITS_NAMESPACE, decode_limit_chunk,
-    decode_limits, key_delay_row, limit_chunk_in, limit_chunk_of, limit_chunk_row, limits_row,
-};
 pub use describe::{
     Field, FieldValue, describe_ephemeral, describe_kv, describe_letter, describe_options,
     describe_row,
 };
 pub use digest::{DIGEST_FORMAT, Digest};
-pub use encrypted::{DELETED_ENCRYPTED_NAMESPACE, deleted_encrypted_key};
 pub use group_log::{GroupLog, Skip, Successor};
 pub use intake::{Intake, Parking, Stop};
-pub use job_notes::{JOB_NOTES_NAMESPACE, NoteKey, NoteKind, StoredNote};
 pub use keyspace::Keyspace;
 pub use kv::{KvTotals, KvView};
 pub use letters::{DeadLetterRow, LetterEntry, Letters};
-pub use lineage::{BACKUPS_NAMESPACE, HISTORY_KEY, Lineage};
+pub use lineage::Lineage;
 pub use link::{Fence, LINK_NOTE_VERSION, LinkNote, begins_following};
 pub use matches::Selection;
 pub use partition::{Marks, Partition, QueueNumber};
 pub use progress::GroupProgress;
-pub use removal::{
-    ERASED_NAMESPACE, ERASURES_NAMESPACE, IMPORTS_NAMESPACE, QUOTAS_NAMESPACE, import_row,
-};
+pub use removal::StoredErasure;
 pub use removals::Removals;
 pub use retry::describe_delivery;
 pub use rows::RowError;
@@ -101,8 +93,6 @@ pub use spans::{NO_END, Spans};
 pub use status::{DeliveryStatus, SkipReason};
 pub use stored::{RowPlace, stored_again};
 pub use streams::{QUERY_KEY_BYTES_MAX, QueryView};
-pub use suspensions::SUSPENDED_EXPIRY_NAMESPACE;
 pub use tables::State;
 pub use timers::{StoredTimer, TimerPlace, TimerView};
 pub use transactions::OpenTransaction;
-pub use truncations::{TRUNCATIONS_NAMESPACE, truncation_key};

@@ -10,13 +10,9 @@ use queen_model::INTERNAL_TENANT;
 use queen_record::ids::Uuid;
 
 use crate::digest::row_hash;
+use crate::internal::{HistoryIdTable, InternalTable};
 use crate::rows::{self, RowError};
 use crate::{Keyspace, State};
-
-/// The namespace of the rows about backups.
-pub const BACKUPS_NAMESPACE: &str = "backups";
-/// The key of the row whose value is the history ID.
-pub const HISTORY_KEY: &str = "history";
 
 /// Bounds the memory of a [`Lineage`].
 const KEYS_MAX: usize = 100_000;
@@ -24,8 +20,7 @@ const KEYS_MAX: usize = 100_000;
 impl State {
     /// The history ID, once one is assigned.
     pub fn history_id(&self) -> Option<Uuid> {
-        let row = self.kv(INTERNAL_TENANT, BACKUPS_NAMESPACE, HISTORY_KEY)?;
-        row.value().try_into().ok().map(Uuid)
+        self.value::<HistoryIdTable>(())
     }
 }
 
@@ -48,8 +43,9 @@ impl Lineage {
             self.queues.insert(crate::catalog::rows::queue_from_row(NonZeroU32::MIN, row)?.id);
         } else if keyspace == Keyspace::Kv {
             let put = rows::kv_from_row(key, row)?;
-            let is_of_backups = put.tenant == INTERNAL_TENANT && put.namespace == BACKUPS_NAMESPACE;
-            if is_of_backups && put.key == HISTORY_KEY {
+            let is_of_backups =
+                put.tenant == INTERNAL_TENANT && put.namespace == HistoryIdTable::NAMESPACE;
+            if is_of_backups && put.key == HistoryIdTable::encode_key(()) {
                 self.ids.insert(put.value.to_vec());
             }
             // The first entry of any empty standby has the time 0.

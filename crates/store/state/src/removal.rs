@@ -1,45 +1,34 @@
-//! The partitions of a scope, and the rows of erasures, quotas and imports. They are KV rows of the internal tenant.
-//!
-//! | namespace | key | value |
-//! | --- | --- | --- |
-//! | `erasures` | ID | see [`Erasure::to_bytes`] |
-//! | `erased` | ID | the same, once it is done; the row expires |
-//! | `quotas` | tenant | see [`Quota::to_bytes`] |
-//! | `imports` | queue ID, export ID | the importer's position, as text; the row expires |
+//! The partitions of a scope, and the erasures and quotas as the applied rows have them.
 
-use std::ops::Bound;
-
-use queen_model::{Erasure, INTERNAL_TENANT, Partitions, Quota};
+use queen_model::{Erasure, Partitions, Quota};
 use queen_record::ids::{PartitionId, Tenant, Uuid};
 
-use crate::{KvView, Queue, State};
+use crate::internal::{ErasedTable, ErasureTable, InternalTable, Prefix, QuotaTable, Row};
+use crate::{Queue, State};
 
-/// The namespace of the erasures that are not done.
-pub const ERASURES_NAMESPACE: &str = "erasures";
-/// The namespace of those that are.
-pub const ERASED_NAMESPACE: &str = "erased";
-/// The namespace of quotas.
-pub const QUOTAS_NAMESPACE: &str = "quotas";
-/// The namespace of the positions of imports.
-pub const IMPORTS_NAMESPACE: &str = "imports";
-
-/// The row of an import. A queue that is created again has another ID, so the same export can be imported again.
-pub fn import_row(queue: Uuid, export: Uuid) -> String {
-    format!("{queue}{export}")
+/// An erasure, and what its row says about it.
+#[derive(Clone, Debug)]
+pub struct StoredErasure {
+    /// Its ID.
+    pub id: Uuid,
+    /// The version of its row.
+    pub version: u64,
+    /// Whether every copy of the data is gone.
+    pub is_done: bool,
+    /// Its scope and its counts.
+    pub erasure: Erasure,
 }
 
-/// # Panics
-/// The row does not decode. Its checksum was verified, so that is a bug.
-fn erasure_in(row: KvView<'_>) -> Erasure {
-    Erasure::from_bytes(row.value())
-        .unwrap_or_else(|error| panic!("erasure {} is invalid: {error}", row.key()))
-}
-
-/// # Panics
-/// As [`erasure_in`].
-fn quota_in(row: KvView<'_>) -> Quota {
-    Quota::from_bytes(row.value())
-        .unwrap_or_else(|error| panic!("the quota of tenant {} is invalid: {error}", row.key()))
+impl StoredErasure {
+    /// # Panics
+    /// The row does not decode. Its checksum was verified, so that is a bug.
+    fn of<'a, T>(id: Uuid, row: &Row<'a, T>, is_done: bool) -> Self
+    where
+        T: InternalTable<Value<'a> = Erasure>,
+    {
+        let erasure = row.value().unwrap_or_else(|| panic!("erasure {id} is invalid"));
+        Self { id, version: row.version(), is_done, erasure }
+    }
 }
 
 impl State {
@@ -63,29 +52,29 @@ impl State {
         (all.by_ref().take(max).filter(is_covered).collect(), all.next())
     }
 
-    /// The erasures that are not done, oldest first, each with its row.
-    pub fn erasures(&self) -> impl Iterator<Item = (KvView<'_>, Erasure)> {
-        let rows = self.kv_from(INTERNAL_TENANT, ERASURES_NAMESPACE, Bound::Unbounded);
-        rows.map(|row| (row, erasure_in(row)))
+    /// The erasures that are not done, oldest first.
+    pub fn erasures(&self) -> impl Iterator<Item = StoredErasure> {
+        self.rows(Prefix::<ErasureTable>::all()).map(|(id, row)| StoredErasure::of(id, &row, false))
     }
 
-    /// An erasure with its row, which expires only if it is done.
-    pub fn erasure(&self, id: Uuid) -> Option<(KvView<'_>, Erasure)> {
-        let find = |namespace| self.kv(INTERNAL_TENANT, namespace, &id.to_string());
-        find(ERASURES_NAMESPACE)
-            .or_else(|| find(ERASED_NAMESPACE))
-            .map(|row| (row, erasure_in(row)))
+    /// An erasure. One that is done is forgotten after a while.
+    pub fn erasure(&self, id: Uuid) -> Option<StoredErasure> {
+        let open = self.row::<ErasureTable>(id).map(|row| StoredErasure::of(id, &row, false));
+        open.or_else(|| Some(StoredErasure::of(id, &self.row::<ErasedTable>(id)?, true)))
     }
 
     /// The quota of a tenant.
+    ///
+    /// # Panics
+    /// The row does not decode. Its checksum was verified, so that is a bug.
     pub fn quota(&self, tenant: Tenant) -> Option<Quota> {
-        self.kv(INTERNAL_TENANT, QUOTAS_NAMESPACE, &tenant.to_string()).map(quota_in)
+        let row = self.row::<QuotaTable>(tenant)?;
+        Some(row.value().unwrap_or_else(|| panic!("the quota of tenant {tenant} is invalid")))
     }
 
     /// The tenants that have a quota.
     pub fn tenants_with_quota(&self) -> impl Iterator<Item = Tenant> {
-        let rows = self.kv_from(INTERNAL_TENANT, QUOTAS_NAMESPACE, Bound::Unbounded);
-        rows.filter_map(|row| Uuid::parse(row.key()).map(Tenant))
+        self.rows(Prefix::<QuotaTable>::all()).map(|(tenant, _)| tenant)
     }
 
     /// The bytes and the partitions that count against a tenant's quota.

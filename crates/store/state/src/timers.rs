@@ -271,6 +271,15 @@ impl State {
         Ok(())
     }
 
+    /// Every timer must be in the order of due times, or it would never fire.
+    #[cfg(any(test, feature = "invariants"))]
+    pub(crate) fn check_timers(&self) -> crate::check::Checked {
+        self.timers.check("timers")?;
+        let stored: u64 = self.timers.tenants().map(|it| self.timers.totals(it).rows).sum();
+        let scheduled = self.stored_timers_due(Micros(i64::MAX)).count() as u64;
+        crate::check::same("timers that decode and have a due time", &scheduled, &stored)
+    }
+
     fn put_timer(&mut self, row: &KvPut) -> Result<(), String> {
         let (number, row, name) = self.timers.made(row)?;
         self.changes.touch(&RowKey::Keyed(Keyed::Timers, name), &self.timers);

@@ -29,13 +29,7 @@ const WARN_AFTER: Duration = Duration::from_secs(30);
 
 /// `None` for a record of another group count, which a restart of all nodes has superseded.
 fn decode(value: &[u8], count: usize) -> Option<Record> {
-    let texts: Vec<String> = serde_json::from_slice(value).ok()?;
-    let parse = |text: &String| text.parse().ok().filter(|it: &Placement| it.count() == count);
-    texts.iter().map(parse).collect::<Option<Vec<_>>>().filter(|all| !all.is_empty()).map(Record)
-}
-
-fn encode(record: &Record) -> String {
-    record.0.iter().map(Placement::to_string).collect::<serde_json::Value>().to_string()
+    Record::decode(value).filter(|record| record.0.iter().all(|it| it.count() == count))
 }
 
 impl App {
@@ -190,7 +184,7 @@ impl App {
 async fn write(api: &Api, record: &Record, version: u64) -> Result<(), String> {
     let action = KvAction::Put {
         key: Record::KEY.to_owned(),
-        value: encode(record).into(),
+        value: record.encode().into(),
         expires: Expiry::Never,
         expect: Some(version),
     };
@@ -220,8 +214,8 @@ mod tests {
         assert_eq!(owners(&Record(vec![old])), [false, true]);
         assert_eq!(owners(&between), [false, false]);
         assert_eq!(owners(&Record(vec![new])), [true, false]);
-        assert_eq!(decode(encode(&between).as_bytes(), 2), Some(between.clone()));
-        assert_eq!(decode(encode(&between).as_bytes(), 3), None);
+        assert_eq!(decode(between.encode().as_bytes(), 2), Some(between.clone()));
+        assert_eq!(decode(between.encode().as_bytes(), 3), None);
         assert_eq!(decode(b"[]", 2), None);
     }
 }

@@ -77,8 +77,8 @@ impl Sweeper {
     ) -> Result<(), Fault> {
         let (newest, applied) = {
             let state = self.state.read();
-            let removed = state.erasures().filter(|(_, it)| it.partitions.is_none());
-            (removed.map(|(row, _)| row.version()).max(), state.applied())
+            let removed = state.erasures().filter(|it| it.erasure.partitions.is_none());
+            (removed.map(|it| it.version).max(), state.applied())
         };
         let clean = self.erasures.own.lock().0.version;
         let begin = || {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use queen_api::{CallError, ErasureStatus, PurgeRequest};
 use queen_record::ids::{Tenant, Uuid};
 use queen_service::Erasing;
+use queen_state::StoredErasure;
 use tokio::time::Instant;
 
 use super::Broker;
@@ -39,11 +40,9 @@ impl Broker {
     }
 
     pub(super) fn erasure_status(&self, tenant: Tenant, id: Uuid) -> Option<ErasureStatus> {
-        let (version, is_done, erasure) = {
-            let state = self.shared.data.state.read();
-            let (row, erasure) = state.erasure(id).filter(|(_, it)| it.tenant == tenant)?;
-            (row.version(), row.expires().is_some(), erasure)
-        };
+        let stored = self.shared.data.state.read().erasure(id);
+        let StoredErasure { version, is_done, erasure, .. } =
+            stored.filter(|it| it.erasure.tenant == tenant)?;
         let own = |reason: &str| ("leader".to_owned(), reason.to_owned());
         let mut waiting_for = Vec::new();
         if erasure.partitions.is_some() {

@@ -1,8 +1,8 @@
 //! The tenants whose data this broker holds, for the placement of tenants on Raft groups.
 
-use queen_cycle::{CANCELLED_TIMERS_NAMESPACE, IDEMPOTENCY_NAMESPACE};
 use queen_record::ids::Tenant;
 use queen_state::State;
+use queen_state::internal::{CancelledTimerTable, IdempotencyTable, InternalTable};
 use queen_views::trace_queue::QUEUE;
 
 use super::Broker;
@@ -37,6 +37,6 @@ fn keeps_traces(state: &State, tenant: Tenant) -> bool {
 
 fn keeps_idempotency_keys(state: &State, tenant: Tenant) -> bool {
     state.kv_namespaces(tenant).any(|(namespace, _)| {
-        [IDEMPOTENCY_NAMESPACE, CANCELLED_TIMERS_NAMESPACE].contains(&namespace)
+        [IdempotencyTable::NAMESPACE, CancelledTimerTable::NAMESPACE].contains(&namespace)
     })
 }

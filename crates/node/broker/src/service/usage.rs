@@ -8,11 +8,11 @@ use queen_api::prelude::*;
 use queen_api::usage::{HeldBy, Usage, UsagePart};
 use queen_cycle::{Command, KvCommand};
 use queen_model::INTERNAL_TENANT;
-use queen_ops::kv::{KvAction, KvOp};
+use queen_ops::kv::KvOp;
 use queen_planner::consume::SchedulerBytes;
 use queen_record::ids::Tenant;
 use queen_service::Node;
-use queen_state::SUSPENDED_EXPIRY_NAMESPACE;
+use queen_state::internal::{InternalTable, SuspensionTable};
 use queen_views::NodeUsage;
 
 use super::Broker;
@@ -65,12 +65,10 @@ impl Broker {
             let chosen = state.suspended_queues().filter(|it| {
                 it.tenant == tenant && queue.as_deref().is_none_or(|name| *it.name == *name)
             });
-            let delete = |key| KvOp {
-                namespace: SUSPENDED_EXPIRY_NAMESPACE.to_owned(),
-                action: KvAction::Delete { key, expect: None },
-                is_required: false,
-            };
-            chosen.map(|it| (it.name.to_string(), delete(it.suspension_key()))).unzip()
+
+            chosen
+                .map(|it| (it.name.to_string(), KvOp::from(SuspensionTable::delete(it.number))))
+                .unzip()
         };
         if !ops.is_empty() {
             let command = |reply| {

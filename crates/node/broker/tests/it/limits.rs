@@ -7,10 +7,10 @@ use queen_broker::api::usage::HeldBy;
 use queen_broker::api::{CallError, LimitScope, MemoryPressure, Pushes, QueueChange};
 use queen_broker::cycle::{Command, DeleteQueueCommand};
 use queen_model::{
-    DeliveryLimits, Effect, INTERNAL_TENANT, KeyLimits, Limit, LimitField, LimitsPatch,
-    OptionChanges, Patch, QueueOption,
+    DeliveryLimits, Effect, KeyLimits, Limit, LimitField, LimitsPatch, OptionChanges, Patch,
+    QueueOption,
 };
-use queen_state::LIMIT_CHUNKS_NAMESPACE;
+use queen_state::internal::{LimitChunkTable, Prefix};
 use tokio::sync::oneshot::channel;
 
 use crate::member::{Member, push_command};
@@ -78,7 +78,7 @@ impl Member {
     }
 
     fn has_chunks(&self) -> bool {
-        self.state.kv_namespaces(INTERNAL_TENANT).any(|(name, _)| name == LIMIT_CHUNKS_NAMESPACE)
+        self.state.has_rows(Prefix::<LimitChunkTable>::all())
     }
 }
 

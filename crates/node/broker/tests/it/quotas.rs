@@ -1,21 +1,19 @@
 //! Quotas, one plan at a time.
 
 use metrics::Counter;
-use queen_broker::api::{Expiry, KvAction, KvOp, QueueChange};
+use queen_broker::api::QueueChange;
 use queen_broker::cipher::{EncryptionKey, Vault, VaultCounters};
 use queen_broker::cycle::{Command, ImportStep, KvCommand, TimerChanges};
 use queen_model::{DlqInsert, INTERNAL_TENANT, MessageMetadata, OptionChanges, Quota};
 use queen_record::ids::{Micros, PartitionId, Uuid};
-use queen_state::QUOTAS_NAMESPACE;
+use queen_state::internal::{InternalTable, QuotaTable};
 use tokio::sync::oneshot::channel;
 
 use crate::member::{Member, SECOND, push_command};
 use crate::support::{T, item, timer};
 
 fn max_bytes(max: u64) -> Command {
-    let value = Quota::new(Some(max), None).to_bytes().into();
-    let action = KvAction::Put { key: T.to_string(), value, expires: Expiry::Never, expect: None };
-    let ops = vec![KvOp { namespace: QUOTAS_NAMESPACE.to_owned(), action, is_required: false }];
+    let ops = vec![QuotaTable::put(T, &Quota::new(Some(max), None)).into()];
     Command::Kv(KvCommand { tenant: INTERNAL_TENANT, ops, request: None, reply: channel().0 })
 }
 

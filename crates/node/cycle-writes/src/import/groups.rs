@@ -16,10 +16,10 @@ use queen_planner_ingest::draft::Route;
 use queen_planner_ingest::limits::check_names;
 use queen_planner_ingest::overlay::QueueView;
 use queen_record::hash::tx_hash;
+use queen_state::internal::ImportTerms;
 use queen_state::{Group, Queue};
 
 use super::ImportStep;
-use super::rows::Terms;
 
 fn applied<'s>(round: &Round<'s>, step: &ImportStep, name: &str) -> Option<(&'s Queue, &'s Group)> {
     round.overlay.queue(round.state, step.tenant, &step.queue).filter(|view| !view.in_flight)?;
@@ -82,7 +82,7 @@ pub(super) fn create(
 pub(super) fn select_positions(
     round: &Round<'_>,
     step: &mut ImportStep,
-    terms: Option<&Terms>,
+    terms: Option<&ImportTerms>,
     report: &mut ImportReport,
 ) {
     let consumers = step.consumed.iter().chain(&step.settled).map(|(_, group)| group);
@@ -93,7 +93,7 @@ pub(super) fn select_positions(
         if is_subscribed(round, step, name) {
             subscribed.insert(name.clone());
         } else if !known.is_some_and(|(_, group)| group.is_consumer()) {
-            let is_skipped = |terms: &Terms| {
+            let is_skipped = |terms: &ImportTerms| {
                 terms.hidden.contains(&tx_hash(name))
                     || terms.keeps_groups && !known.is_some_and(has_lost_its_partitions)
             };

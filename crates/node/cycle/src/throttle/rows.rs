@@ -5,10 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use queen_model::{DeliveryLimits, LimitsPatch};
-use queen_ops::kv::{Expiry, KvAction};
 use queen_planner::consume::KeyChanges;
 use queen_record::hash::tx_hash;
-use queen_state::{decode_limits, limit_chunk_of, limit_chunk_row};
+use queen_state::internal::{
+    ChunkKey, InternalTable, LimitChunkTable, LimitKey, LimitTable, RowChange,
+};
 
 /// Limits with more named keys have them in chunks.
 pub(super) const INLINE_KEYS_MAX: usize = 256;
@@ -25,7 +26,7 @@ pub(super) struct Rows {
 }
 
 fn chunk_of(name: &str) -> u8 {
-    limit_chunk_of(tx_hash(name))
+    LimitChunkTable::chunk_of(tx_hash(name))
 }
 
 impl Rows {
@@ -50,7 +51,7 @@ impl Rows {
         chunks: impl Iterator<Item = &'a u8>,
     ) -> Option<DeliveryLimits> {
         let chunks = chunks.filter_map(|chunk| Some(&**self.chunks.get(chunk)?));
-        Some(decode_limits(self.head.as_ref()?, chunks).1)
+        Some(LimitTable::limits_in(self.head.as_ref()?, chunks).1)
     }
 
     /// The chunks that a patch changes, if it changes nothing else and chunks remain the layout.
@@ -84,8 +85,7 @@ impl Rows {
     }
 
     fn chunked_keys(&self) -> usize {
-        let counts = self.chunks.values().filter_map(|chunk| chunk.first_chunk());
-        counts.map(|count| u32::from_le_bytes(*count) as usize).sum()
+        self.chunks.values().map(|chunk| LimitChunkTable::key_count(chunk)).sum()
     }
 
     /// Checks the limits on all keys together.
@@ -101,15 +101,20 @@ impl Rows {
     }
 
     /// The change that turns the head of `before` into this one.
-    pub(super) fn head_change(&self, before: &Self, row: &str) -> Option<KvAction> {
+    pub(super) fn head_change(&self, before: &Self, key: LimitKey) -> Option<RowChange> {
         let is_kept = !self.chunks.is_empty() && self.head == before.head;
-        (!is_kept).then(|| change(row.to_owned(), self.head.as_ref()))
+        (!is_kept).then(|| change::<LimitTable>(key, self.head.as_deref()))
     }
 
     /// The same for the chunks.
-    pub(super) fn chunk_changes(&self, before: &Self, row: &str) -> Vec<KvAction> {
+    pub(super) fn chunk_changes(&self, before: &Self, limits: LimitKey) -> Vec<RowChange> {
         self.differing(before)
-            .map(|chunk| change(limit_chunk_row(row, chunk), self.chunks.get(&chunk)))
+            .map(|chunk| {
+                change::<LimitChunkTable>(
+                    ChunkKey { limits, chunk },
+                    self.chunks.get(&chunk).map(|it| &**it),
+                )
+            })
             .collect()
     }
 
@@ -135,11 +140,9 @@ impl Rows {
     }
 }
 
-fn change(key: String, value: Option<&Bytes>) -> KvAction {
-    match value.cloned() {
-        Some(value) => KvAction::Put { key, value, expires: Expiry::Never, expect: None },
-        None => KvAction::Delete { key, expect: None },
-    }
+/// Writes a row, or removes it if it has no value.
+fn change<T: InternalTable>(key: T::Key<'_>, value: Option<T::Value<'_>>) -> RowChange {
+    value.map_or_else(|| T::delete(key), |value| T::put(key, &value))
 }
 
 /// The limits without their named keys.

@@ -2,14 +2,15 @@
 
 use std::ops::Bound;
 
-use queen_api::{Expiry, KvAction, KvOp, KvOutcome, LimitScope, PauseChange};
-use queen_cycle::{
-    CANCELLED_TIMERS_NAMESPACE, Command, DeleteLettersCommand, KvCommand, Reply, is_erased_timer,
-};
+use queen_api::{KvAction, KvOp, KvOutcome, LimitScope, PauseChange};
+use queen_cycle::{Command, DeleteLettersCommand, KvCommand, Reply};
 use queen_model::{DeliveryLimits, Erasure, INTERNAL_TENANT, LimitsPatch, Partitions};
 use queen_ops::job::{RESULTS_NAMESPACE, StoredResult};
-use queen_record::ids::{PartitionId, Tenant};
-use queen_state::{ERASURES_NAMESPACE, JOB_NOTES_NAMESPACE, KvView, NoteKey, State};
+use queen_record::ids::{PartitionId, Tenant, Uuid};
+use queen_state::internal::{
+    CancelledTimerTable, ErasureTable, InternalTable, JobNoteTable, ListedTable, RowChange,
+};
+use queen_state::{KvView, State};
 use tokio::task::yield_now;
 
 use super::traces;
@@ -22,33 +23,23 @@ pub(crate) const ROWS_PER_STEP: usize = 1024;
 /// Tenant, queue and partitions.
 pub(crate) type Scope<'a> = (Tenant, &'a str, &'a Partitions);
 
-pub(crate) fn put(
-    (namespace, key): (&str, String),
-    value: Vec<u8>,
-    expires: Expiry,
-    expect: Option<u64>,
-) -> KvOp {
-    let action = KvAction::Put { key, value: value.into(), expires, expect };
+/// Removes a key whatever its version is.
+pub(super) fn delete_key(namespace: &str, key: String) -> KvOp {
+    let action = KvAction::Delete { key, expect: None };
     KvOp { namespace: namespace.to_owned(), action, is_required: false }
 }
 
-pub(crate) fn delete((namespace, key): (&str, String)) -> KvOp {
-    KvOp {
-        namespace: namespace.to_owned(),
-        action: KvAction::Delete { key, expect: None },
-        is_required: false,
-    }
-}
-
 /// Changes rows of the internal tenant.
-pub(crate) fn command(ops: Vec<KvOp>, reply: Reply<KvOutcome>) -> Command {
+pub(crate) fn command(changes: Vec<RowChange>, reply: Reply<KvOutcome>) -> Command {
+    debug_assert!(changes.iter().all(|change| change.tenant == INTERNAL_TENANT));
+    let ops = changes.into_iter().map(KvOp::from).collect();
     Command::Kv(KvCommand { tenant: INTERNAL_TENANT, ops, request: None, reply })
 }
 
 /// Returns `None` if it has to be called again. It yields between steps, so that a node can stop.
 pub(super) async fn remove(
     service: &Service<impl Node>,
-    id: String,
+    id: Uuid,
     mut erasure: Erasure,
 ) -> Option<()> {
     let partitions = erasure.partitions.take()?;
@@ -73,17 +64,23 @@ pub(super) async fn remove(
     remove_names(service, scope, erasure.keeps_limits).await?;
     // A deleted queue of this name may still have rows.
     (!service.data.state.read().has_garbage()).then_some(())?;
-    let row = put((ERASURES_NAMESPACE, id), erasure.to_bytes(), Expiry::Never, None);
+    let row = ErasureTable::put(id, &erasure);
     service.ask(|reply| command(vec![row], reply)).await.map(drop)
 }
 
 /// Removes the IDs of cancelled timers that transactions keep for their repetitions.
 async fn remove_cancelled_timers(service: &Service<impl Node>, scope: Scope<'_>) -> Option<()> {
-    let namespace = CANCELLED_TIMERS_NAMESPACE;
+    let (tenant, queue, partitions) = scope;
+    let is_erased = |_: &State, row: &KvView<'_>| {
+        CancelledTimerTable::decode(row.value()).is_some_and(|timer| {
+            (timer.tenant, timer.queue) == (tenant, queue)
+                && (timer.partition.is_empty() || partitions.covers(timer.partition))
+        })
+    };
+    let namespace = CancelledTimerTable::NAMESPACE;
     let owners: Vec<Tenant> = service.data.state.read().kv_tenants(namespace).collect();
-    for tenant in owners {
-        remove_rows(service, (tenant, namespace), |_, row| is_erased_timer(row.value(), scope))
-            .await?;
+    for owner in owners {
+        remove_rows(service, (owner, namespace), is_erased).await?;
     }
     Some(())
 }
@@ -99,8 +96,8 @@ async fn remove_job_values(
         origin.is_some_and(|(own, partition)| own == queue && partitions.covers(partition))
     })
     .await?;
-    remove_rows(service, (INTERNAL_TENANT, JOB_NOTES_NAMESPACE), |state, row| {
-        NoteKey::parse(row.key()).is_some_and(|key| !state.is_note_needed(key))
+    remove_rows(service, (INTERNAL_TENANT, JobNoteTable::NAMESPACE), |state, row| {
+        JobNoteTable::decode_key(row.key()).is_some_and(|key| !state.is_note_needed(key))
     })
     .await
 }
@@ -118,7 +115,7 @@ async fn remove_rows(
             let state = service.data.state.read();
             let mut rows = state.kv_from(tenant, namespace, Bound::Included(&first));
             let erased = rows.by_ref().take(ROWS_PER_STEP).filter(|row| is_erased(&state, row));
-            let ops = erased.map(|row| delete((namespace, row.key().to_owned()))).collect();
+            let ops = erased.map(|row| delete_key(namespace, row.key().to_owned())).collect();
             (ops, rows.next().map(|row| row.key().to_owned()))
         };
         if !ops.is_empty() {

@@ -106,7 +106,7 @@ async fn remove_names(
             .iter()
             .all(|offset| erased.contains(offset) || state.removals().is_gap(id, *offset))
         {
-            ops.push(rows::delete((QUEUE, name)));
+            ops.push(rows::delete_key(QUEUE, name));
         }
     }
     for ops in ops.chunks(rows::ROWS_PER_STEP) {

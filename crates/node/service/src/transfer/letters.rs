@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use parking_lot::RwLock;
-use queen_cycle::import_began;
+use queen_state::internal::{ImportKey, ImportTermsTable};
+
 use queen_record::hash::tx_hash;
 use queen_record::ids::{Micros, Tenant, TxHash, Uuid};
 use queen_state::{LetterEntry, State};
@@ -61,7 +62,8 @@ fn search(
             while !wanted.is_empty() {
                 let state = state.read();
                 let Some(queue) = state.queue(queue.0, queue.1) else { return (found, visited) };
-                let began = import_began(&state, queue.id, export).unwrap_or(Micros(i64::MAX));
+                let terms = state.value::<ImportTermsTable>(ImportKey { queue: queue.id, export });
+                let began = terms.map_or(Micros(i64::MAX), |terms| terms.began);
                 if queue.letters().all().next().is_none_or(|oldest| oldest.letter.failed > began) {
                     return (found, visited);
                 }

@@ -4,13 +4,11 @@
 
 use std::collections::BTreeMap;
 
-use queen_model::{DeliveryLimits, INTERNAL_TENANT, KeyLimits, Refusal};
+use queen_model::{DeliveryLimits, KeyLimits, Refusal};
 use queen_record::hash::tx_hash;
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant, TxHash, Uuid};
-use queen_state::{
-    Group, LIMIT_CHUNKS_NAMESPACE, LIMITS_NAMESPACE, Partition, Queue, QueueNumber, State,
-    decode_limit_chunk, limit_chunk_in, limit_chunk_of, limits_row,
-};
+use queen_state::internal::{ChunkKey, LimitChunkTable, LimitKey, LimitTable, Prefix};
+use queen_state::{Group, Partition, Queue, QueueNumber, State};
 use smallvec::SmallVec;
 
 use super::{Addition, Earlier, Exemption, Table};
@@ -33,7 +31,7 @@ fn caps_of(keys: impl IntoIterator<Item = (String, KeyLimits)>) -> KeyCaps {
     for (name, own) in keys {
         if let Some(max) = own.limit.max_backlog {
             let key = tx_hash(&name);
-            caps.entry(limit_chunk_of(key)).or_default().insert(key, max);
+            caps.entry(LimitChunkTable::chunk_of(key)).or_default().insert(key, max);
         }
     }
     caps
@@ -205,7 +203,10 @@ impl Backlogs {
         if capped.caps_keys {
             let name = limits.key_of(addition.partition);
             let key = tx_hash(name);
-            let own = capped.key_caps.get(&limit_chunk_of(key)).and_then(|caps| caps.get(&key));
+            let own = capped
+                .key_caps
+                .get(&LimitChunkTable::chunk_of(key))
+                .and_then(|caps| caps.get(&key));
             if let Some(max) = own.copied().or(limits.per_key.max_backlog) {
                 let backlog = capped.keys.get(&key).copied().unwrap_or(0);
                 let cap = Cap { counter: (id, Some(key)), backlog, max };
@@ -244,7 +245,7 @@ impl Backlogs {
     }
 
     pub(super) fn load_all(&mut self, state: &State) {
-        if state.kv_namespaces(INTERNAL_TENANT).any(|(name, _)| name == LIMITS_NAMESPACE) {
+        if state.has_rows(Prefix::<LimitTable>::all()) {
             state.catalog().all_queues().for_each(|queue| self.load(state, queue));
         }
     }
@@ -257,17 +258,20 @@ impl Backlogs {
         }
     }
 
-    /// A chunk of named keys of the queue with this ID has changed.
-    pub(super) fn reload_chunk(&mut self, state: &State, id: Uuid, row: &str) {
+    /// A chunk of named keys has changed.
+    pub(super) fn reload_chunk(&mut self, state: &State, key: ChunkKey) {
+        let id = key.limits.queue;
         // The limits of a group have no caps.
-        let Some(chunk) = limit_chunk_in(&limits_row(id, ""), row) else { return };
+        if key.limits != LimitKey::new(id, "") {
+            return;
+        }
         // An entry that deletes a chunk also changes the row of the limits, which reloads all.
-        let Some(stored) = state.kv(INTERNAL_TENANT, LIMIT_CHUNKS_NAMESPACE, row) else { return };
-        let caps = caps_of(decode_limit_chunk(stored.value()));
+        let Some(stored) = state.value::<LimitChunkTable>(key) else { return };
+        let caps = caps_of(LimitChunkTable::keys_in(stored));
         let counts_differently = match self.queues.get_mut(&id) {
             None => !caps.is_empty(),
             Some(capped) => {
-                capped.key_caps.remove(&chunk);
+                capped.key_caps.remove(&key.chunk);
                 capped.key_caps.extend(caps);
                 let caps_keys = capped.limits.caps_keys() || !capped.key_caps.is_empty();
                 caps_keys != capped.caps_keys

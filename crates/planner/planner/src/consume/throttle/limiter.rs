@@ -1,11 +1,9 @@
 //! The operations of the limits that need the ready lists and the cursors.
 
-use std::ops::Bound;
-
-use queen_model::INTERNAL_TENANT;
 use queen_ops::consume::Throttle;
 use queen_record::ids::{Micros, Offset, PartitionId};
-use queen_state::{LIMIT_CHUNKS_NAMESPACE, LIMITS_NAMESPACE, Queue, State, limits_row};
+use queen_state::internal::{LimitChunkTable, LimitKey, LimitTable};
+use queen_state::{Queue, State};
 
 use super::{KeyDelay, Lane, LimitsChange, Throttles, key_of};
 use crate::consume::pace::Pace;
@@ -14,15 +12,14 @@ use crate::consume::{CursorKey, Cursors, EngineGroup, Groups, LogChanges, PartKe
 
 /// Whose limits apply to a group: its own, or with an empty name the queue's.
 fn scope_of<'a>(state: &State, queue: &Queue, group: &'a str) -> &'a str {
-    let own = state.kv(INTERNAL_TENANT, LIMITS_NAMESPACE, &limits_row(queue.id, group));
+    let own = state.row::<LimitTable>(LimitKey::new(queue.id, group));
     if own.is_some() { group } else { "" }
 }
 
 /// Whether the limits that apply to a group have many named keys.
 fn has_chunks(state: &State, queue: &Queue, group: &str) -> bool {
-    let row = limits_row(queue.id, scope_of(state, queue, group));
-    let mut chunks = state.kv_from(INTERNAL_TENANT, LIMIT_CHUNKS_NAMESPACE, Bound::Included(&row));
-    chunks.next().is_some_and(|chunk| chunk.key().starts_with(&row))
+    let key = LimitKey::new(queue.id, scope_of(state, queue, group));
+    state.has_rows(LimitChunkTable::of_limits(key))
 }
 
 /// The limits, with what they may read and call during one operation.

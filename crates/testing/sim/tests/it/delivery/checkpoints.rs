@@ -1,12 +1,9 @@
 //! The checkpoints of jobs, and the sweep that removes them.
 
-use std::ops::Bound;
-
 use queen_broker::api::{JobNote, JobPlace, NoteKind};
 use queen_broker::cycle::PreparedTransaction;
-use queen_model::INTERNAL_TENANT;
 use queen_record::ids::{Offset, Uuid};
-use queen_state::{JOB_NOTES_NAMESPACE, NoteKey, StoredNote};
+use queen_state::internal::{JobNoteTable, NoteKey, Prefix};
 
 use super::check;
 use super::model::{GROUPS, Key, PARTITIONS, keys};
@@ -66,15 +63,14 @@ impl World {
         let group = state.queue(self.tenant, QUEUE)?.group(GROUPS[group].name)?.number;
         let key =
             NoteKey { partition, group, offset: Offset(offset as u64), kind: NoteKind::Checkpoint };
-        let row = state.job_note(key).filter(|_| state.is_note_needed(key))?;
-        str::from_utf8(StoredNote::read(row.value())?.data).ok()?.parse().ok()
+        let row = state.row::<JobNoteTable>(key).filter(|_| state.is_note_needed(key))?;
+        str::from_utf8(row.value()?.data).ok()?.parse().ok()
     }
 
     /// The notes of the jobs that have ended.
     pub(super) fn ended_notes(&self) -> Vec<NoteKey> {
         let state = self.node.state();
-        let rows = state.kv_from(INTERNAL_TENANT, JOB_NOTES_NAMESPACE, Bound::Unbounded);
-        let keys = rows.map(|row| NoteKey::parse(row.key()).unwrap());
+        let keys = state.rows(Prefix::<JobNoteTable>::all()).map(|(key, _)| key);
         keys.filter(|key| !state.is_note_needed(*key)).collect()
     }
 }

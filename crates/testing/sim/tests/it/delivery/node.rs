@@ -19,7 +19,7 @@ use queen_broker::recover::{self, Kind};
 use queen_broker::retention::{Scanner, ScannerOptions};
 use queen_broker::{LeaderClock, PageLimits};
 use queen_io::{Disk, ManualClock, SimDisk};
-use queen_ops::kv::{KvAction, KvOp};
+use queen_ops::kv::KvOp;
 use queen_planner::consume::DeliveryEvent;
 use queen_qlog::{Damage, Fault};
 use queen_raft::{LocalReplicator, Proposal, Replicator, Step};
@@ -27,6 +27,7 @@ use queen_record::hash::tx_hash;
 use queen_record::ids::{EntryIndex, Micros, Offset, PartitionId, Tenant};
 use queen_sim_node::node::{Cutting, DATA, new_disk};
 use queen_sim_node::rng::Rng;
+use queen_state::internal::{InternalTable, SuspensionTable};
 use queen_state::{Keyspace, State};
 use queen_store::{Checkpoint, DiskStore};
 use queen_views::{Storage, Views};
@@ -388,11 +389,7 @@ impl Node {
     }
 
     pub(super) fn resume_expiry(&mut self, tenant: Tenant) -> Result<(), String> {
-        let delete = |queue: &queen_state::Queue| KvOp {
-            namespace: queen_state::SUSPENDED_EXPIRY_NAMESPACE.to_owned(),
-            action: KvAction::Delete { key: queue.suspension_key(), expect: None },
-            is_required: false,
-        };
+        let delete = |queue: &queen_state::Queue| KvOp::from(SuspensionTable::delete(queue.number));
         let ops: Vec<_> =
             self.state().suspended_queues().filter(|it| it.tenant == tenant).map(delete).collect();
         self.ask(|reply| {

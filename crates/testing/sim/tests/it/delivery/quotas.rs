@@ -5,7 +5,7 @@ use queen_broker::cycle::{Command, KvCommand, TransactionOutcome};
 use queen_model::{INTERNAL_TENANT, Quota, Refusal};
 use queen_ops::kv::{KvAction, KvOp};
 use queen_planner_ingest::push::PushPart;
-use queen_state::QUOTAS_NAMESPACE;
+use queen_state::internal::{InternalTable, QuotaTable};
 
 use super::cases::{Case, Way};
 use super::check;
@@ -196,7 +196,8 @@ impl World {
             let value = quota.to_bytes().into();
             KvAction::Put { key, value, expires: Expiry::Never, expect: None }
         };
-        let ops = vec![KvOp { namespace: QUOTAS_NAMESPACE.into(), action, is_required: false }];
+        let ops =
+            vec![KvOp { namespace: QuotaTable::NAMESPACE.into(), action, is_required: false }];
         self.node.start(|reply| {
             Command::Kv(KvCommand { tenant: INTERNAL_TENANT, ops, request: None, reply })
         })
