@@ -59,7 +59,7 @@ impl Round<'_> {
 
     /// The row with this key.
     pub fn row<T: InternalTable>(&self, key: T::Key<'_>) -> Option<PlannedRow<T>> {
-        let get = KvAction::Get { key: T::encode_key(key) };
+        let get = KvAction::Get { key: T::encode_key(key).into_owned() };
         let KvResult::Got(row) = self.read(T::tenant(key), T::NAMESPACE, get) else {
             unreachable!("a read of a key returns a row or none")
         };

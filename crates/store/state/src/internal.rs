@@ -20,6 +20,7 @@ mod removal;
 #[cfg(test)]
 mod tests;
 
+use std::borrow::Cow;
 use std::marker::PhantomData;
 use std::ops::Bound;
 
@@ -56,7 +57,7 @@ pub trait InternalTable: Sized {
     type Value<'a>;
 
     /// The stored form of a key.
-    fn encode_key(key: Self::Key<'_>) -> String;
+    fn encode_key(key: Self::Key<'_>) -> Cow<'static, str>;
 
     /// The stored form of a value.
     fn encode(value: &Self::Value<'_>) -> Vec<u8>;
@@ -79,7 +80,7 @@ pub trait InternalTable: Sized {
         RowChange {
             tenant: Self::tenant(key),
             namespace: Self::NAMESPACE,
-            key: Self::encode_key(key),
+            key: Self::encode_key(key).into_owned(),
             value: None,
             kept_s: None,
             expected_version: None,
@@ -91,7 +92,7 @@ pub trait InternalTable: Sized {
         KvPut {
             tenant: Self::tenant(key),
             namespace: Self::NAMESPACE.to_owned(),
-            key: Self::encode_key(key),
+            key: Self::encode_key(key).into_owned(),
             value: Self::encode(value).into(),
             version: 0,
             expires: None,

@@ -1,5 +1,7 @@
 //! What a cluster knows about its backups.
 
+use std::borrow::Cow;
+
 use queen_record::ids::Uuid;
 
 use super::{InternalTable, ListedTable};
@@ -15,8 +17,8 @@ impl InternalTable for HistoryIdTable {
     type Key<'a> = ();
     type Value<'a> = Uuid;
 
-    fn encode_key((): ()) -> String {
-        "history".to_owned()
+    fn encode_key((): ()) -> Cow<'static, str> {
+        Cow::Borrowed("history")
     }
 
     fn encode(id: &Uuid) -> Vec<u8> {
@@ -37,8 +39,8 @@ impl InternalTable for VerifiedBackupTable {
     type Key<'a> = ();
     type Value<'a> = ();
 
-    fn encode_key((): ()) -> String {
-        "verified".to_owned()
+    fn encode_key((): ()) -> Cow<'static, str> {
+        Cow::Borrowed("verified")
     }
 
     fn encode((): &()) -> Vec<u8> {
@@ -62,8 +64,8 @@ impl InternalTable for ForeignBackupTable {
     type Key<'a> = &'a str;
     type Value<'a> = u32;
 
-    fn encode_key(name: &'_ str) -> String {
-        name.to_owned()
+    fn encode_key(name: &'_ str) -> Cow<'static, str> {
+        name.to_owned().into()
     }
 
     fn encode(count: &u32) -> Vec<u8> {

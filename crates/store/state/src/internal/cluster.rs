@@ -29,8 +29,8 @@ impl InternalTable for ClockDoubtTable {
     type Key<'a> = ();
     type Value<'a> = Doubt;
 
-    fn encode_key((): ()) -> String {
-        "doubt".to_owned()
+    fn encode_key((): ()) -> Cow<'static, str> {
+        Cow::Borrowed("doubt")
     }
 
     fn encode(doubt: &Doubt) -> Vec<u8> {
@@ -77,8 +77,8 @@ impl InternalTable for ClockStepTable {
     type Key<'a> = ();
     type Value<'a> = Steps<'a>;
 
-    fn encode_key((): ()) -> String {
-        "steps".to_owned()
+    fn encode_key((): ()) -> Cow<'static, str> {
+        Cow::Borrowed("steps")
     }
 
     fn encode(steps: &Steps<'_>) -> Vec<u8> {
@@ -99,8 +99,8 @@ impl InternalTable for TruncationTable {
     type Key<'a> = Micros;
     type Value<'a> = ();
 
-    fn encode_key(time: Micros) -> String {
-        format!("{:020}", time.0)
+    fn encode_key(time: Micros) -> Cow<'static, str> {
+        format!("{:020}", time.0).into()
     }
 
     fn encode((): &()) -> Vec<u8> {
@@ -127,8 +127,8 @@ impl InternalTable for LinkedClusterTable {
     type Key<'a> = u32;
     type Value<'a> = &'a str;
 
-    fn encode_key(id: u32) -> String {
-        format!("{id:08x}")
+    fn encode_key(id: u32) -> Cow<'static, str> {
+        format!("{id:08x}").into()
     }
 
     fn encode(name: &&'_ str) -> Vec<u8> {

@@ -3,6 +3,8 @@
 //! The rows belong to a tenant whose ID is that of the key's owner, so that each owner's bytes are
 //! counted. Clients cannot name the namespaces, because they contain a space.
 
+use std::borrow::Cow;
+
 use queen_record::ids::{Tenant, Uuid};
 
 use super::InternalTable;
@@ -34,8 +36,8 @@ impl InternalTable for IdempotencyTable {
     type Key<'a> = OutcomeKey;
     type Value<'a> = StoredOutcome<'a>;
 
-    fn encode_key(key: OutcomeKey) -> String {
-        key.digest.to_string()
+    fn encode_key(key: OutcomeKey) -> Cow<'static, str> {
+        key.digest.to_string().into()
     }
 
     fn encode(value: &StoredOutcome<'_>) -> Vec<u8> {
@@ -85,8 +87,8 @@ impl InternalTable for CancelledTimerTable {
     type Key<'a> = CancelledTimerKey;
     type Value<'a> = CancelledTimer<'a>;
 
-    fn encode_key(key: CancelledTimerKey) -> String {
-        format!("{}/{}", key.transaction.digest, key.position)
+    fn encode_key(key: CancelledTimerKey) -> Cow<'static, str> {
+        format!("{}/{}", key.transaction.digest, key.position).into()
     }
 
     fn encode(timer: &CancelledTimer<'_>) -> Vec<u8> {

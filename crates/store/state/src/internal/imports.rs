@@ -1,5 +1,6 @@
 //! The two rows of an import: its position, and its terms. Both expire.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use queen_record::ids::{Micros, TxHash, Uuid};
@@ -27,8 +28,8 @@ impl InternalTable for ImportPositionTable {
     type Key<'a> = ImportKey;
     type Value<'a> = &'a str;
 
-    fn encode_key(key: ImportKey) -> String {
-        format!("{}{}", key.queue, key.export)
+    fn encode_key(key: ImportKey) -> Cow<'static, str> {
+        format!("{}{}", key.queue, key.export).into()
     }
 
     fn encode(position: &&'_ str) -> Vec<u8> {
@@ -63,8 +64,8 @@ impl InternalTable for ImportTermsTable {
     type Key<'a> = ImportKey;
     type Value<'a> = ImportTerms;
 
-    fn encode_key(key: ImportKey) -> String {
-        format!("{}/terms", ImportPositionTable::encode_key(key))
+    fn encode_key(key: ImportKey) -> Cow<'static, str> {
+        format!("{}/terms", ImportPositionTable::encode_key(key)).into()
     }
 
     fn encode(terms: &ImportTerms) -> Vec<u8> {

@@ -1,5 +1,7 @@
 //! The progress and the checkpoint of a job that a group has not finished.
 
+use std::borrow::Cow;
+
 use queen_record::ids::{Offset, PartitionId};
 
 use super::{InternalTable, ListedTable, Prefix};
@@ -48,12 +50,12 @@ impl InternalTable for JobNoteTable {
     type Key<'a> = NoteKey;
     type Value<'a> = StoredNote<'a>;
 
-    fn encode_key(key: NoteKey) -> String {
+    fn encode_key(key: NoteKey) -> Cow<'static, str> {
         let kind = match key.kind {
             NoteKind::Progress => "progress",
             NoteKind::Checkpoint => "checkpoint",
         };
-        format!("{}/{}/{}/{kind}", key.partition.0, key.group.0, key.offset.0)
+        format!("{}/{}/{}/{kind}", key.partition.0, key.group.0, key.offset.0).into()
     }
 
     fn encode(note: &StoredNote<'_>) -> Vec<u8> {

@@ -4,6 +4,8 @@
 //! own row. A change of one key then writes one chunk. Decoding many keys takes milliseconds, so
 //! the values of both tables are the encoded bytes, and their types decode them on request.
 
+use std::borrow::Cow;
+
 use queen_model::{DeliveryLimits, KeyLimits};
 use queen_record::hash::tx_hash;
 use queen_record::ids::{Micros, TxHash, Uuid};
@@ -46,8 +48,8 @@ impl InternalTable for LimitTable {
     type Key<'a> = LimitKey;
     type Value<'a> = &'a [u8];
 
-    fn encode_key(key: LimitKey) -> String {
-        format!("{}{}", key.queue, Uuid(key.group.0))
+    fn encode_key(key: LimitKey) -> Cow<'static, str> {
+        format!("{}{}", key.queue, Uuid(key.group.0)).into()
     }
 
     fn encode(value: &&'_ [u8]) -> Vec<u8> {
@@ -112,8 +114,8 @@ impl InternalTable for LimitChunkTable {
     type Key<'a> = ChunkKey;
     type Value<'a> = &'a [u8];
 
-    fn encode_key(key: ChunkKey) -> String {
-        format!("{}{:02x}", LimitTable::encode_key(key.limits), key.chunk)
+    fn encode_key(key: ChunkKey) -> Cow<'static, str> {
+        format!("{}{:02x}", LimitTable::encode_key(key.limits), key.chunk).into()
     }
 
     fn encode(value: &&'_ [u8]) -> Vec<u8> {
@@ -140,7 +142,7 @@ impl LimitChunkTable {
 
     /// The chunks of one set.
     pub fn of_limits(limits: LimitKey) -> Prefix<Self> {
-        Prefix::new(LimitTable::encode_key(limits))
+        Prefix::new(LimitTable::encode_key(limits).into_owned())
     }
 
     /// The chunk that has the named key with this hash.
@@ -182,8 +184,8 @@ impl InternalTable for KeyDelayTable {
     type Key<'a> = KeyDelayKey;
     type Value<'a> = Micros;
 
-    fn encode_key(key: KeyDelayKey) -> String {
-        format!("{}{}", LimitTable::encode_key(key.group), Uuid(key.key.0))
+    fn encode_key(key: KeyDelayKey) -> Cow<'static, str> {
+        format!("{}{}", LimitTable::encode_key(key.group), Uuid(key.key.0)).into()
     }
 
     fn encode(end: &Micros) -> Vec<u8> {
@@ -205,6 +207,6 @@ impl ListedTable for KeyDelayTable {
 impl KeyDelayTable {
     /// The delays of one group.
     pub fn of_group(group: LimitKey) -> Prefix<Self> {
-        Prefix::new(LimitTable::encode_key(group))
+        Prefix::new(LimitTable::encode_key(group).into_owned())
     }
 }

@@ -1,6 +1,8 @@
 //! What is known about a queue besides its options: who has read it, whether its expiry is
 //! suspended, and what it leaves behind when it is deleted.
 
+use std::borrow::Cow;
+
 use queen_record::hash::tx_hash;
 use queen_record::ids::{Micros, Tenant, Uuid};
 
@@ -27,8 +29,8 @@ impl InternalTable for ConsumptionTable {
     type Key<'a> = QueueNumber;
     type Value<'a> = Consumption;
 
-    fn encode_key(queue: QueueNumber) -> String {
-        queue.0.to_string()
+    fn encode_key(queue: QueueNumber) -> Cow<'static, str> {
+        queue.0.to_string().into()
     }
 
     fn encode(value: &Consumption) -> Vec<u8> {
@@ -82,8 +84,8 @@ impl InternalTable for PartialReadTable {
     type Key<'a> = QueueNumber;
     type Value<'a> = PartialReaders;
 
-    fn encode_key(queue: QueueNumber) -> String {
-        format!("{}/partial", queue.0)
+    fn encode_key(queue: QueueNumber) -> Cow<'static, str> {
+        format!("{}/partial", queue.0).into()
     }
 
     fn encode(value: &PartialReaders) -> Vec<u8> {
@@ -117,8 +119,8 @@ impl InternalTable for SuspensionTable {
     type Key<'a> = QueueNumber;
     type Value<'a> = ();
 
-    fn encode_key(queue: QueueNumber) -> String {
-        queue.0.to_string()
+    fn encode_key(queue: QueueNumber) -> Cow<'static, str> {
+        queue.0.to_string().into()
     }
 
     fn encode((): &()) -> Vec<u8> {
@@ -154,8 +156,8 @@ impl InternalTable for DeletedEncryptedTable {
     type Key<'a> = QueueName<'a>;
     type Value<'a> = ();
 
-    fn encode_key(name: QueueName<'_>) -> String {
-        format!("{}/{}", name.tenant, name.queue)
+    fn encode_key(name: QueueName<'_>) -> Cow<'static, str> {
+        format!("{}/{}", name.tenant, name.queue).into()
     }
 
     fn encode((): &()) -> Vec<u8> {
@@ -184,8 +186,8 @@ impl InternalTable for DeletedJobQueueTable {
     type Key<'a> = QueueName<'a>;
     type Value<'a> = ();
 
-    fn encode_key(name: QueueName<'_>) -> String {
-        format!("{}/{}", name.tenant, Uuid(tx_hash(name.queue).0))
+    fn encode_key(name: QueueName<'_>) -> Cow<'static, str> {
+        format!("{}/{}", name.tenant, Uuid(tx_hash(name.queue).0)).into()
     }
 
     fn encode((): &()) -> Vec<u8> {

@@ -1,5 +1,7 @@
 //! Erasures, purges and quotas.
 
+use std::borrow::Cow;
+
 use queen_model::{Erasure, Quota, Removed};
 use queen_record::ids::{Micros, Tenant, Uuid};
 
@@ -14,8 +16,8 @@ impl InternalTable for ErasureTable {
     type Key<'a> = Uuid;
     type Value<'a> = Erasure;
 
-    fn encode_key(id: Uuid) -> String {
-        id.to_string()
+    fn encode_key(id: Uuid) -> Cow<'static, str> {
+        id.to_string().into()
     }
 
     fn encode(erasure: &Erasure) -> Vec<u8> {
@@ -42,8 +44,8 @@ impl InternalTable for ErasedTable {
     type Key<'a> = Uuid;
     type Value<'a> = Erasure;
 
-    fn encode_key(id: Uuid) -> String {
-        id.to_string()
+    fn encode_key(id: Uuid) -> Cow<'static, str> {
+        id.to_string().into()
     }
 
     fn encode(erasure: &Erasure) -> Vec<u8> {
@@ -74,8 +76,8 @@ impl InternalTable for PurgeTable {
     type Key<'a> = Uuid;
     type Value<'a> = Purge;
 
-    fn encode_key(hash: Uuid) -> String {
-        hash.to_string()
+    fn encode_key(hash: Uuid) -> Cow<'static, str> {
+        hash.to_string().into()
     }
 
     fn encode(purge: &Purge) -> Vec<u8> {
@@ -102,8 +104,8 @@ impl InternalTable for QuotaTable {
     type Key<'a> = Tenant;
     type Value<'a> = Quota;
 
-    fn encode_key(tenant: Tenant) -> String {
-        tenant.to_string()
+    fn encode_key(tenant: Tenant) -> Cow<'static, str> {
+        tenant.to_string().into()
     }
 
     fn encode(quota: &Quota) -> Vec<u8> {
