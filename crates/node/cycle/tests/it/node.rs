@@ -1,0 +1,266 @@
+//! Everything around the cycle: its state, its logs, its clock and its callers, on one thread.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use queen_cipher::Vault;
+use queen_clock::Calendar;
+use queen_cycle::{Command, Cycle, CycleLimits};
+use queen_io::SimDisk;
+use queen_lookup::{Lookup, Reader};
+use queen_model::{AppendPayload, ClockReading, Effect, Entry};
+use queen_planner_ingest::draft::{Route, Stamp};
+use queen_planner_ingest::filter::DuplicateFilter;
+use queen_qlog::{DurablePoint, EntryWrite, MessageWrite, Qlog};
+use queen_record::ids::{EntryIndex, Micros};
+use queen_record::layout::SYSTEM_LOG;
+use queen_state::State;
+
+use crate::commands::{Caller, Sender};
+use crate::names::{Names, START, time};
+use crate::words::{Words, micros};
+
+/// The time between two plans.
+const PLAN_US: i64 = 1000;
+/// No input needs more plans. A cycle that goes on has work that it never finishes.
+const PLANS_MAX: usize = 20;
+
+/// How the logs behave.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Logs {
+    /// Each lookup is answered in the next plan.
+    Prompt,
+    /// Nothing is in memory, and lookups wait for `answer`.
+    Slow,
+    /// Messages are applied, but not written.
+    Losing,
+}
+
+pub(crate) struct Node {
+    cycle: Cycle,
+    state: State,
+    reader: Reader,
+    disk: SimDisk,
+    names: Names,
+
+    now: Micros,
+    monotonic_us: i64,
+    /// How far a doubted clock is ahead.
+    doubted_us: i64,
+    last_number: u64,
+
+    inputs: Vec<Command>,
+    /// Those that wait for a response, each with its input line.
+    callers: Vec<(String, Caller)>,
+    lookups: Vec<Lookup>,
+    logs: Logs,
+    in_flight: VecDeque<(Entry, Vec<Route>)>,
+    holds_entries: bool,
+    output: Vec<String>,
+}
+
+impl Node {
+    /// A single node that has applied the entry which sets its cluster version.
+    pub(crate) fn new() -> Self {
+        let mut node = Self::empty();
+        node.settle();
+        node
+    }
+
+    fn empty() -> Self {
+        let disk = SimDisk::new();
+        let options = queen_qlog::Options { fsync_threads: 0, ..queen_qlog::Options::new("/qlog") };
+        let (qlog, recovery) =
+            Qlog::open(Arc::new(disk.clone()), options, &DurablePoint::default()).unwrap();
+        recovery.for_each(&mut |_| Ok(())).unwrap();
+        let state = State::new();
+        Self {
+            cycle: Cycle::new(&state, DuplicateFilter::default(), CycleLimits::default()),
+            state,
+            reader: Reader::new(qlog, Arc::new(Vault::without_key())),
+            disk,
+            names: Names::default(),
+            now: Micros(START.0 - PLAN_US),
+            monotonic_us: 0,
+            doubted_us: 0,
+            last_number: 0,
+            inputs: Vec::new(),
+            callers: Vec::new(),
+            lookups: Vec::new(),
+            logs: Logs::Prompt,
+            in_flight: VecDeque::new(),
+            holds_entries: false,
+            output: Vec::new(),
+        }
+    }
+
+    /// Takes one input line. A command waits for the next plan.
+    pub(crate) fn take(&mut self, mut words: Words) {
+        let mut caller = None;
+        match &*words.next() {
+            "new-node" => *self = Self::empty(),
+            "cluster" => self.cycle.set_confirms_leadership(true),
+            "restored" => self.cycle.skip_key_versions(),
+            "hold" => self.holds_entries = true,
+            "apply" => self.apply(),
+            "slow" => self.set_logs(Logs::Slow),
+            "losing" => self.set_logs(Logs::Losing),
+            "answer" => self.answer_lookups(),
+            "wait" => self.pass_time(micros(&words.next())),
+            "jump" => self.now.0 += micros(&words.next()),
+            "doubt" => self.doubted_us = micros(&words.next()),
+            "leave" => drop(self.callers.pop().unwrap()),
+            verb => {
+                self.last_number += 1;
+                let mut sender =
+                    Sender { state: &self.state, names: &mut self.names, number: self.last_number };
+                let (command, waiting) = sender.command(verb, &mut words);
+                self.inputs.push(command);
+                caller = Some(waiting);
+            }
+        }
+        let line = words.finish();
+        self.callers.extend(caller.map(|caller| (line, caller)));
+    }
+
+    /// Makes plans until the cycle has nothing to do, and returns what has happened.
+    pub(crate) fn settle(&mut self) -> Vec<String> {
+        for _ in 0..PLANS_MAX {
+            self.observe_clock();
+            let is_due = self.cycle.next_due().is_some_and(|due| due.0 <= self.now.0 + PLAN_US);
+            if !(is_due || !self.inputs.is_empty() || self.cycle.has_work(&self.state)) {
+                return std::mem::take(&mut self.output);
+            }
+            if self.cycle.is_draining() {
+                self.output.push("no plan until the entries in flight are applied".to_owned());
+                return std::mem::take(&mut self.output);
+            }
+            self.plan();
+        }
+        panic!("the cycle does not come to rest: {:#?}", self.output);
+    }
+
+    fn plan(&mut self) {
+        self.pass_time(PLAN_US);
+        self.observe_clock();
+        let now = self.now.max(Micros(self.cycle.last_time(&self.state).0 + 1));
+        let number = &mut self.last_number;
+        let entropy = &mut || {
+            *number += 1;
+            *number
+        };
+        let planned = self.cycle.plan(
+            &self.state,
+            &self.reader,
+            Stamp { now, entropy },
+            self.inputs.drain(..),
+        );
+        if let Some((entry, routes)) = planned.entry {
+            let index = self.state.applied().0 + 1 + self.in_flight.len() as u64;
+            self.output.push(format!("entry {index} at {}", time(entry.now)));
+            for effect in &entry.effects {
+                self.output.push(format!("* {}", self.names.effect(effect)));
+            }
+            self.in_flight.push_back((entry, routes));
+        }
+        if !planned.lookups.is_empty() {
+            self.output.push("asks the log".to_owned());
+            self.lookups.extend(planned.lookups);
+        }
+        if self.cycle.take_damage().is_some() {
+            self.output.push("reports damage".to_owned());
+        }
+        self.respond();
+        while !self.holds_entries && !self.in_flight.is_empty() {
+            self.apply();
+        }
+        if self.logs != Logs::Slow {
+            self.answer_lookups();
+        }
+    }
+
+    /// Applies the oldest entry in flight.
+    fn apply(&mut self) {
+        let (entry, routes) = self.in_flight.pop_front().unwrap();
+        let index = self.state.applied().next();
+        self.write(index, &entry, &routes);
+        self.state.apply(index, 1, &entry).unwrap();
+        self.cycle.applied(&self.state, index, &entry);
+        if self.holds_entries {
+            self.output.push(format!("entry {index} is applied"));
+        }
+        self.respond();
+    }
+
+    fn write(&self, index: EntryIndex, entry: &Entry, routes: &[Route]) {
+        let qlog = self.reader.qlog();
+        let mut messages = Vec::new();
+        for (effect, route) in
+            entry.effects.iter().zip(routes).filter(|_| self.logs != Logs::Losing)
+        {
+            if let (Effect::Append(append), Route::Partition(queue, id)) = (effect, route)
+                && let AppendPayload::Stored { bytes, compressed, .. } = &append.payload
+            {
+                messages.push(MessageWrite {
+                    log: qlog.log_of(*queue, Some(*id)),
+                    partition: append.id,
+                    base: append.base,
+                    created: append.created,
+                    hashes: &append.hashes,
+                    payload: bytes,
+                    compressed: *compressed,
+                });
+            }
+        }
+        let mut logs: Vec<_> = messages.iter().map(|it| it.log).chain([SYSTEM_LOG]).collect();
+        logs.sort_unstable();
+        logs.dedup();
+        let mut bytes = Vec::new();
+        entry.encode(&mut bytes);
+        let write = EntryWrite {
+            index,
+            term: 0,
+            now: entry.now,
+            bytes: &bytes,
+            logs: &logs,
+            messages: &messages,
+        };
+        qlog.sync(&qlog.append(&[write]).unwrap()).unwrap();
+    }
+
+    fn respond(&mut self) {
+        self.cycle.release();
+        self.callers.retain_mut(|(line, caller)| {
+            let response = caller(&mut self.names).map(|text| format!("< {line}: {text}"));
+            let is_waiting = response.is_none();
+            self.output.extend(response);
+            is_waiting
+        });
+    }
+
+    fn set_logs(&mut self, logs: Logs) {
+        self.logs = logs;
+        self.disk.set_cold(logs == Logs::Slow);
+    }
+
+    fn answer_lookups(&mut self) {
+        let answers = self.lookups.drain(..).map(|lookup| self.reader.look_up(lookup));
+        self.inputs.extend(answers.map(Command::Answer));
+    }
+
+    fn pass_time(&mut self, micros: i64) {
+        self.now.0 += micros;
+        self.monotonic_us += micros;
+    }
+
+    fn observe_clock(&mut self) {
+        let now = self.now;
+        self.cycle.observe_clock(ClockReading { now, monotonic_us: self.monotonic_us, step_us: 0 });
+        self.cycle.observe_calendar(Calendar {
+            now,
+            trusted: now,
+            doubted: Micros(now.0 + self.doubted_us),
+        });
+        self.cycle.clock(now);
+    }
+}
