@@ -30,6 +30,7 @@ mod messages;
 mod monitoring;
 pub mod offload;
 mod open_transactions;
+mod operations;
 mod overview;
 pub mod panic;
 mod push;
@@ -46,7 +47,7 @@ mod streams;
 pub mod subjects;
 mod timeline;
 mod timers;
-pub mod together;
+
 mod traces;
 mod transaction;
 mod transfer;
@@ -110,6 +111,7 @@ pub use monitoring::{LAGGING_DEFAULT, LagReport, Limited, QueueLag, QueueTotals}
 pub use open_transactions::{
     History, OpenTransactionQuery, OpenTransactionView, Readable, TransactionStep,
 };
+pub use operations::{Operation, Pending, Submitted, Write, Written};
 pub use overview::{Label, LabelSummary, Overview, Spread};
 pub use push::{
     BatchAction, BatchAnswer, FramedGroup, Link, NewMessage, PARTITION_DEFAULT, PushAnswer,

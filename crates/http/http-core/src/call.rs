@@ -61,7 +61,7 @@ pub struct Call<'a> {
     pub is_producer_only: bool,
 }
 
-impl Call<'_> {
+impl<'a> Call<'a> {
     /// The context of a part of this request that has an outcome of its own.
     ///
     /// A leader remembers outcomes by request ID. Each part needs its own, and the same one when
@@ -77,7 +77,7 @@ impl Call<'_> {
     }
 
     /// The broker, once it is open, limited to the caller's grants.
-    pub fn api(&self) -> Result<Scoped<'_>, ApiError> {
+    pub fn api(&self) -> Result<Scoped<'a>, ApiError> {
         Ok(Scoped::new(self.gate.group(self.group)?, self.grants))
     }
 
@@ -129,6 +129,11 @@ impl Call<'_> {
     /// Waits until there is room for some answer, before anything is taken for it.
     pub async fn some_room(&self) -> Result<(), ApiError> {
         self.room(FREE_BYTES + 1).await.map(drop)
+    }
+
+    /// Whether [`Call::some_room`] would succeed without waiting.
+    pub fn has_some_room(&self) -> bool {
+        self.answers.reserve_now(self.taker, FREE_BYTES + 1).is_ok()
     }
 
     /// Room for the answer to what is done already.

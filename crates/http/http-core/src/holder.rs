@@ -14,11 +14,15 @@ pub static CLIENT: HeaderName = HeaderName::from_static("x-queen-client");
 /// Of a name or a subject. The description is stored with every leased partition.
 const PART_BYTES_MAX: usize = 128;
 
+/// The name that the consumer of a request gives itself.
+pub fn name<'a>(call: &Call<'a>) -> Option<&'a str> {
+    header(call, &CONSUMER)
+}
+
 /// `NAME as SUBJECT at ADDRESS`, with the parts that are known.
-pub fn describe(call: &Call<'_>) -> Option<Arc<str>> {
-    let header = |name: &HeaderName| std::str::from_utf8(call.headers.get(name)?.as_bytes()).ok();
+pub fn describe(call: &Call<'_>, name: Option<&str>) -> Option<Arc<str>> {
     let mut text = String::new();
-    for (joint, part) in [("", header(&CONSUMER)), (" as ", call.sub), (" at ", header(&CLIENT))] {
+    for (joint, part) in [("", name), (" as ", call.sub), (" at ", header(call, &CLIENT))] {
         let Some(part) = part.filter(|part| !part.is_empty()) else { continue };
         text.push_str(if text.is_empty() { "" } else { joint });
         text.push_str(&part[..part.floor_char_boundary(PART_BYTES_MAX)]);
@@ -27,7 +31,10 @@ pub fn describe(call: &Call<'_>) -> Option<Arc<str>> {
 }
 
 /// The length of the name at the start of that description; 0 without one.
-pub fn name_bytes(call: &Call<'_>) -> usize {
-    let name = call.headers.get(&CONSUMER).and_then(|it| std::str::from_utf8(it.as_bytes()).ok());
+pub fn name_bytes(name: Option<&str>) -> usize {
     name.map_or(0, |name| name.floor_char_boundary(PART_BYTES_MAX))
+}
+
+fn header<'a>(call: &Call<'a>, name: &HeaderName) -> Option<&'a str> {
+    str::from_utf8(call.headers.get(name)?.as_bytes()).ok()
 }

@@ -122,8 +122,8 @@ fn report(call: &Call<'_>, body: &[u8]) -> Handled {
         tenant: call.tenant,
         queue,
         group: shared::group(consumer_group.as_deref()),
-        holder: holder::describe(call).ok_or_else(unnamed)?,
-        holder_name_bytes: holder::name_bytes(call),
+        holder: holder::describe(call, holder::name(call)).ok_or_else(unnamed)?,
+        holder_name_bytes: holder::name_bytes(holder::name(call)),
         running: running.collect::<Result<_, ApiError>>()?,
         ended: ended.collect::<Result<_, ApiError>>()?,
     })?;

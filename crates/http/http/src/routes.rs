@@ -20,6 +20,7 @@ mod positions;
 pub(crate) mod push;
 mod schemas;
 mod search;
+mod step;
 pub(crate) mod transaction;
 
 use queen_http_admin as admin;

@@ -11,7 +11,7 @@
 mod fair;
 mod load;
 mod shares;
-mod staged;
+mod step;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -26,6 +26,7 @@ use queen_cycle::Command;
 use fair::FairQueue;
 pub(crate) use fair::RoundSize;
 use load::Load;
+pub(crate) use step::Step;
 
 /// Requests that are handed over although the sender's thread is still busy.
 const GATHER_COUNT: usize = 512;
@@ -160,16 +161,13 @@ impl Inbox {
     }
 
     /// Hands in a request. From a serving thread it may wait for what else that thread hands in.
-    pub(crate) fn send(self: &Arc<Self>, input: Command) -> Result<(), NotTaken> {
+    pub(crate) fn send(&self, input: Command) -> Result<(), NotTaken> {
         // Pops that are given up must still be told: they only make room.
         let frees = matches!(input, Command::Abandon(_) | Command::GiveBack(_));
         let load = (!frees).then(|| Load::of(&input));
         let queue = self.queue.lock();
         queue.admit(true, load.as_ref())?;
-        match load {
-            Some(load) if staged::is_open(self) => staged::keep(self, input, load),
-            _ => self.announce(self.put(queue, [(input, load)])),
-        }
+        self.announce(self.put(queue, [(input, load)]));
         Ok(())
     }
 
@@ -180,15 +178,6 @@ impl Inbox {
         self.put(queue, [(input, None)]);
         self.wake();
         Ok(())
-    }
-
-    /// Hands in requests that were admitted before, for one round.
-    fn send_admitted(&self, requests: impl IntoIterator<Item = (Command, Load)>) {
-        let queue = self.queue.lock();
-        if !queue.closed {
-            let requests = requests.into_iter().map(|(input, load)| (input, Some(load)));
-            self.announce(self.put(queue, requests));
-        }
     }
 
     /// An input without a load is an event. Returns whether the inputs that wait are many or old.
@@ -453,13 +442,13 @@ mod tests {
     #[test]
     fn requests_that_are_submitted_together_are_not_taken_apart() {
         let (inbox, mut taken) = (Arc::new(Inbox::new(10, SIZE)), Vec::new());
-        queen_api::together::submit(|| {
-            for command in [Command::Progress, Command::Digest] {
-                inbox.send(command).unwrap();
-                inbox.take(&mut taken, false);
-            }
-        });
+        let mut step = Step::new(&inbox);
+        for command in [Command::Progress, Command::Digest] {
+            step.add(command).unwrap();
+            inbox.take(&mut taken, false);
+        }
         assert!(taken.is_empty());
+        step.hand_in();
         inbox.take(&mut taken, false);
         assert!(matches!(taken[..], [Command::Progress, Command::Digest]));
     }

@@ -36,6 +36,30 @@ pub(crate) struct LocalNode {
     pub(crate) relayed: Counter,
 }
 
+/// A command that has been sent to the core thread.
+#[derive(Clone, Copy)]
+pub(crate) struct Sent {
+    kind: &'static str,
+    is_committing_pop: bool,
+    at: Instant,
+}
+
+impl Sent {
+    /// Sends a command with `send`, which gives it to the inbox or to a step.
+    pub(crate) fn by(
+        command: Command,
+        send: impl FnOnce(Command) -> Result<(), NotTaken>,
+    ) -> Result<Self, CallError> {
+        let is_committing_pop = command.is_committing_pop();
+        let sent = Self { kind: command.kind(), is_committing_pop, at: Instant::now() };
+        match send(command) {
+            Ok(()) => Ok(sent),
+            Err(NotTaken::Closed(reason)) => Err(CallError::not_serving(reason)),
+            Err(NotTaken::Full) => Err(CallError::Overloaded { retry_after_s: 1 }),
+        }
+    }
+}
+
 impl LocalNode {
     /// Sends a command, and waits for `answer` until the deadline.
     pub(crate) async fn send_and_wait<T>(
@@ -44,14 +68,19 @@ impl LocalNode {
         command: Command,
         answer: impl Future<Output = Result<Result<T, CallError>, oneshot::error::RecvError>>,
     ) -> Result<T, CallError> {
-        let commits = command.is_committing_pop();
-        let kind = command.kind();
-        let began = Instant::now();
-        self.inbox.send(command).map_err(|refused| match refused {
-            NotTaken::Closed(reason) => CallError::not_serving(reason),
-            NotTaken::Full => CallError::Overloaded { retry_after_s: 1 },
-        })?;
-        let answered = tokio::time::timeout(deadline, answer).await;
+        let sent = Sent::by(command, |command| self.inbox.send(command))?;
+        self.wait(sent, deadline, answer).await
+    }
+
+    /// Waits for the response to a command. The deadline counts from when that was sent.
+    pub(crate) async fn wait<T>(
+        &self,
+        sent: Sent,
+        deadline: Duration,
+        answer: impl Future<Output = Result<Result<T, CallError>, oneshot::error::RecvError>>,
+    ) -> Result<T, CallError> {
+        let Sent { kind, is_committing_pop: commits, at: began } = sent;
+        let answered = tokio::time::timeout(deadline.saturating_sub(began.elapsed()), answer).await;
         // A pop waits for a message.
         if kind != "pop" {
             self.slow.answered(kind, began.elapsed());

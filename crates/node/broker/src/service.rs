@@ -6,6 +6,7 @@ mod erasures;
 mod health;
 mod limits;
 mod link;
+mod operations;
 mod options;
 mod pops;
 mod retries;

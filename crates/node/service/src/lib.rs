@@ -49,6 +49,7 @@ use links::LinkRoom;
 pub use node::{Growth, NoResponse, Node};
 pub use prepare::{Prepared, prepare};
 pub use removal::Erasing;
+pub use transactions::CommitContext;
 
 /// Reads that run at once; each may hold some tens of megabytes.
 const READS_MAX: usize = 8;

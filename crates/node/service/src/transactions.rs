@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
-use queen_api::{CallError, JobNote, KvResult, NoteKind, Transaction, TransactionAnswer};
-use queen_cycle::{Command, PartAnswer, TransactionOutcome};
+use queen_api::{
+    Admission, CallError, JobNote, KvResult, NoteKind, Transaction, TransactionAnswer,
+};
+use queen_cycle::{Command, PartAnswer, PreparedTransaction, TransactionOutcome};
 use queen_record::ids::Tenant;
 use queen_views::open_results;
 
@@ -13,6 +15,14 @@ use crate::results::has_results;
 use crate::room::RoomCheck;
 use crate::{Node, Service, timers};
 
+/// What turns the outcome of a transaction into its result. Keep it until that has arrived.
+pub struct CommitContext {
+    handed: Handed,
+    has_results: bool,
+    /// The room that its links take.
+    _admission: Admission,
+}
+
 #[expect(clippy::missing_errors_doc, reason = "as `Api`")]
 impl<N: Node> Service<N> {
     /// Commits a transaction.
@@ -21,6 +31,16 @@ impl<N: Node> Service<N> {
         request: Transaction<'_>,
         deadline: Duration,
     ) -> Result<TransactionAnswer, CallError> {
+        let (transaction, context) = self.prepare_commit(request).await?;
+        let outcome = self.call(deadline, |reply| Command::Transaction(transaction, reply)).await?;
+        self.finish_commit(&context, outcome)
+    }
+
+    /// Checks a transaction, and prepares it for the core thread.
+    pub async fn prepare_commit(
+        &self,
+        request: Transaction<'_>,
+    ) -> Result<(Box<PreparedTransaction>, CommitContext), CallError> {
         let idempotency =
             request.idempotency_key.map(|key| (key, self.settings.idempotency_bytes_max));
         let positions_may_pass_end = request.positions_may_pass_end;
@@ -63,7 +83,7 @@ impl<N: Node> Service<N> {
             self.sealing().derived_from(acks.iter().filter_map(|it| it.item.partition_id));
         let sealing = sealing.derived(job.as_ref().is_some_and(|note| note.is_encrypted));
         timers::prepare(tenant, &mut timers, sealing)?;
-        let (mut transaction, Handed { minted, places, .. }, _admission) =
+        let (mut transaction, handed, admission) =
             self.prepare_transaction(tenant, pushes, room, sealing).await?;
         self.check_topics(tenant, &transaction.parts, &timers)?;
         (transaction.acks, transaction.positions) = (acks, positions);
@@ -71,13 +91,21 @@ impl<N: Node> Service<N> {
         (transaction.idempotency, transaction.step) = (idempotency, step);
         (transaction.positions_may_pass_end, transaction.member) = (positions_may_pass_end, member);
         transaction.job = job;
-        let command = |reply| Command::Transaction(Box::new(transaction), reply);
-        let mut outcome = self.call(deadline, command).await?;
+        Ok((Box::new(transaction), CommitContext { handed, has_results, _admission: admission }))
+    }
+
+    /// The result of a transaction that the core thread has decided.
+    pub fn finish_commit(
+        &self,
+        context: &CommitContext,
+        mut outcome: TransactionOutcome,
+    ) -> Result<TransactionAnswer, CallError> {
+        let CommitContext { handed: Handed { minted, places, .. }, has_results, .. } = context;
         match &mut outcome {
-            TransactionOutcome::Committed { kv, .. } if has_results => {
+            TransactionOutcome::Committed { kv, .. } if *has_results => {
                 open_results(&self.data.views, kv.iter_mut().flat_map(KvResult::values_mut))?;
             }
-            TransactionOutcome::KeyRefused(refused) if has_results => {
+            TransactionOutcome::KeyRefused(refused) if *has_results => {
                 open_results(&self.data.views, &mut refused.value)?;
             }
             _ => {}
@@ -85,7 +113,7 @@ impl<N: Node> Service<N> {
         Ok(match outcome {
             TransactionOutcome::Committed { acks, parts, kv, timers, .. } => {
                 let parts: Vec<PartAnswer> = parts.into_iter().map(Ok).collect();
-                let answer = |place: &(u32, u32)| push_answer(*place, &minted, &parts);
+                let answer = |place: &(u32, u32)| push_answer(*place, minted, &parts);
                 let pushes = places.iter().map(answer).collect();
                 TransactionAnswer::Committed { acks, pushes, kv, timers }
             }

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use queen_api::{
-    Ack, AckAnswer, Acks, LeaseExtension, PopAnswer, PopRequest, PopTarget, PushAnswer, Pushes,
-    Renewed, RequestId, Seek, Transaction, TransactionAnswer,
+    Ack, AckAnswer, Acks, LeaseExtension, Operation, Pending, PopAnswer, PopRequest, PopTarget,
+    PushAnswer, Pushes, Renewed, RequestId, Seek, Submitted, Transaction, TransactionAnswer, Write,
 };
 use queen_record::ids::{Micros, Tenant};
 
@@ -14,7 +14,7 @@ use crate::Action::{Consume, Produce};
 use crate::grants::{Names, Quoted, Resource};
 use crate::{Error, Forbidden};
 
-impl Scoped<'_> {
+impl<'s> Scoped<'s> {
     /// Needs `produce` on each partition.
     pub async fn push(
         self,
@@ -75,17 +75,73 @@ impl Scoped<'_> {
     /// Needs `consume` for the group on the partition, or on the whole queue. A pop by namespace or task takes only from
     /// queues that the caller may consume as a whole. The grants replace the request's filter.
     pub async fn pop(self, mut request: PopRequest) -> Result<PopAnswer, Error> {
-        self.check_pop(&request)?;
-        self.check_where(&request)?;
+        self.admit_pop(&mut request)?;
+        Ok(self.without_hidden_groups(self.api.messages.pop(request).await?))
+    }
+
+    fn admit_pop(self, request: &mut PopRequest) -> Result<(), Forbidden> {
+        self.check_pop(request)?;
+        self.check_where(request)?;
         if let Some(grants) = self.grants {
             request.filter = Some(grants.clone());
         }
-        let mut consumed = self.api.messages.pop(request).await?;
+        Ok(())
+    }
+
+    fn without_hidden_groups(self, mut consumed: PopAnswer) -> PopAnswer {
         for run in &mut consumed.second_runs {
             let partition = Resource::partition(&run.queue, &run.partition);
             run.completed_by.retain(|group| self.sees_cursors(partition.group(group)));
         }
-        Ok(consumed)
+        consumed
+    }
+
+    /// Each write and each pop needs the grants that it would need alone. One that lacks them is
+    /// refused, and the other operations go on.
+    pub async fn submit(
+        self,
+        operations: Vec<Operation<'_>>,
+        deadline: Duration,
+    ) -> Vec<Submitted<'s, Error>> {
+        let mut admitted = Vec::with_capacity(operations.len());
+        // For each operation, the verdict on its write, and within that the verdict on its pop.
+        let mut verdicts = Vec::with_capacity(operations.len());
+        for mut operation in operations {
+            let verdict = operation.write.as_mut().map_or(Ok(()), |write| self.admit_write(write));
+            verdicts.push(verdict.map(|()| {
+                let verdict = operation.pop.as_mut().map_or(Ok(()), |pop| self.admit_pop(pop));
+                operation.pop.take_if(|_| verdict.is_err());
+                admitted.push(operation);
+                verdict
+            }));
+        }
+        let mut submitted = self.api.messages.submit(admitted, deadline).await.into_iter();
+        let outcomes = |verdict: Result<Result<(), Forbidden>, Forbidden>| {
+            let pop_verdict = match verdict {
+                Ok(pop_verdict) => pop_verdict,
+                Err(forbidden) => return Submitted::refused(forbidden.into()),
+            };
+            let Some(Submitted { write, pop }) = submitted.next() else {
+                unreachable!("each operation has its outcomes")
+            };
+            Submitted {
+                write: write.map(|write| boxed(async { Ok(write.await?) })),
+                pop: match pop_verdict {
+                    Ok(()) => pop.map(|pop| {
+                        boxed(async move { Ok(self.without_hidden_groups(pop.await?)) })
+                    }),
+                    Err(forbidden) => Some(boxed(async { Err(forbidden.into()) })),
+                },
+            }
+        };
+        verdicts.into_iter().map(outcomes).collect()
+    }
+
+    fn admit_write(self, write: &mut Write<'_>) -> Result<(), Forbidden> {
+        match write {
+            Write::Ack(acks) => self.admit_acks(acks),
+            Write::Transaction(transaction) => self.admit_transaction(transaction),
+        }
     }
 
     /// Whether a pop's group already consumes the queue that the pop names. Needs the same as the pop.
@@ -111,9 +167,13 @@ impl Scoped<'_> {
 
     /// Needs `consume` for the group on the partition of each item.
     pub async fn ack(self, mut acks: Acks, deadline: Duration) -> Result<Vec<AckAnswer>, Error> {
-        self.number_acks(acks.tenant, acks.items.iter_mut());
-        self.check_acks(acks.tenant, acks.items.iter_mut().map(|item| (&*acks.group, item)))?;
+        self.admit_acks(&mut acks)?;
         Ok(self.api.messages.ack(acks, deadline).await?)
+    }
+
+    fn admit_acks(self, acks: &mut Acks) -> Result<(), Forbidden> {
+        self.number_acks(acks.tenant, acks.items.iter_mut());
+        self.check_acks(acks.tenant, acks.items.iter_mut().map(|item| (&*acks.group, item)))
     }
 
     /// Clears the ID of a partition that does not exist, so that the item fails even if the partition is created meanwhile.
@@ -151,10 +211,15 @@ impl Scoped<'_> {
         mut transaction: Transaction<'_>,
         deadline: Duration,
     ) -> Result<TransactionAnswer, Error> {
+        self.admit_transaction(&mut transaction)?;
+        Ok(self.api.messages.transaction(transaction, deadline).await?)
+    }
+
+    fn admit_transaction(self, transaction: &mut Transaction<'_>) -> Result<(), Forbidden> {
         if transaction.step.is_some() && self.grants.is_some() {
-            return Err(Forbidden("no grant covers an open transaction".to_owned()).into());
+            return Err(Forbidden("no grant covers an open transaction".to_owned()));
         }
-        let Transaction { tenant, acks, pushes, positions, kv, timers, .. } = &mut transaction;
+        let Transaction { tenant, acks, pushes, positions, kv, timers, .. } = transaction;
         self.number_acks(*tenant, acks.iter_mut().map(|ack| &mut ack.item));
         self.check_acks(*tenant, acks.iter_mut().map(|ack| (&*ack.group, &mut ack.item)))?;
         self.check_pushes(*pushes)?;
@@ -171,8 +236,7 @@ impl Scoped<'_> {
         }
         self.check_keys(kv)?;
         self.check_timers(timers)?;
-        transaction.job.iter().try_for_each(|note| self.check_job(&note.place))?;
-        Ok(self.api.messages.transaction(transaction, deadline).await?)
+        transaction.job.iter().try_for_each(|note| self.check_job(&note.place))
     }
 
     /// Extends the lease only on partitions that the caller may consume. The grants replace the request's filter.
@@ -205,4 +269,10 @@ impl Scoped<'_> {
         self.require(Consume, Resource::filtered(None, None).group(&group))?;
         Ok(self.api.groups.resubscribe(tenant, group, time, deadline).await?)
     }
+}
+
+fn boxed<'a, T>(
+    outcome: impl Future<Output = Result<T, Error>> + Send + 'a,
+) -> Pending<'a, T, Error> {
+    Box::pin(outcome)
 }

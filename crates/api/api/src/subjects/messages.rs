@@ -6,8 +6,8 @@ use async_trait::async_trait;
 use queen_record::ids::{Tenant, Uuid};
 
 use crate::{
-    AckAnswer, Acks, Admission, CallError, LeaseExtension, LeaseRelease, PopAnswer, PopRequest,
-    PushAnswer, Pushes, Renewed, RequestId, Transaction, TransactionAnswer,
+    AckAnswer, Acks, Admission, CallError, LeaseExtension, LeaseRelease, Operation, PopAnswer,
+    PopRequest, PushAnswer, Pushes, Renewed, RequestId, Submitted, Transaction, TransactionAnswer,
 };
 
 /// Pushes, pops, acks, transactions and leases.
@@ -45,6 +45,19 @@ pub trait Messages: Send + Sync {
     /// Settles messages; one result per item in input order. If the request is sent again after a leader change, it gets the
     /// results of its first attempt.
     async fn ack(&self, request: Acks, deadline: Duration) -> Result<Vec<AckAnswer>, CallError>;
+
+    /// Hands several operations to the core thread in one step, so that they share an entry and a
+    /// sync. Returns the outcomes of each, in order, as soon as all have been handed in.
+    ///
+    /// The core thread gets them in their order. One that has to wait, such as a transaction whose
+    /// links are read, is handed in later, with those behind it. Once a write is refused with
+    /// [`CallError::Overloaded`], all later ones are too, so that none overtakes its repetition.
+    /// `deadline` applies to each write.
+    async fn submit<'s>(
+        &'s self,
+        operations: Vec<Operation<'_>>,
+        deadline: Duration,
+    ) -> Vec<Submitted<'s>>;
 
     /// Moves the expiry of the live partition leases of an ID, and reports cancelled messages.
     async fn renew_lease(

@@ -51,6 +51,38 @@ fn each_kind_of_write_returns_the_next_batch_of_its_partition() {
     assert_eq!((last.get("next"), last.get("nextError")), (Some(&Value::Null), None));
 }
 
+/// Each entry is synced once, and the next one is not written before that.
+#[test]
+fn a_write_and_its_pop_share_one_entry_on_every_route() {
+    const REQUESTS: u64 = 10;
+    type Body = fn(Value) -> Value;
+    let batch = TRANSACTION.replace("transaction/", "transaction/batch/");
+    let routes: [(&str, Body, &str); 4] = [
+        (ACK, |ack| ack, "/next"),
+        (TRANSACTION, |ack| json!({"operations": [ack]}), "/next"),
+        (&batch, |ack| json!({"transactions": [{"operations": [ack]}]}), "/next"),
+        (
+            "/api/v1/ack/parts",
+            |ack| json!({"parts": [{"queue": "q", "query": "consumerGroup=g&batch=1", "body": ack}]}),
+            "/0/body/next",
+        ),
+    ];
+    let mut rig = Rig::with_messages("q", 0..41);
+    let mut message = rig.pop("q", FIRST).remove(0);
+    let entries = |rig: &mut Rig| rig.client.get("/health")["raft"]["applied"].as_u64().unwrap();
+    for (path, body, next) in routes {
+        let before = entries(&mut rig);
+        for _ in 0..REQUESTS {
+            let response = rig.client.post(path, &body(ack_of(&message)));
+            message = response.pointer(next).unwrap()["messages"][0].clone();
+            assert!(message.is_object(), "{path}: {response}");
+        }
+        // The count can lag by one entry at either end.
+        let written = entries(&mut rig) - before;
+        assert!((REQUESTS - 1..=REQUESTS + 1).contains(&written), "{path}: {written} entries");
+    }
+}
+
 #[test]
 fn an_invalid_request_applies_nothing() {
     let mut rig = Rig::with_messages("q", 0..2);

@@ -3,8 +3,9 @@
 use queen_api::offload::offload;
 use queen_api::{Ack, AckAnswer, AckDone, AckStatus, Acks, escaped_len};
 use queen_http_core::ack_status::{self, Report};
+use queen_http_core::budget::Room;
 use queen_http_core::call::Call;
-use queen_http_core::error::{self, ApiError, Handled};
+use queen_http_core::error::{self, Answer, ApiError, Handled};
 use queen_http_core::json::Json;
 use queen_http_core::read::{self, Fields, List, Object, Raw, Text};
 use queen_http_core::routes;
@@ -16,6 +17,7 @@ use utoipa::ToSchema;
 
 use crate::routes::next;
 use crate::routes::schemas::{AckRequest, AckResponse};
+use crate::routes::step::Prepared;
 
 /// Bytes of an answer's element, the transactionId aside.
 const ELEMENT_BYTES: usize = 130;
@@ -59,15 +61,25 @@ routes! {
     responses((status = 200, body = AckResponse, description = "The result of each ack in request order, or counts")),
 )]
 async fn ack(call: &Call<'_>, body: &[u8]) -> Handled {
-    run(call, body, None).await
+    match prepare(call, body, None).await? {
+        Prepared::Answered(response) => Ok(response),
+        Prepared::Ready(acks, asked) => {
+            Ok(asked.respond(call, &call.api()?.ack(acks, call.deadline()).await?))
+        }
+    }
 }
 
-/// `pop_group` is the group of the pop that follows in the same request.
-pub(super) async fn run(call: &Call<'_>, body: &[u8], pop_group: Option<&str>) -> Handled {
+/// Parses and checks a body. `pop_group` is the group of the pop that follows in the same request.
+pub(super) async fn prepare(
+    call: &Call<'_>,
+    body: &[u8],
+    pop_group: Option<&str>,
+) -> Result<Prepared<Acks, Asked>, ApiError> {
     call.count(|stats| &stats.ack_requests, 1);
     let Request { group, items, wants_counts } = offload(body.len(), || request(body))?;
     if items.is_empty() {
-        return Ok(error::ok(if wants_counts { render_counts(&[]) } else { render(&[], &[]) }));
+        let json = if wants_counts { render_counts(&[]) } else { render(&[], &[]) };
+        return Ok(Prepared::Answered(error::ok(json)));
     }
     next::check_group(pop_group, std::iter::once(&*group))?;
     check_query(call)?;
@@ -77,17 +89,33 @@ pub(super) async fn run(call: &Call<'_>, body: &[u8], pop_group: Option<&str>) -
     let ids: Vec<String> = listed.iter().map(|item| item.transaction_id.clone()).collect();
     let mut acks = Acks::new(call.tenant, group, items);
     acks.request = Some(call.request);
-    let answers = call.api()?.ack(acks, call.deadline()).await?;
-    count(call, &answers);
-    let mut response = if wants_counts {
-        error::ok(render_counts(&answers))
-    } else {
-        error::ok_in(room, offload(answers.len() * ELEMENT_BYTES, || render(&ids, &answers)))
-    };
-    if answers.iter().any(|answer| answer.result.is_err()) {
-        response.extensions_mut().insert(next::Rejected);
+    Ok(Prepared::Ready(acks, Asked { ids, wants_counts, room }))
+}
+
+/// What the response to acks needs of their request.
+pub(super) struct Asked {
+    /// The `transactionId` of each ack. Empty if the response has only counts.
+    ids: Vec<String>,
+    wants_counts: bool,
+    room: Option<Room>,
+}
+
+impl Asked {
+    pub(super) fn respond(self, call: &Call<'_>, answers: &[AckAnswer]) -> Answer {
+        count(call, answers);
+        let mut response = if self.wants_counts {
+            error::ok(render_counts(answers))
+        } else {
+            error::ok_in(
+                self.room,
+                offload(answers.len() * ELEMENT_BYTES, || render(&self.ids, answers)),
+            )
+        };
+        if answers.iter().any(|answer| answer.result.is_err()) {
+            response.extensions_mut().insert(next::Rejected);
+        }
+        response
     }
-    Ok(response)
 }
 
 /// Refuses a failure that is reported in the query string, where it would be ignored.

@@ -2,8 +2,7 @@
 
 use std::sync::LazyLock;
 
-use hyper::HeaderMap;
-use hyper::header::{HeaderName, HeaderValue};
+use futures_util::future::join_all;
 use queen_http_core::call::Call;
 use queen_http_core::error::{self, ApiError, Handled};
 use queen_http_core::query::Query;
@@ -12,13 +11,15 @@ use queen_http_core::receipt::{self, Receipt};
 use queen_http_core::route::Route;
 use queen_http_core::shared::wide;
 use queen_http_core::wire::ErrorResponse;
-use queen_http_core::{fields, holder, routes};
+use queen_http_core::{fields, routes};
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
-use super::next::{self, AckedAndPopped};
+use super::next::{self, AckedAndPopped, NextPop};
+use super::pop::Consumer;
 use super::schemas::AckRequest;
-use super::{ack, parts, pop, pop_keys};
+use super::step::{Part, Step};
+use super::{ack, parts, pop_keys};
 use crate::{parameters, router};
 
 const PARTS_MAX: usize = 64;
@@ -118,11 +119,29 @@ async fn ack_parts(call: &Call<'_>, body: &[u8]) -> Handled {
         return Err(ApiError::bad_request("give each part a popKey of its own"));
     }
     let pops = items.iter().filter(|Object(part)| part.query.is_some()).count();
-    let mut runs = Vec::with_capacity(items.len());
-    for (index, Object(part)) in items.iter().enumerate() {
-        runs.push(Box::pin(part.run(call, index, pops)));
+    let calls: Vec<_> = (items.iter().enumerate())
+        .map(|(index, Object(part))| Call {
+            waits_for_room: false,
+            query: part
+                .query
+                .as_ref()
+                .map_or_else(|| call.query.clone(), |it| Query::new(Some(&it.0))),
+            ..call.part(index)
+        })
+        .collect();
+    let mut step = Step::default();
+    for (Object(part), call) in items.iter().zip(&calls) {
+        if let Err(error) = part.add_to(&mut step, call, pops).await {
+            step.add_refused(error);
+        }
     }
-    let outcomes = parts::in_order(runs).await;
+    let started = step.submit(call).await?.into_iter().zip(&items).zip(&calls);
+    let outcomes =
+        join_all(started.map(|((Part { write, pop }, Object(part)), call)| async move {
+            let has_key = part.query.is_some() && part.pop_key.is_some();
+            next::respond(call, write.respond(call).await?, pop, has_key).await
+        }))
+        .await;
     if let Some(error) = parts::shared_error(&outcomes) {
         return Err(error.clone());
     }
@@ -136,46 +155,46 @@ async fn ack_parts(call: &Call<'_>, body: &[u8]) -> Handled {
 }
 
 impl AckPart<'_> {
-    /// `pops` is the number of parts of the request that pop.
-    async fn run(&self, call: &Call<'_>, index: usize, pops: usize) -> Handled {
+    /// Adds the part's acks and its pop. `pops` is the number of parts of the request that pop.
+    async fn add_to<'a>(
+        &'a self,
+        step: &mut Step<'a, 'a>,
+        call: &Call<'a>,
+        pops: usize,
+    ) -> Result<(), ApiError> {
         let body = self.body.map_or("", RawValue::get).as_bytes();
-        let call = Call { waits_for_room: false, ..call.part(index) };
-        let Some(Text(query)) = &self.query else {
-            let result = next::body_of(ack::run(&call, body, None).await?).await?;
-            return Ok(next::render(&result, b"", None));
-        };
-        let headers = self.headers(call.headers)?;
-        let call = Call { query: Query::new(Some(query)), headers: &headers, ..call };
+        if self.query.is_none() {
+            step.add_acks(ack::prepare(call, body, None).await?);
+            return Ok(());
+        }
+        let consumer = self.consumer(call)?;
         parameters::check(ACK_AND_POP.ok_or_else(ApiError::panicked)?, &call.query, body)?;
         let queue = self.queue.as_ref().map(|name| name.0.to_string()).filter(|it| !it.is_empty());
         let queue = queue.ok_or_else(|| ApiError::bad_request("queue is empty"))?;
-        let mut request = next::request(&call, queue)?;
-        request.response_shares = wide(pops);
-        next::ack_then_pop(&call, body, request).await
+        let mut next = NextPop::read(call, queue, &consumer)?;
+        next.share_response(wide(pops));
+        step.add_acks(ack::prepare(call, body, Some(next.group())).await?);
+        step.then_pop(call, next);
+        Ok(())
     }
 
-    /// The headers that its pop would have had in a request of its own.
-    fn headers(&self, shared: &HeaderMap) -> Result<HeaderMap, ApiError> {
-        let mut headers = HeaderMap::with_capacity(6);
-        for name in [&pop::UNORDERED, &holder::CLIENT, &holder::CONSUMER] {
-            headers.extend(shared.get(name).map(|value| (name.clone(), value.clone())));
-        }
-        for (name, flag) in
-            [(&pop::SPARE_LEASES, self.spare_leases), (&pop::ACK_MAY_WAIT, self.may_wait)]
-        {
-            if flag == Some(true) {
-                headers.insert(name, HeaderValue::from_static("true"));
+    fn consumer<'a>(&'a self, call: &Call<'a>) -> Result<Consumer<'a>, ApiError> {
+        // The same texts are valid here as in the headers of a request of its own.
+        let checked = |field: &str, text: &'a Option<Text<'_>>| match text {
+            Some(Text(text)) if text.contains(|it: char| it.is_ascii_control() && it != '\t') => {
+                Err(ApiError::bad_request(format!("{field} has a control character")))
             }
-        }
-        let texts: [(&str, &HeaderName, _); 2] = [
-            ("popKey", &pop_keys::POP_KEY, &self.pop_key),
-            ("consumer", &holder::CONSUMER, &self.consumer),
-        ];
-        for (field, name, text) in texts {
-            let Some(Text(text)) = text else { continue };
-            let invalid = |_| ApiError::bad_request(format!("{field} has a control character"));
-            headers.insert(name, HeaderValue::from_bytes(text.as_bytes()).map_err(invalid)?);
-        }
-        Ok(headers)
+            text => Ok(text.as_ref().map(|text| &*text.0)),
+        };
+        let key = checked("popKey", &self.pop_key)?.map(str::as_bytes);
+        let name = checked("consumer", &self.consumer)?;
+        let shared = Consumer::of_all_parts(call)?;
+        Ok(Consumer {
+            name: name.or(shared.name),
+            key,
+            takes_spares: self.spare_leases == Some(true),
+            may_wait: self.may_wait == Some(true),
+            ..shared
+        })
     }
 }

@@ -1,14 +1,15 @@
 //! The routes that end in `/pop/:queue`: acks or transactions that also pop the next batch.
 //!
-//! The write and the pop reach the core thread together, so they share one entry and one sync unless either reads the disk.
+//! The write and the pop are submitted in one [`Step`], so they share one entry and one sync unless
+//! either reads the disk.
 #![expect(unused_qualifications, reason = "in the code that utoipa generates for `params`")]
 
 use std::pin::pin;
 
 use bytes::Bytes;
-use futures_util::future::maybe_done;
+
 use http_body_util::BodyExt;
-use queen_api::{PopRequest, PopTarget, QUEUE_MODE, together};
+use queen_api::{Pending, PopAnswer, PopRequest, PopTarget, QUEUE_MODE};
 use queen_http_core::call::Call;
 use queen_http_core::error::{self, Answer, ApiError, Handled};
 use queen_http_core::json::Json;
@@ -20,7 +21,10 @@ use queen_http_core::wire::ErrorResponse;
 use serde::Deserialize;
 use utoipa::{IntoParams, ToSchema};
 
+use crate::routes::pop::Consumer;
+use crate::routes::pop_keys::KeyWatch;
 use crate::routes::schemas::{AckRequest, AckResponse, Popped, TransactionResponse};
+use crate::routes::step::{Part, Step};
 use crate::routes::transaction::batch::{self, TransactionBatch, TransactionOutcome};
 use crate::routes::transaction::{self, TransactionRequest};
 use crate::routes::{ack, pop, pop_keys};
@@ -127,12 +131,10 @@ routes! {
     ),
 )]
 async fn ack_and_pop(call: &Call<'_>, queue: String, body: &[u8]) -> Handled {
-    ack_then_pop(call, body, request(call, queue)?).await
-}
-
-pub(super) async fn ack_then_pop(call: &Call<'_>, body: &[u8], request: PopRequest) -> Handled {
-    let group = request.group.clone();
-    then_pop(call, ack::run(call, body, Some(&group)), request).await
+    let next = NextPop::read(call, queue, &Consumer::of(call)?)?;
+    let mut step = Step::default();
+    step.add_acks(ack::prepare(call, body, Some(next.group())).await?);
+    submit_with_pop(call, step, next).await
 }
 
 /// Commit a transaction and pop the next batch.
@@ -157,11 +159,16 @@ pub(super) async fn ack_then_pop(call: &Call<'_>, body: &[u8], request: PopReque
     ),
 )]
 async fn transaction_and_pop(call: &Call<'_>, queue: String, body: &Bytes) -> Handled {
-    let request = request(call, queue)?;
-    let group = request.group.clone();
-    then_pop(call, transaction::run(call, body, Some(&group)), request)
-        .await
-        .map_err(ApiError::with_reason_as_code)
+    let next = NextPop::read(call, queue, &Consumer::of(call)?)?;
+    let commit = async {
+        let mut buffers = transaction::Buffers::default();
+        let mut step = Step::default();
+        step.add_transaction(
+            transaction::prepare(call, body, &mut buffers, Some(next.group())).await?,
+        );
+        submit_with_pop(call, step, next).await
+    };
+    commit.await.map_err(ApiError::with_reason_as_code)
 }
 
 /// Commit several transactions and pop the next batch.
@@ -180,33 +187,128 @@ async fn transaction_and_pop(call: &Call<'_>, queue: String, body: &Bytes) -> Ha
     ),
 )]
 async fn transaction_batch_and_pop(call: &Call<'_>, queue: String, body: &Bytes) -> Handled {
-    let request = request(call, queue)?;
-    let group = request.group.clone();
-    then_pop(call, batch::run(call, body, Some(&group)), request).await
+    let next = NextPop::read(call, queue, &Consumer::of(call)?)?;
+    let (written, started) = batch::run(call, body, Some(&next)).await?;
+    let has_key = next.has_key();
+    respond(call, written, Some(started.unwrap_or(StartedPop(PopState::Unsent(next)))), has_key)
+        .await
 }
 
-pub(super) fn request(call: &Call<'_>, queue: String) -> Result<PopRequest, ApiError> {
-    let partition = call.query.filled("partition").map_err(|error| ApiError::bad_pop(error.0))?;
-    let target = match partition {
-        Some(partition) => PopTarget::Partition { queue, partition: partition.into_owned() },
-        None => PopTarget::Queue(queue),
-    };
-    let request = pop::request(call, target).map_err(|error| ApiError::bad_pop(error.0))?;
-    // An invalid parameter must refuse the write too.
-    pop::filter(call, &request)?;
-    pop::per_partition(&call.query)?;
-    pop::abilities(call)?;
-    if request.commit_on_delivery {
-        // A pop that completes its messages could not be taken back after a failed write.
-        return Err(ApiError::bad_pop("commitOnDelivery and autoAck cannot be used on this route"));
+/// The pop that follows a write. It has been checked, so that an invalid one refuses the write too.
+#[derive(Clone)]
+pub(super) struct NextPop<'a> {
+    request: PopRequest,
+    key: Option<&'a [u8]>,
+}
+
+impl<'a> NextPop<'a> {
+    /// Reads the pop from the query of `call`.
+    pub(super) fn read(
+        call: &Call<'_>,
+        queue: String,
+        consumer: &Consumer<'a>,
+    ) -> Result<Self, ApiError> {
+        let partition =
+            call.query.filled("partition").map_err(|error| ApiError::bad_pop(error.0))?;
+        let target = match partition {
+            Some(partition) => PopTarget::Partition { queue, partition: partition.into_owned() },
+            None => PopTarget::Queue(queue),
+        };
+        let mut request = pop::request(call, target).map_err(|error| ApiError::bad_pop(error.0))?;
+        request.follows_write = true;
+        pop::complete(call, &mut request, consumer)?;
+        if request.commit_on_delivery {
+            // A pop that completes its messages could not be taken back after a failed write.
+            return Err(ApiError::bad_pop(
+                "commitOnDelivery and autoAck cannot be used on this route",
+            ));
+        }
+        consumer.key.map(|key| pop_keys::name_of(&request, key)).transpose()?;
+        if request.wait {
+            warn("this route never waits: after an empty batch, use a long-polling pop");
+        }
+        // The route does not declare these parameters, so a request that has them gets a warning.
+        (request.wait, request.frames, request.timeout) = (false, false, call.deadline());
+        Ok(Self { request, key: consumer.key })
     }
-    pop_keys::of(call, &request)?;
-    if request.wait {
-        warn("this route never waits: after an empty batch, use a long-polling pop");
+
+    pub(super) fn group(&self) -> &str {
+        &self.request.group
     }
-    // The route does not declare these parameters, so a request that has them gets a warning.
-    let timeout = call.deadline();
-    Ok(PopRequest { wait: false, frames: false, timeout, ..request })
+
+    pub(super) fn has_key(&self) -> bool {
+        self.key.is_some()
+    }
+
+    /// Makes it one of `pops` that share the size of one response.
+    pub(super) fn share_response(&mut self, pops: u64) {
+        self.request.response_shares = pops;
+    }
+
+    /// Also returns the request, if that can be submitted with the write.
+    pub(super) fn start(mut self, call: &Call<'a>) -> (StartedPop<'a>, Option<PopRequest>) {
+        // The write must not wait for room for the pop's response.
+        if !call.has_some_room() {
+            return (StartedPop(PopState::Unsent(self)), None);
+        }
+        let watch = check_consumer(call, &self.request)
+            .and_then(|()| KeyWatch::begin(call, &mut self.request, self.key));
+        let response = match watch {
+            Ok(Some(watch)) => {
+                let asked = pop::Asked::begin(call, &self.request);
+                let state = PopState::Open { asked, watch, outcome: None };
+                return (StartedPop(state), Some(self.request));
+            }
+            Ok(None) => Ok(pop::ended(&call.query)),
+            Err(error) => Err(error),
+        };
+        (StartedPop(PopState::Done(response)), None)
+    }
+}
+
+/// A pop whose write has been submitted. Dropping it gives back whatever the pop has leased.
+pub(super) struct StartedPop<'a>(PopState<'a>);
+
+enum PopState<'a> {
+    /// It has its response, and leases nothing.
+    Done(Handled),
+    /// It runs by itself when the write has succeeded.
+    Unsent(NextPop<'a>),
+    /// It goes with the write. The outcome is `None` until the step is submitted.
+    Open {
+        asked: pop::Asked,
+        watch: KeyWatch<'a>,
+        outcome: Option<Pending<'a, PopAnswer, queen_access::Error>>,
+    },
+}
+
+impl<'a> StartedPop<'a> {
+    /// Takes the outcome from the broker. Returns `None` if the broker has left the pop out.
+    pub(super) fn submitted(
+        mut self,
+        pending: Option<Pending<'a, PopAnswer, queen_access::Error>>,
+    ) -> Option<Self> {
+        if let PopState::Open { outcome, .. } = &mut self.0 {
+            *outcome = Some(pending?);
+        }
+        Some(self)
+    }
+
+    async fn respond(self, call: &Call<'_>) -> Handled {
+        match self.0 {
+            PopState::Done(response) => response,
+            PopState::Unsent(NextPop { request, key }) => {
+                check_consumer(call, &request)?;
+                // Boxed, because this is rare.
+                Box::pin(pop_keys::deliver(call, request, key)).await
+            }
+            PopState::Open { asked, watch, outcome: Some(outcome) } => {
+                let response = pin!(async { pop::respond(call, asked, outcome.await).await });
+                watch.unless_released(call, response).await
+            }
+            PopState::Open { outcome: None, .. } => unreachable!("a submitted pop has an outcome"),
+        }
+    }
 }
 
 /// Refuses acks of another group than the pop's. A group that is named on one side only would start a second consumer of the queue.
@@ -226,38 +328,42 @@ pub(super) fn check_group<'a>(
     )))
 }
 
-async fn then_pop(
-    call: &Call<'_>,
-    write: impl Future<Output = Handled>,
-    request: PopRequest,
+/// Whether a write was accepted as a whole.
+pub(super) fn has_succeeded(response: &Handled) -> bool {
+    response
+        .as_ref()
+        .is_ok_and(|it| it.status().is_success() && it.extensions().get::<Rejected>().is_none())
+}
+
+/// Submits a step of one write, with its pop.
+async fn submit_with_pop<'w, 'p: 'w>(
+    call: &Call<'p>,
+    mut step: Step<'w, 'p>,
+    next: NextPop<'p>,
 ) -> Handled {
-    let mut pop = pin!(maybe_done(pop_as_consumer(call, request)));
-    let (mut write, mut is_pop_started) = (pin!(write), false);
-    // The pop is polled once, which submits it behind the write. If it is dropped unfinished, its lease is returned.
-    let written = std::future::poll_fn(|context| {
-        if is_pop_started {
-            return write.as_mut().poll(context);
-        }
-        together::submit(|| {
-            let (poll, is_submitted) = together::watch(|| write.as_mut().poll(context));
-            is_pop_started = poll.is_pending() && is_submitted;
-            if is_pop_started {
-                let _is_done = pop.as_mut().poll(context);
-            }
-            poll
-        })
-    });
-    let written = written.await?;
+    let has_key = next.has_key();
+    step.then_pop(call, next);
+    let Some(Part { write, pop }) = step.submit(call).await?.pop() else {
+        unreachable!("the step has a write")
+    };
+    respond(call, write.respond(call).await?, pop, has_key).await
+}
+
+/// The response to a write and its pop. After a rejected write the pop is dropped, which gives its
+/// lease back. `has_key` says whether the pop has a key.
+pub(super) async fn respond(
+    call: &Call<'_>,
+    written: Answer,
+    pop: Option<StartedPop<'_>>,
+    has_key: bool,
+) -> Handled {
     let is_rejected = written.extensions().get::<Rejected>().is_some();
     let result = body_of(written).await?;
-    let mut popped = None;
-    if !is_rejected {
-        pop.as_mut().await;
-        popped = pop.take_output();
-    } else if call.headers.contains_key(&pop_keys::POP_KEY) {
+    let popped = match pop.filter(|_| !is_rejected) {
+        Some(pop) => Some(pop.respond(call).await),
         // The write may be a proxy's repetition of one that has succeeded, and popped.
-        popped = Some(Err(pop_keys::outcome_unknown()));
-    }
+        None => has_key.then(|| Err(pop_keys::outcome_unknown())),
+    };
     let mut receipt = None;
     let (next, error) = match popped {
         Some(Ok(mut popped)) => {
@@ -271,7 +377,7 @@ async fn then_pop(
 }
 
 /// `next` is empty without messages.
-pub(super) fn render(result: &[u8], next: &[u8], next_error: Option<&[u8]>) -> Answer {
+fn render(result: &[u8], next: &[u8], next_error: Option<&[u8]>) -> Answer {
     let mut json = Json::with_capacity(result.len() + next.len() + 32);
     json.raw("{").field("result").verbatim(result);
     json.field("next").verbatim(if next.is_empty() { b"null" } else { next });
@@ -282,10 +388,10 @@ pub(super) fn render(result: &[u8], next: &[u8], next_error: Option<&[u8]>) -> A
     error::ok(json)
 }
 
-/// Pops, unless that would create the queue or subscribe the group: here, a new name is a mistake.
-async fn pop_as_consumer(call: &Call<'_>, request: PopRequest) -> Handled {
-    if call.api()?.is_consumer(&request)? {
-        return pop_keys::deliver(call, request, true).await;
+/// Refuses a pop that would create the queue or subscribe the group: here, a new name is a mistake.
+fn check_consumer(call: &Call<'_>, request: &PopRequest) -> Result<(), ApiError> {
+    if call.api()?.is_consumer(request)? {
+        return Ok(());
     }
     Err(ApiError::not_found(
         "this consumer group does not consume this queue: check both names, or start with a plain pop",

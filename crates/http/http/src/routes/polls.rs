@@ -86,7 +86,12 @@ pub(super) fn allowed_pop(
 }
 
 /// Runs a pop until it has a response or is ended.
-pub(super) async fn deliver(call: &Call<'_>, pop: PopRequest, id: &[u8]) -> Handled {
+pub(super) async fn deliver(
+    call: &Call<'_>,
+    pop: PopRequest,
+    key: Option<&[u8]>,
+    id: &[u8],
+) -> Handled {
     let name = Name::of(Kind::PollId, &pop, id).map_err(ApiError::bad_pop)?;
     let Some(waiting) = call.guard.polls.begin(call.tenant, name) else {
         check_grants(call, &pop)?;
@@ -94,7 +99,7 @@ pub(super) async fn deliver(call: &Call<'_>, pop: PopRequest, id: &[u8]) -> Hand
     };
     tokio::select! {
         biased;
-        answer = pop_keys::deliver(call, pop, false) => answer,
+        answer = pop_keys::deliver(call, pop, key) => answer,
         () = waiting.ended() => Ok(pop::ended(&call.query)),
     }
 }

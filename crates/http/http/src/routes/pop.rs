@@ -31,10 +31,10 @@ pub(super) const TIMEOUT_MAX: i64 = 60_000;
 const MESSAGE_BYTES: usize = 330;
 
 /// It is a header because released brokers warn about an unknown parameter.
-pub(super) static UNORDERED: HeaderName = HeaderName::from_static("x-queen-unordered");
-pub(super) static SPARE_LEASES: HeaderName = HeaderName::from_static("queen-spare-leases");
+static UNORDERED: HeaderName = HeaderName::from_static("x-queen-unordered");
+static SPARE_LEASES: HeaderName = HeaderName::from_static("queen-spare-leases");
 static CHECK_GROUP: HeaderName = HeaderName::from_static("queen-check-group");
-pub(super) static ACK_MAY_WAIT: HeaderName = HeaderName::from_static("queen-ack-may-wait");
+static ACK_MAY_WAIT: HeaderName = HeaderName::from_static("queen-ack-may-wait");
 
 const LONG_POLL: LongPoll =
     LongPoll { empty: |query| Ok(ended(query)), extra_wait: Duration::ZERO };
@@ -114,53 +114,93 @@ async fn pop_queue(call: &Call<'_>, queue: String, partition: Option<String>) ->
 }
 
 async fn pop(call: &Call<'_>, target: PopTarget) -> Handled {
-    let request = request(call, target).map_err(|error| {
-        call.count(|stats| &stats.pop_requests, 1);
-        ApiError::bad_pop(error.0)
-    })?;
+    let read = || {
+        let mut request = request(call, target).map_err(|error| ApiError::bad_pop(error.0))?;
+        let consumer = Consumer::of(call)?;
+        complete(call, &mut request, &consumer)?;
+        Ok((request, consumer.key))
+    };
+    let (request, key) =
+        read().inspect_err(|_: &ApiError| call.count(|stats| &stats.pop_requests, 1))?;
     match call.headers.get(&polls::POLL_ID) {
-        Some(id) => polls::deliver(call, request, id.as_bytes()).await,
-        None => pop_keys::deliver(call, request, false).await,
+        Some(id) => polls::deliver(call, request, key, id.as_bytes()).await,
+        None => pop_keys::deliver(call, request, key).await,
     }
 }
 
-/// The `where` of a pop. An empty one is invalid, because it would create a group without a filter.
-pub(super) fn filter(
+/// What a consumer says about itself. A pop has it in headers, and a part of a request in fields.
+#[expect(clippy::struct_excessive_bools, reason = "each is a header")]
+#[derive(Default)]
+pub(super) struct Consumer<'a> {
+    /// Its name, for operators.
+    pub(super) name: Option<&'a str>,
+    /// The key by which it can release the pop.
+    pub(super) key: Option<&'a [u8]>,
+    /// It takes partitions in which other leases hold jobs.
+    pub(super) shares_partitions: bool,
+    /// It can hold spare leases.
+    pub(super) takes_spares: bool,
+    /// The ack before its pop may wait for another request's sync.
+    pub(super) may_wait: bool,
+    /// It wants a new group refused if its name resembles that of another.
+    pub(super) checks_group: bool,
+}
+
+impl<'a> Consumer<'a> {
+    /// Reads the headers of a request.
+    pub(super) fn of(call: &Call<'a>) -> Result<Self, ApiError> {
+        Ok(Self {
+            key: call.headers.get(&pop_keys::POP_KEY).map(HeaderValue::as_bytes),
+            takes_spares: is_set(call, &SPARE_LEASES)?,
+            may_wait: is_set(call, &ACK_MAY_WAIT)?,
+            checks_group: is_set(call, &CHECK_GROUP)?,
+            ..Self::of_all_parts(call)?
+        })
+    }
+
+    /// Reads only the headers that apply to every part of a request.
+    pub(super) fn of_all_parts(call: &Call<'a>) -> Result<Self, ApiError> {
+        let shares_partitions = is_set(call, &UNORDERED)?;
+        Ok(Self { name: holder::name(call), shares_partitions, ..Self::default() })
+    }
+}
+
+fn is_set(call: &Call<'_>, name: &HeaderName) -> Result<bool, ApiError> {
+    match call.headers.get(name).map(HeaderValue::as_bytes) {
+        None | Some(b"false") => Ok(false),
+        Some(b"true") => Ok(true),
+        Some(_) => Err(ApiError::bad_pop(format!("{name} must be true or false"))),
+    }
+}
+
+/// Adds to a [`request`] what only a pop that is carried out needs.
+pub(super) fn complete(
     call: &Call<'_>,
-    request: &PopRequest,
-) -> Result<Option<WantedFilter>, ApiError> {
+    request: &mut PopRequest,
+    consumer: &Consumer<'_>,
+) -> Result<(), ApiError> {
+    request.group_filter = filter(call, request)?;
+    request.per_partition = per_partition(&call.query)?;
+    request.is_default_start = request.subscribe == Subscribe::New && !names_start(&call.query);
+    request.shares_partitions = consumer.shares_partitions;
+    request.takes_spares = consumer.takes_spares;
+    request.may_wait = consumer.may_wait && request.follows_write;
+    request.checks_group = consumer.checks_group;
+    request.holder = holder::describe(call, consumer.name);
+    request.holder_name_bytes = holder::name_bytes(consumer.name);
+    Ok(())
+}
+
+/// The `where` of a pop. An empty one is invalid, because it would create a group without a filter.
+fn filter(call: &Call<'_>, request: &PopRequest) -> Result<Option<WantedFilter>, ApiError> {
     let source = call.query.text("where").map_err(|error| group_filter::invalid(error.0))?;
     source.map(|source| call.filters.parse(&source, &request.group)).transpose()
 }
 
-pub(super) fn per_partition(query: &Query<'_>) -> Result<Option<u32>, ApiError> {
+fn per_partition(query: &Query<'_>) -> Result<Option<u32>, ApiError> {
     let asked = query.integer("perPartition").map_err(|error| ApiError::bad_pop(error.0))?;
     let clamped = asked.map(|value| warning::clamp("perPartition", value, 1, BATCH_MAX.into()));
     Ok(clamped.map(|value| u32::try_from(value).unwrap_or(BATCH_MAX)))
-}
-
-/// What the headers of a pop say about its worker.
-#[expect(clippy::struct_excessive_bools, reason = "each is a header")]
-pub(super) struct Abilities {
-    /// It can run several leases of one unordered partition.
-    shares_partitions: bool,
-    takes_spares: bool,
-    may_wait: bool,
-    checks_group: bool,
-}
-
-pub(super) fn abilities(call: &Call<'_>) -> Result<Abilities, ApiError> {
-    let is_set = |name: &HeaderName| match call.headers.get(name).map(HeaderValue::as_bytes) {
-        None | Some(b"false") => Ok(false),
-        Some(b"true") => Ok(true),
-        Some(_) => Err(ApiError::bad_pop(format!("{name} must be true or false"))),
-    };
-    Ok(Abilities {
-        shares_partitions: is_set(&UNORDERED)?,
-        takes_spares: is_set(&SPARE_LEASES)?,
-        may_wait: is_set(&ACK_MAY_WAIT)?,
-        checks_group: is_set(&CHECK_GROUP)?,
-    })
 }
 
 /// The response to a long poll that this node ends itself. A client that sent `where` stops if the response lacks `filtered`.
@@ -175,46 +215,58 @@ pub(super) fn ended(query: &Query<'_>) -> Answer {
     error::ok(json)
 }
 
-pub(super) async fn deliver(
-    call: &Call<'_>,
-    mut request: PopRequest,
-    follows_write: bool,
-    lease: Option<Uuid>,
-) -> Handled {
-    call.count(|stats| &stats.pop_requests, 1);
-    let queue = match &request.target {
-        PopTarget::Queue(queue) | PopTarget::Partition { queue, .. } => queue.clone(),
-        PopTarget::Labels { .. } => String::new(),
-    };
-    let (group, asked) = (request.group.clone(), request.conflation);
-    let (wanted, per_partition) = (filter(call, &request)?, per_partition(&call.query)?);
+/// Carries out a pop by itself.
+pub(super) async fn deliver(call: &Call<'_>, request: PopRequest) -> Handled {
+    let asked = Asked::begin(call, &request);
     call.some_room().await?;
     let queues = &call.options.stats.queues;
-    let waiting = (request.wait && !queue.is_empty()).then(|| queues.waits(call.tenant, &queue));
-    request.is_default_start = request.subscribe == Subscribe::New && !names_start(&call.query);
-    (request.follows_write, request.lease) = (follows_write, lease);
-    let Abilities { shares_partitions, takes_spares, may_wait, checks_group } = abilities(call)?;
-    request.checks_group = checks_group;
-    (request.shares_partitions, request.may_wait) = (shares_partitions, may_wait && follows_write);
-    request.takes_spares = takes_spares;
-    (request.holder, request.holder_name_bytes) =
-        (holder::describe(call), holder::name_bytes(call));
-    (request.group_filter, request.per_partition) = (wanted, per_partition);
+    let waits = request.wait && !asked.queue.is_empty();
+    let waiting = waits.then(|| queues.waits(call.tenant, &asked.queue));
     let answer = call.api()?.pop(request).await;
+    drop(waiting);
+    respond(call, asked, answer).await
+}
+
+/// What the response to a pop repeats of its request.
+pub(super) struct Asked {
+    /// Empty for a pop by labels.
+    queue: String,
+    group: String,
+    conflation: Option<bool>,
+}
+
+impl Asked {
+    /// Also counts the request.
+    pub(super) fn begin(call: &Call<'_>, request: &PopRequest) -> Self {
+        call.count(|stats| &stats.pop_requests, 1);
+        let queue = match &request.target {
+            PopTarget::Queue(queue) | PopTarget::Partition { queue, .. } => queue.clone(),
+            PopTarget::Labels { .. } => String::new(),
+        };
+        Self { queue, group: request.group.clone(), conflation: request.conflation }
+    }
+}
+
+/// The response to a pop. Its lease is given back unless the response is delivered.
+pub(super) async fn respond(
+    call: &Call<'_>,
+    asked: Asked,
+    answer: Result<PopAnswer, queen_access::Error>,
+) -> Handled {
+    let Asked { queue, group, conflation } = asked;
     if matches!(answer, Err(queen_access::Error::Broker(CallError::Forgotten))) {
         return Err(pop_keys::outcome_unknown());
     }
     let answer = answer.map_err(|error| group_filter::refused(error, ApiError::of_pop))?;
     let receipt =
         answer.lease.and_then(|lease| call.receipt(1, move |api| api.messages.give_back(lease)));
-    drop(waiting);
     for run in &answer.second_runs {
         warn_of_second_run(&group, run);
     }
     if answer.records.is_empty() && answer.claims.is_empty() && !queue.is_empty() {
-        queues.found_nothing(call.tenant, &queue);
+        call.options.stats.queues.found_nothing(call.tenant, &queue);
     }
-    let policy = Policy::of(asked, &answer);
+    let policy = Policy::of(conflation, &answer);
     if !answer.records.is_empty() {
         let taken = answer.records.iter().filter_map(|claim: &FramedClaim| {
             // The oldest speaks for all.

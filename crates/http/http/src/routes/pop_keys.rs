@@ -2,12 +2,13 @@
 //!
 //! A lease's ID derives from its pop's key, so every leader finds the lease in the log's state.
 
-use std::pin::pin;
+use std::pin::{Pin, pin};
 
 use hyper::header::HeaderName;
 use queen_api::{LeaseRelease, PopRequest};
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
+use queen_http_core::polls::Waiting;
 use queen_http_core::wire::{self, ErrorResponse};
 use queen_http_core::{read, routes};
 use queen_record::ids::Uuid;
@@ -64,28 +65,48 @@ async fn release_pop(call: &Call<'_>, body: &[u8]) -> Handled {
     wire::ok(&ReleaseResponse { success: true, released })
 }
 
-/// The key of a request that pops, if it has one.
-pub(super) fn of<'a>(call: &Call<'a>, pop: &'a PopRequest) -> Result<Option<Name<'a>>, ApiError> {
-    let key = call.headers.get(&POP_KEY);
-    key.map(|key| Name::of(Kind::PopKey, pop, key.as_bytes()))
-        .transpose()
-        .map_err(ApiError::bad_pop)
+/// Checks the key of a pop.
+pub(super) fn name_of<'a>(pop: &'a PopRequest, key: &'a [u8]) -> Result<Name<'a>, ApiError> {
+    Name::of(Kind::PopKey, pop, key).map_err(ApiError::bad_pop)
+}
+
+/// Learns when the key of a pop is released. A pop without a key has one that learns nothing.
+pub(super) struct KeyWatch<'a>(Option<Waiting<'a>>);
+
+impl<'a> KeyWatch<'a> {
+    /// Gives a pop the lease ID of its key. `None` if the key has been released already.
+    pub(super) fn begin(
+        call: &Call<'a>,
+        pop: &mut PopRequest,
+        key: Option<&[u8]>,
+    ) -> Result<Option<Self>, ApiError> {
+        let Some(key) = key else { return Ok(Some(Self(None))) };
+        let name = name_of(pop, key)?;
+        let lease = lease_id(pop, &name);
+        let Some(waiting) = call.guard.polls.begin(call.tenant, name) else {
+            return polls::check_grants(call, pop).map(|()| None);
+        };
+        pop.lease = Some(lease);
+        Ok(Some(Self(Some(waiting))))
+    }
+
+    /// The pop's response, or an empty one if its key is released first.
+    pub(super) async fn unless_released(
+        self,
+        call: &Call<'_>,
+        response: Pin<&mut (impl Future<Output = Handled> + Send)>,
+    ) -> Handled {
+        let Some(waiting) = self.0 else { return response.await };
+        waiting.unless_ended(response).await.unwrap_or_else(|| Ok(pop::ended(&call.query)))
+    }
 }
 
 /// Runs a pop until it has a response, or its key is released.
-pub(super) async fn deliver(call: &Call<'_>, pop: PopRequest, follows_write: bool) -> Handled {
-    let (mut lease, mut waiting) = (None, None);
-    if let Some(name) = of(call, &pop)? {
-        lease = Some(lease_id(&pop, &name));
-        waiting = call.guard.polls.begin(call.tenant, name);
-        if waiting.is_none() {
-            polls::check_grants(call, &pop)?;
-            return Ok(pop::ended(&call.query));
-        }
-    }
-    let response = pin!(pop::deliver(call, pop, follows_write, lease));
-    let Some(waiting) = waiting else { return response.await };
-    waiting.unless_ended(response).await.unwrap_or_else(|| Ok(pop::ended(&call.query)))
+pub(super) async fn deliver(call: &Call<'_>, mut pop: PopRequest, key: Option<&[u8]>) -> Handled {
+    let Some(watch) = KeyWatch::begin(call, &mut pop, key)? else {
+        return Ok(pop::ended(&call.query));
+    };
+    watch.unless_released(call, pin!(pop::deliver(call, pop))).await
 }
 
 /// Tells the client that its key may have a lease which this response does not carry.

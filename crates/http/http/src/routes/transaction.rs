@@ -6,40 +6,32 @@ mod cursors;
 pub(crate) mod framed;
 mod job;
 mod key;
+mod prepare;
 
 use bytes::Bytes;
 use hyper::StatusCode;
-use queen_api::offload::offload;
 use queen_api::{
-    AckDone, GroupAck, KvOp, KvRefused, KvResult, Link, NewMessage, PushAnswer, PushStatus, Pushes,
-    RefusalKind, RequestMember, Rollback, TimerAction, TimerChange, TimerResult, Transaction,
-    TransactionAnswer, escaped_len,
+    AckDone, KvOp, KvRefused, KvResult, NewMessage, PushAnswer, PushStatus, Rollback, TimerResult,
 };
-use queen_history::queues::QueueCount;
-use queen_http_core::ack_status;
-use queen_http_core::budget::Room;
 use queen_http_core::call::Call;
 use queen_http_core::error::{self, Answer, ApiError, Handled};
 use queen_http_core::json::Json;
-use queen_http_core::kafka::HiddenPartition;
-use queen_http_core::link::{self, LinkSource};
 use queen_http_core::routes;
 use queen_http_core::shared::wide;
 use queen_http_core::wire::ErrorResponse;
 use queen_http_state::kv::{self, KvOps};
 use queen_http_state::timers;
-use queen_http_state::timers::read::TimerOps;
 use queen_record::ids::Uuid;
 
-use crate::binary::BinaryTransaction;
 use crate::routes::next;
 use crate::routes::schemas::TransactionResponse;
+use crate::routes::step::Prepared;
 pub(crate) use body::{Bundle, Shape, TransactionRequest};
+pub(super) use key::error;
+pub(super) use prepare::{Asked, Buffers, prepare};
 
 /// Bytes of an answer's element, names aside.
 const ELEMENT_BYTES: usize = 150;
-/// Bytes of an answer's element at most, names aside.
-const ELEMENT_JSON_MAX: u64 = 320;
 
 routes! {
     transaction(body).await {
@@ -82,153 +74,17 @@ routes! {
     ),
 )]
 async fn transaction(call: &Call<'_>, body: &Bytes) -> Handled {
-    run(call, body, None).await.map_err(ApiError::with_reason_as_code)
-}
-
-/// `pop_group` is the group of the pop that follows in the same request.
-pub(super) async fn run(call: &Call<'_>, body: &Bytes, pop_group: Option<&str>) -> Handled {
-    run_as(call, body, pop_group, None).await
-}
-
-/// `member` is its place in a batch.
-async fn run_as(
-    call: &Call<'_>,
-    body: &Bytes,
-    pop_group: Option<&str>,
-    member: Option<RequestMember>,
-) -> Handled {
-    call.count(|stats| &stats.transaction_requests, 1);
-    if BinaryTransaction::is(body) {
-        return framed::transaction(call, body, pop_group).await;
-    }
-
-    let limits = call.options.kv;
-    let mut bundle = offload(body.len(), || Bundle::read(body, limits))?;
-    let idempotency_key = bundle.key().map(|key| key::of_request(call, key, body));
-    let id = key::transaction_id(idempotency_key);
-    let (keys, timers) = bundle.take_riders();
-    let has_riders = !keys.ops.is_empty() || !timers.ops.is_empty();
-    let Shape { acks, ack_ids, items, links, positions, order } = match bundle.shape(has_riders) {
-        Ok(shape) => shape,
-        Err(error) => {
-            let rollback = Rollback { reason: RefusalKind::BadRequest, error };
-            return Ok(rolled_back(&id, &rollback));
-        }
-    };
-    next::check_group(pop_group, acks.iter().map(|ack| &*ack.group))?;
-    if let Err(error) = ack_status::check(call.api()?, call.tenant, acks.iter().map(|it| &it.item))
-    {
-        return Ok(rolled_back(&id, &Rollback { reason: RefusalKind::BadRequest, error }));
-    }
-    let links = resolve(call, &links)?;
-    let items = checked(call, items, &links)?;
-    let position_count = positions.len();
-    let named = items.iter().map(|item| (item.queue, item.transaction_id));
-    let kv_bytes = kv::ops_json_max(&keys.ops, limits.value_bytes_max.min(USUAL_VALUE));
-    let bytes = json_len(&acks, named, position_count) + kv_bytes + timers_json_max(&timers);
-    let room = call.mirror_room(bytes).await?;
-    let (kv, key_names) = Riders::of(keys);
-    let (timers, timer_names) = timers::named(timers, call.sub);
-    queen_http_core::headers::check_timers(call.header_limits, &timers)?;
-    let pushes = Pushes::Items(&items);
-    let hidden = HiddenPartition::of(call, pushes, &timers);
-    let mut request = Transaction::new(call.tenant, pushes, call.request);
-    (request.acks, request.positions, request.kv, request.timers) = (acks, positions, kv, timers);
-    (request.idempotency_key, request.member, request.job) =
-        (idempotency_key, member, bundle.job());
-    let answer = call.api()?.transaction(request, call.deadline()).await;
-    let answer = answer.map_err(key::error)?;
-    Ok(match answer {
-        TransactionAnswer::RolledBack(rollback) => rolled_back(&id, &rollback),
-        TransactionAnswer::KeyRefused(refused) => key_refused(&id, &refused, order.len()),
-        TransactionAnswer::Committed { acks, pushes, kv, timers } => {
-            hidden.warn();
-            call.count(|stats| &stats.push_messages, pushes.len());
-            call.count(|stats| &stats.ack_messages, acks.len());
-            let queues = items.iter().map(|item| item.queue);
-            call.options.stats.queues.pushed(call.tenant, queues, QueueCount::Transactions);
-            let count = order.len() + kv.len() + timers.len() + position_count;
-            let json = offload(count * ELEMENT_BYTES, || {
-                let mut results = Results::new(&id, count);
-                for slot in order {
-                    match slot {
-                        Slot::Ack(at) => results.ack(ack_ids.get(at).copied(), acks.get(at)),
-                        Slot::Push(at) => results.push(items.get(at), pushes.get(at)),
-                    }
-                }
-                results.keys(call, &key_names, &kv);
-                results.timers(&timer_names, &timers);
-                for at in 0..position_count {
-                    results.position(at);
-                }
-                results.finish()
-            });
-            error::ok_in(outgrown(call, (room, bytes), &json).await, json)
-        }
-    })
-}
-
-fn resolve(
-    call: &Call<'_>,
-    links: &[(usize, &LinkSource<'_>)],
-) -> Result<Vec<(usize, Link)>, ApiError> {
-    links.iter().map(|(at, source)| Ok((*at, source.resolve(call, None)?))).collect()
-}
-
-/// The items with their links and their producer.
-fn checked<'a>(
-    call: &'a Call<'_>,
-    mut items: Vec<NewMessage<'a>>,
-    links: &'a [(usize, Link)],
-) -> Result<Vec<NewMessage<'a>>, ApiError> {
-    queen_http_core::headers::check_items(call.header_limits, &items)?;
-    link::attach(&mut items, links);
-    for item in &mut items {
-        item.producer_sub = call.sub;
-    }
-    Ok(items)
-}
-
-/// Bytes of the answer at most, when it has an element for each part.
-fn json_len<'a>(
-    acks: &[GroupAck],
-    pushes: impl Iterator<Item = (&'a str, Option<&'a str>)>,
-    positions: usize,
-) -> u64 {
-    let acks = acks.iter().map(|ack| ELEMENT_JSON_MAX + escaped_len(&ack.item.transaction_id));
-    let pushes =
-        pushes.map(|(queue, id)| ELEMENT_JSON_MAX + escaped_len(queue) + id.map_or(0, escaped_len));
-    acks.sum::<u64>() + pushes.sum::<u64>() + ELEMENT_JSON_MAX * wide(positions)
-}
-
-/// Bytes of a value that is not known yet, at most as many as most are.
-const USUAL_VALUE: usize = 65_536;
-/// Bytes of a transactionId that is not known yet, as most are.
-const USUAL_ID: u64 = 64;
-
-/// Bytes of the elements of these operations, but for the ids of what is cancelled.
-fn timers_json_max(timers: &TimerOps) -> u64 {
-    let of = |TimerChange { op, .. }: &TimerChange| {
-        let id = match &op.action {
-            TimerAction::Set { transaction_id, .. } => {
-                escaped_len(transaction_id) + wide(queen_time::OCCURRENCE_SUFFIX_BYTES)
+    let commit = async {
+        let mut buffers = Buffers::default();
+        match prepare(call, body, &mut buffers, None).await? {
+            Prepared::Answered(response) => Ok(response),
+            Prepared::Ready(request, asked) => {
+                let answer = call.api()?.transaction(request, call.deadline()).await;
+                Ok(asked.respond(call, answer.map_err(error)?).await)
             }
-            // Of the timer that it removes: mostly short, and never a reason to refuse a cancel.
-            TimerAction::Cancel | TimerAction::Run { .. } => USUAL_ID,
-        };
-        ELEMENT_JSON_MAX + escaped_len(&op.queue) + escaped_len(&op.key) + id
+        }
     };
-    timers.ops.iter().map(of).sum()
-}
-
-/// Room for an answer that has become longer than was expected when nothing was done yet.
-async fn outgrown(
-    call: &Call<'_>,
-    (room, bytes): (Option<Room>, u64),
-    json: &Json,
-) -> Option<Room> {
-    let len = wide(json.as_slice().len());
-    if len <= bytes { room } else { call.room_for_done(len).await }
+    commit.await.map_err(ApiError::with_reason_as_code)
 }
 
 /// What an element of `results` belongs to, by its place among its kind.

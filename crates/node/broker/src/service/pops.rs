@@ -10,9 +10,9 @@ use queen_api::prelude::*;
 use queen_api::{
     CallError, PopAnswer, PopRequest, PopTarget, QUEUE_MODE, QuietClaim, QuietClaimed, SecondRun,
 };
-use queen_cycle::Command;
+use queen_cycle::{Command, PopGranted};
 use queen_record::ids::{Tenant, Uuid};
-use queen_views::NewGroup;
+use queen_views::{NewGroup, Poll};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -38,6 +38,32 @@ impl Drop for PopGuard<'_> {
             // A closed inbox has no pops any more.
             drop(self.shared.node.inbox.send(Command::Abandon(self.token)));
         }
+    }
+}
+
+/// A pop that goes to the core thread. Dropping it gives back whatever the pop has leased.
+pub(super) struct OpenPop<'a> {
+    guard: PopGuard<'a>,
+    /// Shows the consumer as waiting.
+    _poll: Poll<'a>,
+    /// How long to wait for the core thread's response.
+    pub(super) deadline: Duration,
+    /// The end of the pop's own timeout, if it is a long poll.
+    waits_until: Option<Instant>,
+    tenant: Tenant,
+    group: CompactString,
+    /// See [`Broker::filtered_group`].
+    filtered: Option<(Tenant, Arc<str>, Arc<str>)>,
+    new_groups: Vec<NewGroup>,
+    second_runs: Vec<SecondRun>,
+    takes_frames: bool,
+    commits: bool,
+    names_lease: bool,
+}
+
+impl OpenPop<'_> {
+    pub(super) fn token(&self) -> u64 {
+        self.guard.token
     }
 }
 
@@ -108,10 +134,18 @@ impl Broker {
     }
 
     pub(super) async fn pop_guarded(&self, request: PopRequest) -> Result<PopAnswer, CallError> {
-        self.check_new_group(&request)?;
+        let mut pop = self.open_pop(&request).await?;
+        let command = |reply| Command::Pop(pop.token(), request, reply);
+        let granted = self.shared.service.call(pop.deadline, command).await;
+        self.finish_pop(&mut pop, granted).await
+    }
+
+    /// Checks a pop, and notes what its response needs to know of the state before it.
+    pub(super) async fn open_pop(&self, request: &PopRequest) -> Result<OpenPop<'_>, CallError> {
+        self.check_new_group(request)?;
         let (mut new, mut second_runs) = (Vec::new(), Vec::new());
         if !request.follows_write {
-            new = queen_views::new_groups(&self.shared.data.views, &request);
+            new = queen_views::new_groups(&self.shared.data.views, request);
         }
         if !new.is_empty() {
             if request.checks_group {
@@ -119,22 +153,35 @@ impl Broker {
             }
             second_runs = Box::pin(self.second_runs(new.clone(), request.group.clone())).await;
         }
-        let (tenant, names_lease) = (request.tenant, request.lease.is_some());
         let token = self.tokens.fetch_add(1, Ordering::Relaxed);
-        let _poll = self.shared.data.views.poll(&request);
-        let (frames, waits, commits) = (request.frames, request.wait, request.commit_on_delivery);
-        let deadline = request.timeout + Duration::from_millis(500);
-        let until = Instant::now() + request.timeout;
-        let filtered = self.filtered_group(&request);
-        let group = CompactString::new(&request.group);
-        let mut guard = PopGuard { shared: &self.shared, token, answered: false };
-        let granted =
-            self.shared.service.call(deadline, |reply| Command::Pop(token, request, reply)).await;
+        Ok(OpenPop {
+            guard: PopGuard { shared: &self.shared, token, answered: false },
+            _poll: self.shared.data.views.poll(request),
+            deadline: request.timeout + Duration::from_millis(500),
+            waits_until: request.wait.then(|| Instant::now() + request.timeout),
+            tenant: request.tenant,
+            group: CompactString::new(&request.group),
+            filtered: self.filtered_group(request),
+            new_groups: new,
+            second_runs,
+            takes_frames: request.frames,
+            commits: request.commit_on_delivery,
+            names_lease: request.lease.is_some(),
+        })
+    }
+
+    /// Turns what the core thread has granted into the pop's result.
+    pub(super) async fn finish_pop(
+        &self,
+        pop: &mut OpenPop<'_>,
+        granted: Result<PopGranted, CallError>,
+    ) -> Result<PopAnswer, CallError> {
+        let OpenPop { guard, tenant, group, filtered, new_groups, second_runs, .. } = pop;
         guard.answered = !matches!(granted, Err(CallError::Timeout(_)));
         let is_suspect = granted.as_ref().is_ok_and(|granted| match &granted.claims[..] {
             [only] if granted.lease.is_some() => {
                 let message = (only.partition, only.first);
-                queen_views::is_suspect(&self.shared.data.views, &group, message, only.attempt)
+                queen_views::is_suspect(&self.shared.data.views, group, message, only.attempt)
             }
             _ => false,
         });
@@ -142,12 +189,14 @@ impl Broker {
         let mut unordered = Vec::new();
         for claim in granted.as_ref().map_or(&[][..], |granted| &granted.claims) {
             let partition = (claim.partition, &*claim.name);
-            if queen_views::is_unordered(&self.shared.data.views, &group, partition) {
+            if queen_views::is_unordered(&self.shared.data.views, group, partition) {
                 unordered.push(claim.partition);
             }
         }
         let mut consumed = match granted {
-            Ok(granted) if frames && granted.can_be_framed() => Ok(framed_answer_of(granted)),
+            Ok(granted) if pop.takes_frames && granted.can_be_framed() => {
+                Ok(framed_answer_of(granted))
+            }
             Ok(granted) => {
                 offload(granted.stored_bytes(), || answer_of(&self.shared, granted)).inspect_err(
                     |error| {
@@ -158,11 +207,13 @@ impl Broker {
                 )
             }
             // The next leader could still commit its lease.
-            Err(CallError::Timeout(_)) if names_lease => Err(CallError::Forgotten),
+            Err(CallError::Timeout(_)) if pop.names_lease => Err(CallError::Forgotten),
             // A lease that comes too late is given back, so no answer in time is like an empty one. A commit cannot be.
-            Err(CallError::Timeout(_)) if !commits => Ok(PopAnswer::default()),
+            Err(CallError::Timeout(_)) if !pop.commits => Ok(PopAnswer::default()),
             Err(error) => {
-                if waits && matches!(error, CallError::Internal(_)) {
+                if let Some(until) = pop.waits_until
+                    && matches!(error, CallError::Internal(_))
+                {
                     tokio::time::sleep_until(until.min(Instant::now() + DAMAGE_PAUSE)).await;
                 }
                 Err(error)
@@ -170,17 +221,17 @@ impl Broker {
         }?;
         (consumed.is_filtered, consumed.is_suspect) = (filtered.is_some(), is_suspect);
         consumed.allows_spares = allows_spares;
-        for new_group in new {
-            new_group.report_once(&self.shared.data.views, &group, &mut second_runs);
+        for new_group in new_groups.drain(..) {
+            new_group.report_once(&self.shared.data.views, group, second_runs);
         }
-        for SecondRun { queue, completed_by, .. } in &second_runs {
+        for SecondRun { queue, completed_by, .. } in &*second_runs {
             tracing::warn!(
                 %tenant, ?queue, ?group, ?completed_by,
                 "a new group starts on messages that another group has completed"
             );
         }
-        (consumed.second_runs, consumed.unordered) = (second_runs, unordered);
-        if let Some(names) = filtered.filter(|_| consumed.claims.is_empty()) {
+        (consumed.second_runs, consumed.unordered) = (std::mem::take(second_runs), unordered);
+        if let Some(names) = filtered.take_if(|_| consumed.claims.is_empty()) {
             let asked =
                 self.shared.service.call(SCAN_QUERY, |reply| Command::IsScanning(names, reply));
             // Without an answer, the caller must not conclude that the group has nothing left.

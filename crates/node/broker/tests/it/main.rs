@@ -35,6 +35,7 @@ mod remembered;
 mod retention;
 mod retries;
 mod space;
+mod submit;
 mod support;
 mod timers;
 mod together;

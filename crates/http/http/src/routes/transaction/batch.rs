@@ -1,8 +1,7 @@
 //! `POST /api/v1/transaction/batch`: transactions that share a request, and normally a sync.
 
-use std::sync::atomic::{AtomicBool, Ordering};
-
 use bytes::Bytes;
+use futures_util::future::join_all;
 use hyper::body::Body;
 use queen_api::RequestMember;
 use queen_api::offload::offload;
@@ -17,10 +16,11 @@ use queen_http_core::{fields, routes};
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
-use super::{TransactionRequest, cursors};
-use crate::routes::next::{self, Rejected};
+use super::{Buffers, TransactionRequest, cursors, prepare};
+use crate::routes::next::{self, NextPop, Rejected, StartedPop, has_succeeded};
 use crate::routes::parts;
 use crate::routes::schemas::TransactionResponse;
+use crate::routes::step::{Part, Prepared, StartedWrite, Step};
 
 const TRANSACTIONS_MAX: usize = 256;
 
@@ -81,11 +81,16 @@ routes! {
     ),
 )]
 async fn transaction_batch(call: &Call<'_>, body: &Bytes) -> Handled {
-    run(call, body, None).await
+    Ok(run(call, body, None).await?.0)
 }
 
-/// `pop_group` is the group of the pop that follows in the same request.
-pub(crate) async fn run(call: &Call<'_>, body: &Bytes, pop_group: Option<&str>) -> Handled {
+/// Commits the transactions. `next` is the pop that follows in the same request. It is returned
+/// if it was submitted with some of them.
+pub(in crate::routes) async fn run<'a>(
+    call: &Call<'a>,
+    body: &Bytes,
+    next: Option<&NextPop<'a>>,
+) -> Result<(Answer, Option<StartedPop<'a>>), ApiError> {
     let batch = offload(body.len(), || read::body::<Object<TransactionBatch<'_>>>(body))?.0;
     if batch.key.is_some() {
         return Err(ApiError::bad_request("give each transaction an idempotencyKey of its own"));
@@ -102,12 +107,13 @@ pub(crate) async fn run(call: &Call<'_>, body: &Bytes, pop_group: Option<&str>) 
     });
     let mut outcomes: Vec<Handled> =
         bodies.iter().map(|_| Err(ApiError::answers_overloaded())).collect();
+    let mut batch = Batch { call, bodies: &bodies, next, started: None };
     while let members = shared.next_turn()
         && !members.is_empty()
     {
-        let ended = commit_all(call, (&bodies, &members), pop_group).await;
+        let ended = batch.commit_all(&members).await;
         for (member, outcome) in members.iter().zip(ended) {
-            if outcome.as_ref().is_ok_and(has_committed) {
+            if has_succeeded(&outcome) {
                 shared.set_committed(member.index());
             }
             if let Some(slot) = outcomes.get_mut(member.index()) {
@@ -118,66 +124,98 @@ pub(crate) async fn run(call: &Call<'_>, body: &Bytes, pop_group: Option<&str>) 
     if let Some(error) = parts::shared_error(&outcomes) {
         return Err(error.clone());
     }
+    let is_rejected = !outcomes.iter().all(has_succeeded);
     let responses: Vec<_> =
         outcomes.into_iter().map(|it| it.unwrap_or_else(ApiError::into_answer)).collect();
-    let is_rejected = !responses.iter().all(has_committed);
+
     let json = parts::render(responses).await?;
     let mut response = error::ok_in(call.room_for_done(wide(json.as_slice().len())).await, json);
     if is_rejected {
         response.extensions_mut().insert(Rejected);
     }
-    Ok(response)
-}
-
-fn has_committed(response: &Answer) -> bool {
-    response.status().is_success() && response.extensions().get::<Rejected>().is_none()
+    Ok((response, batch.started))
 }
 
 fn is_due(outcome: &Handled) -> bool {
     outcome.as_ref().is_err_and(|error| error.status() == 429)
 }
 
-/// Transactions can be refused for the response budget that others of their batch hold. They follow when those have ended,
-/// and so do the transactions behind them.
-async fn commit_all(
-    call: &Call<'_>,
-    (bodies, members): (&[Bytes], &[RequestMember]),
-    pop_group: Option<&str>,
-) -> Vec<Handled> {
-    let mut outcomes: Vec<Handled> =
-        members.iter().map(|_| Err(ApiError::answers_overloaded())).collect();
-    let mut left = outcomes.len();
-    loop {
-        let is_refused = &AtomicBool::new(false);
-        let mut commits = Vec::with_capacity(left);
-        for (member, outcome) in members.iter().zip(&mut outcomes) {
-            let Some(body) = bodies.get(member.index()).filter(|_| is_due(outcome)) else {
-                continue;
+/// The transactions of one request, and its pop.
+struct Batch<'r, 'a> {
+    call: &'r Call<'a>,
+    bodies: &'r [Bytes],
+    next: Option<&'r NextPop<'a>>,
+    /// The pop, once it has been submitted.
+    started: Option<StartedPop<'a>>,
+}
+
+impl Batch<'_, '_> {
+    /// Returns the outcome of each member. A transaction can be refused for the response budget
+    /// that others of its batch hold. It follows when those have ended, and so do those behind it.
+    async fn commit_all(&mut self, members: &[RequestMember]) -> Vec<Handled> {
+        let mut outcomes: Vec<Handled> =
+            members.iter().map(|_| Err(ApiError::answers_overloaded())).collect();
+        let mut left = outcomes.len();
+        loop {
+            let due = members.iter().zip(&mut outcomes).filter(|(_, outcome)| is_due(outcome));
+            let (due, slots): (Vec<_>, Vec<_>) = due.unzip();
+            for (slot, outcome) in slots.into_iter().zip(self.commit_some(&due).await) {
+                *slot = outcome;
+            }
+            let before =
+                std::mem::replace(&mut left, outcomes.iter().filter(|it| is_due(it)).count());
+            if left == 0 || left == before {
+                return outcomes;
+            }
+        }
+    }
+
+    /// Commits the members in one step, up to the first that finds no room for its response.
+    /// Returns the outcomes of those and of that one.
+    async fn commit_some(&mut self, members: &[&RequestMember]) -> Vec<Handled> {
+        let call = self.call;
+        let mut buffers: Vec<_> = members.iter().map(|_| Buffers::default()).collect();
+        let mut step = Step::default();
+        for (member, buffers) in members.iter().zip(&mut buffers) {
+            let Some(body) = self.bodies.get(member.index()) else {
+                unreachable!("a member is one of the bodies")
             };
-            commits.push(Box::pin(async move {
-                if !is_refused.load(Ordering::Relaxed) {
-                    let call = call.part(member.index());
-                    *outcome = commit(&call, (body, member.clone()), pop_group).await;
-                    is_refused.fetch_or(is_due(outcome), Ordering::Relaxed);
+            // A later one would wait for the room of those that are not submitted yet.
+            let own = Call { waits_for_room: step.is_empty(), ..call.part(member.index()) };
+            match prepare(&own, body, buffers, self.next.map(NextPop::group)).await {
+                Ok(mut prepared) => {
+                    if let Prepared::Ready(request, _) = &mut prepared {
+                        request.member = Some((*member).clone());
+                    }
+                    step.add_transaction(prepared);
                 }
-            }));
+                Err(error) => {
+                    let is_overloaded = error.status() == 429;
+                    step.add_refused(error);
+                    if is_overloaded {
+                        break;
+                    }
+                }
+            }
         }
-        parts::in_order(commits).await;
-        let before = std::mem::replace(&mut left, outcomes.iter().filter(|it| is_due(it)).count());
-        if left == 0 || left == before {
-            return outcomes;
+        if let Some(next) = self.next.filter(|_| self.started.is_none()) {
+            step.then_pop(call, next.clone());
         }
+        let parts = match step.submit(call).await {
+            Ok(parts) => parts,
+            Err(error) => return members.iter().map(|_| Err(error.clone())).collect(),
+        };
+        let mut writes = Vec::with_capacity(parts.len());
+        for Part { write, pop } in parts {
+            self.started = self.started.take().or(pop);
+            writes.push(respond(call, write));
+        }
+        join_all(writes).await
     }
 }
 
-async fn commit(
-    call: &Call<'_>,
-    (body, member): (&Bytes, RequestMember),
-    pop_group: Option<&str>,
-) -> Handled {
-    let response = super::run_as(call, body, pop_group, Some(member))
-        .await
-        .map_err(ApiError::with_reason_as_code)?;
+async fn respond(call: &Call<'_>, write: StartedWrite<'_>) -> Handled {
+    let response = write.respond(call).await.map_err(ApiError::with_reason_as_code)?;
     if response.body().size_hint().lower() > FREE_BYTES {
         return Ok(response);
     }

@@ -43,7 +43,7 @@ pub(super) fn transaction_id(key: Option<IdempotencyKey>) -> Uuid {
 }
 
 /// The response to a transaction that failed.
-pub(super) fn error(error: Error) -> ApiError {
+pub(crate) fn error(error: Error) -> ApiError {
     match error {
         Error::Broker(CallError::Refused(it @ Refusal::IdempotencyKeyReused)) => {
             ApiError::conflict(it.kind().code(), it.to_string())

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use queen_api::subjects::Messages;
 use queen_api::{
-    AckAnswer, AckDone, Acks, Admission, Extended, LeaseExtension, LeaseRelease, PopAnswer,
-    PopRequest, PushAnswer, PushStatus, Pushes, Renewed, RequestId, TimerResult, Transaction,
-    TransactionAnswer, async_trait,
+    AckAnswer, AckDone, Acks, Admission, Extended, LeaseExtension, LeaseRelease, Operation,
+    Pending, PopAnswer, PopRequest, PushAnswer, PushStatus, Pushes, Renewed, RequestId, Submitted,
+    TimerResult, Transaction, TransactionAnswer, Write, Written, async_trait,
 };
 use queen_record::ids::{Offset, Tenant, Uuid};
 
@@ -114,6 +114,28 @@ impl Messages for Fake {
             return scripted;
         }
         Ok(vec![AckAnswer { result: Ok(AckDone::default()) }; count])
+    }
+
+    async fn submit<'s>(
+        &'s self,
+        operations: Vec<Operation<'_>>,
+        deadline: Duration,
+    ) -> Vec<Submitted<'s>> {
+        let mut submitted = Vec::new();
+        for Operation { write, pop } in operations {
+            let written = match write {
+                Some(Write::Ack(acks)) => Some(self.ack(acks, deadline).await.map(Written::Ack)),
+                Some(Write::Transaction(request)) => {
+                    Some(self.transaction(*request, deadline).await.map(Written::Transaction))
+                }
+                None => None,
+            };
+            submitted.push(Submitted {
+                write: written.map(|it| Box::pin(async { it }) as Pending<'s, _>),
+                pop: pop.map(|request| self.pop(request)),
+            });
+        }
+        submitted
     }
 
     async fn renew_lease(

@@ -6,8 +6,9 @@ use std::time::Duration;
 use queen_api::panic::fatal_future;
 use queen_api::subjects::Messages;
 use queen_api::{
-    AckAnswer, Acks, Admission, CallError, LeaseExtension, LeaseRelease, PopAnswer, PopRequest,
-    PushAnswer, Pushes, Renewed, RequestId, Transaction, TransactionAnswer, async_trait,
+    AckAnswer, Acks, Admission, CallError, LeaseExtension, LeaseRelease, Operation, PopAnswer,
+    PopRequest, PushAnswer, Pushes, Renewed, RequestId, Submitted, Transaction, TransactionAnswer,
+    async_trait,
 };
 use queen_cycle::Command;
 use queen_record::ids::{Tenant, Uuid};
@@ -47,10 +48,17 @@ impl Messages for Broker {
     }
 
     async fn ack(&self, mut acks: Acks, deadline: Duration) -> Result<Vec<AckAnswer>, CallError> {
-        acks.request = acks.request.and_then(|request| self.shared.service.shared_request(request));
-        self.shared.service.throttle_failures(&acks.items, |item| item.status).await;
+        self.prepare_acks(&mut acks).await;
         let results = self.shared.service.call(deadline, |reply| Command::Ack(acks, reply)).await?;
         Ok(results.into_iter().map(|result| AckAnswer { result }).collect())
+    }
+
+    async fn submit<'s>(
+        &'s self,
+        operations: Vec<Operation<'_>>,
+        deadline: Duration,
+    ) -> Vec<Submitted<'s>> {
+        self.submit_together(operations, deadline).await
     }
 
     async fn renew_lease(

@@ -6,11 +6,10 @@
 //! - S3: in the end the queues drain.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::pin::pin;
 use std::time::Duration;
 
 use queen_broker::api::prelude::*;
-use queen_broker::api::{Acks, LeaseRelease, PopAnswer, together};
+use queen_broker::api::{Acks, LeaseRelease, Operation, PopAnswer, Submitted, Write, Written};
 use queen_record::ids::Tenant;
 use tokio::time::{Instant, sleep};
 
@@ -151,20 +150,30 @@ impl Client {
     async fn ack_parts(&self, done: &[Option<Held>; 2]) -> Option<[Acked; 2]> {
         let parts = done.iter().flatten().count() as u64;
         let node = &if parts > 0 { self.leader().await? } else { return None };
-        let [first, second] =
-            [(QUEUES[0], &done[0]), (QUEUES[1], &done[1])].map(|(queue, done)| async move {
-                let Some(held) = done else { return Acked::default() };
-                let acks =
-                    Acks::new(Tenant::DEFAULT, GROUP.to_owned(), ack_items(held, usize::MAX));
-                let mut request = leased_pop(queue, GROUP, 2, 2);
-                (request.per_partition, request.response_shares) = (Some(1), parts);
-                (request.follows_write, request.may_wait) = (true, true);
-                let ack = self.wait(node, "an ack", node.api.ack(acks, CALL_MAX));
-                let (answers, next) = tokio::join!(biased; ack, self.pop_on(node, request));
-                (answers.is_some_and(|all| all.iter().all(|it| it.result.is_ok())), next)
-            });
-        let mut both = pin!(async { <[Acked; 2]>::from(tokio::join!(biased; first, second)) });
-        let acked = std::future::poll_fn(|cx| together::submit(|| both.as_mut().poll(cx))).await;
+        let operation = |(queue, held): (&str, &Held)| {
+            let acks = Acks::new(Tenant::DEFAULT, GROUP.to_owned(), ack_items(held, usize::MAX));
+            let mut request = leased_pop(queue, GROUP, 2, 2);
+            (request.per_partition, request.response_shares) = (Some(1), parts);
+            (request.follows_write, request.may_wait) = (true, true);
+            Operation { write: Some(Write::Ack(acks)), pop: Some(request) }
+        };
+        let finished =
+            QUEUES.into_iter().zip(done).filter_map(|(queue, it)| Some((queue, it.as_ref()?)));
+        let mut submitted =
+            node.api.submit(finished.map(operation).collect(), CALL_MAX).await.into_iter();
+        let [first, second] = done.each_ref().map(|done| {
+            let outcomes = done.as_ref().and_then(|_| submitted.next());
+            async move {
+                let Some(Submitted { write: Some(write), pop }) = outcomes else {
+                    return Acked::default();
+                };
+                let pop = async { self.wait(node, "a pop", pop?).await };
+                let (written, next) = tokio::join!(biased; self.wait(node, "an ack", write), pop);
+                let is_confirmed = matches!(written, Some(Written::Ack(all)) if all.iter().all(|it| it.result.is_ok()));
+                (is_confirmed, next)
+            }
+        });
+        let acked = <[Acked; 2]>::from(tokio::join!(biased; first, second));
         match acked.iter().filter(|(is_confirmed, _)| *is_confirmed).count() {
             0 => {}
             1 => self.judge().count("acks that may wait"),
