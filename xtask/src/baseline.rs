@@ -1,13 +1,16 @@
 //! The released builds that the current one must stay compatible with, built from git.
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
 use anyhow::Context;
 use queen_faults::chaos::upgrade::Way;
+use serde_json::Value;
 
+use crate::json::{items, text};
+use crate::node;
 use crate::shell::{self, Scratch};
 
 /// With `_` and a commit in upper case, it names a ready binary of that release.
@@ -17,6 +20,10 @@ const LIMIT: Duration = Duration::from_hours(1);
 /// releases differ in the other settings, which must be equal for them to share dependencies.
 const DEV_PROFILE: [&str; 5] =
     ["opt-level=0", "debug=false", "lto='off'", "codegen-units=8", "package.'*'.codegen-units=1"];
+
+/// For a release's own crates in a build that shares its dependencies. No current crate has this
+/// number of units, so Cargo never takes the files of one for those of the other.
+const OWN_CRATES: [&str; 2] = ["opt-level=0", "codegen-units=7"];
 
 /// A released commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,10 +93,13 @@ pub(crate) fn binary_in(
     let source =
         source(release).with_context(|| format!("no source; {variable} can name a binary"))?;
     let (mut cargo, build) = (shell::cargo(), build_directory()?);
-    cargo
-        .args(["build", "--profile", profile, "--locked", "-p", "queen", "--target-dir"])
-        .arg(&build);
-    cargo.args(DEV_PROFILE.map(|setting| format!("--config=profile.dev.{setting}")));
+    cargo.args(["build", "--profile", profile, "--locked", "--target-dir"]).arg(&build);
+    if profile == node::CHECKED {
+        share_dependencies(&mut cargo, source.path())?;
+    } else {
+        cargo.args(["-p", "queen"]);
+        cargo.args(DEV_PROFILE.map(|setting| format!("--config=profile.dev.{setting}")));
+    }
     shell::must(cargo.env("CARGO_INCREMENTAL", "0").current_dir(source.path()), LIMIT)?;
     // A rename, so that an interrupted build never looks like a cached one.
     fs::rename(
@@ -97,6 +107,23 @@ pub(crate) fn binary_in(
         &binary,
     )?;
     Ok(binary)
+}
+
+/// Makes a build of a release use the dependencies that the current broker's build has compiled.
+/// It selects the same features, and keeps its intermediate files in the same directory.
+fn share_dependencies(cargo: &mut Command, source: &Path) -> anyhow::Result<()> {
+    cargo.args(["--workspace", "--all-features", "--bin", "queen"]);
+    cargo.env("CARGO_BUILD_BUILD_DIR", shell::target()?);
+    let mut metadata = shell::cargo();
+    metadata.args(["metadata", "--no-deps", "--format-version=1", "--locked", "--quiet"]);
+    let metadata: Value = serde_json::from_str(&shell::must(metadata.current_dir(source), LIMIT)?)?;
+    for package in items(&metadata, "/packages") {
+        let name = text(package, "/name");
+        cargo.args(
+            OWN_CRATES.map(|it| format!("--config=profile.{}.package.{name}.{it}", node::CHECKED)),
+        );
+    }
+    Ok(())
 }
 
 /// The releases share it, so that their common dependencies are compiled once.

@@ -8,7 +8,7 @@ use crate::{node, operator, shell, tidy};
 
 const STEP_LIMIT: Duration = Duration::from_hours(1);
 
-/// Check formatting, lints, tidy and docs, then run the tests; changes no files
+/// Check formatting, lints and tidy, then run the tests; changes no files
 #[derive(clap::Args)]
 pub(crate) struct Args {
     /// Skip the tests
@@ -52,15 +52,9 @@ pub(crate) fn clippy(profile: &str) -> anyhow::Result<()> {
 }
 
 pub(crate) fn operator_clippy() -> anyhow::Result<()> {
-    // `cargo clippy` would check the Kubernetes libraries, which the unit tests have already built.
-    let mut lints = operator::cargo()?;
-    lints.env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver");
-    let warnings =
-        shell::must(lints.args(["build", "--locked", "--all-targets", "--quiet"]), STEP_LIMIT)?;
-    anyhow::ensure!(warnings.is_empty(), "{warnings}");
-    Ok(())
+    let arguments = ["clippy", "--locked", "--all-targets", "--quiet", "--", "-D", "warnings"];
+    must(operator::cargo()?.args(arguments))
 }
-
 pub(crate) fn rustdoc(profile: &str) -> anyhow::Result<()> {
     let mut command = shell::cargo();
     command.env("RUSTDOCFLAGS", "-D warnings");

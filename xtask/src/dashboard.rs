@@ -32,7 +32,7 @@ pub(crate) const ALONE: [&str; 15] = [
     TOKENS,
 ];
 const TOKENS: &str = "tokens";
-const FINDINGS: &str = "findings";
+pub(crate) const FINDINGS: &str = "findings";
 /// Ends a file that hangs. Beside the other parts, the longest can take over ten minutes.
 const FILE_LIMIT: Duration = Duration::from_mins(30);
 /// What a node did is soon a row of its history.

@@ -10,24 +10,23 @@ use crate::node;
 use crate::shell::{capture, must, tail};
 use crate::test::Tally;
 
-/// Clusters that the gate runs, and their simulated time.
-const GATE_SEEDS: u64 = 14;
-const GATE_SECONDS: &str = "40";
-/// The same for pairs of linked clusters.
-const LINKED_SEEDS: u64 = 4;
-const LINKED_SECONDS: &str = "15";
-/// The same for a whole node without a cluster.
-const ALONE_SEEDS: u64 = 4;
-const ALONE_SECONDS: &str = "10";
-/// One for each situation of the volumes. They also reach each kind of clock step.
-const UNEVEN_SEEDS: u64 = 9;
-/// Seeds of a single node, and the power cuts of each.
-const SINGLE_SEEDS: u64 = 20;
-const SINGLE_CUTS: &str = "5";
+/// A setup of the simulator: the number of its seeds, and its arguments.
+pub(crate) struct Setup(u64, &'static [&'static str]);
+
+/// Single nodes and clusters.
+pub(crate) const COMMON: &[Setup] = &[
+    Setup(20, &["--single", "5"]),
+    Setup(4, &["--alone", "--seconds", "10"]),
+    Setup(14, &["--gate", "yes", "--seconds", "40"]),
+    Setup(2, &["--lost-pops", "--seconds", "20"]),
+];
+/// Volumes that fill, with one seed for each of their situations, and pairs of linked clusters.
+pub(crate) const SPECIAL: &[Setup] = &[
+    Setup(9, &["--gate", "yes", "--uneven"]),
+    Setup(4, &["--gate", "yes", "--linked", "yes", "--seconds", "15"]),
+];
 /// Those counts reach every fault class from seed 1. From any other seed, that takes more runs.
 const OTHER_SEED_FACTOR: u64 = 5;
-/// The images that `cargo xtask test --faults` samples, besides those of all changes of names.
-const SHORT_CRASH_IMAGES: &str = "8000";
 /// The simulators get only the CPU time that the other checks leave.
 const LIMIT: Duration = Duration::from_hours(6);
 
@@ -39,38 +38,27 @@ pub(crate) fn run(program: &str, args: &[String]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Runs the single nodes and the clusters of the gate: each counts as one.
-pub(crate) fn simulations(seed: u64) -> anyhow::Result<Tally> {
-    let runs: [(u64, &[&str]); 6] = [
-        (SINGLE_SEEDS, &["--single", SINGLE_CUTS]),
-        (ALONE_SEEDS, &["--alone", "--seconds", ALONE_SECONDS]),
-        (GATE_SEEDS, &["--gate", "yes", "--seconds", GATE_SECONDS]),
-        (UNEVEN_SEEDS, &["--gate", "yes", "--uneven"]),
-        (LINKED_SEEDS, &["--gate", "yes", "--linked", "yes", "--seconds", LINKED_SECONDS]),
-        (2, &["--lost-pops", "--seconds", "20"]),
-    ];
+/// Runs the seeds of these setups. Each seed counts as one test.
+pub(crate) fn simulations(setups: &[Setup], seed: u64) -> anyhow::Result<Tally> {
     let factor = if seed == 1 { 1 } else { OTHER_SEED_FACTOR };
-    let runs = runs.map(|(seeds, arguments)| (seeds * factor, arguments));
-    for (seeds, arguments) in runs {
+    let mut passed = 0;
+    for Setup(seeds, arguments) in setups {
+        let seeds = seeds * factor;
         let mut command = Command::new(node::tested("simulate")?);
-        command.args(["--seed", &seed.to_string(), "--seeds", &seeds.to_string()]).args(arguments);
+        command.args(["--seed", &seed.to_string(), "--seeds", &seeds.to_string()]).args(*arguments);
         let done = capture(&mut command, LIMIT)?;
         if !done.status.success() {
             println!("{}", tail(&done.text, 300));
             return Ok(Tally::one(false));
         }
+        passed += seeds;
     }
-    Ok(Tally { passed: runs.iter().map(|(seeds, _)| seeds).sum(), failed: 0 })
+    Ok(Tally { passed, failed: 0 })
 }
 
-/// Runs the crash enumeration: all of it in an optimized build, or a part.
-pub(crate) fn crashes(is_long: bool, seed: u64) -> anyhow::Result<Tally> {
-    let program = if is_long { node::released("crash") } else { node::tested("crash") };
-    let mut command = Command::new(program?);
-    command.args(["--seed", &seed.to_string()]);
-    if !is_long {
-        command.args(["--images", SHORT_CRASH_IMAGES]);
-    }
-    println!("{}", tail(&must(&mut command, LIMIT)?, 12));
+/// Runs the whole crash enumeration in an optimized build.
+pub(crate) fn crashes(seed: u64) -> anyhow::Result<Tally> {
+    let mut command = Command::new(node::released("crash")?);
+    println!("{}", tail(&must(command.args(["--seed", &seed.to_string()]), LIMIT)?, 12));
     Ok(Tally::one(true))
 }

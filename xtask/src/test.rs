@@ -59,7 +59,7 @@ pub(crate) struct Args {
     /// The seed of the fault tests and simulations of --slow, to repeat a run; by default a new one
     #[arg(long, value_name = "N", requires = "slow")]
     seed: Option<u64>,
-    /// Run only the fault tests, as root: crashes, cache flushes, small volumes, chaos and upgrades
+    /// Run only the fault tests, as root: chaos, wrong clocks and the rolling upgrade
     #[arg(long)]
     faults: bool,
     /// Run only the checks whose name contains WORD; can be repeated

@@ -70,9 +70,9 @@ pub(super) fn tests(binary: &Path) -> Result<Tally> {
 }
 
 /// Runs one file in `celery_tests`, or the short tests if `file` is empty, on the newest Celery.
-pub(crate) fn celery(binary: &Path, file: &str, redis: Option<PathBuf>) -> Result<Tally> {
+pub(crate) fn celery(binary: &Path, file: &str) -> Result<Tally> {
     let mut python = environment("celery-requirements.txt", "celery-venv")?.command();
-    python.envs(redis.map(|server| ("REDIS_BIN", server)));
+    python.env("REDIS_BIN", crate::bench::redis()?);
     pytest(&mut python, &[&format!("celery_tests/{file}")], binary)
 }
 

@@ -106,7 +106,9 @@ pub(super) fn table(is_slow: bool) -> Result<Vec<Check>> {
         let load = if target.is_in(&["sim", "sim-node", "relayout"]) { Batch(200) } else { Deadlines(80) };
         for (part, filters) in long::parts(&target.label) {
             let (name, target) = (format!("workspace tests, {}{part}", target.label), target.clone());
-            if part.starts_with(", long") {
+            if part.starts_with(", slow") {
+                row!(Slow, name, Alone, [built, TOOLS], move |run| target.test(run, &filters));
+            } else if part.starts_with(", long") {
                 row!(Extended, name, Deadlines(90), [TESTS, TOOLS], move |run| target.test(run, &filters));
             } else {
                 row!(suite, name, load, [built], move |run| target.test(run, &filters));
@@ -115,7 +117,8 @@ pub(super) fn table(is_slow: bool) -> Result<Vec<Check>> {
     }
 
     let old = |run: &Run, release| {
-        baseline::binary_in(release, if run.is_slow && !run.is_given { "release" } else { "dev" }, None)
+        let quick = if release == LAST && !run.is_given { node::CHECKED } else { "dev" };
+        baseline::binary_in(release, if run.is_slow && !run.is_given { "release" } else { quick }, None)
     };
     for release in RELEASES.into_iter().rev() {
         let built = format!("build {}", release.commit);
@@ -129,18 +132,18 @@ pub(super) fn table(is_slow: bool) -> Result<Vec<Check>> {
                 move |run| Ok(volumes::run_takeovers(&run.binary, &old(run, release)?, "")));
         }
     }
-    row!(Faults, "small volumes", Deadlines(80), [BROKER, ROOT], |run| Ok(volumes::run(&run.binary, [run.seed], "")));
+    row!(Slow, "small volumes", Deadlines(80), [BROKER, ROOT], |run| Ok(volumes::run(&run.binary, [run.seed], "")));
     let (one, three) = if is_slow { (120, 180) } else { (30, 60) };
     let options = |run: &Run, seconds| ChaosOptions { seconds, seed: run.seed, ..ChaosOptions::default() };
-    row!(Faults, "cache flushes", Deadlines(60), [BROKER, ROOT], |run| faults::run_flush(&run.binary));
-    row!(Faults, "deployment, mishaps", Deadlines(70), [BROKER, ROOT], |run| crate::deploy::run(&run.binary, "mishaps", None));
+    row!(Slow, "cache flushes", Deadlines(60), [BROKER, ROOT], |run| faults::run_flush(&run.binary));
     row!(Faults, "wrong clocks", Deadlines(30), [BROKER], |run| faults::run_clocks(&run.binary));
     row!(Faults, "chaos", Deadlines(80), [BROKER, ROOT], move |run| chaos::run(&run.binary, &options(run, one)));
     row!(Faults, "chaos, three nodes", Deadlines(90), [BROKER, ROOT, NETWORK], move |run| {
         chaos::run(&run.binary, &ChaosOptions { nodes: 3, file_system: FileSystem::Xfs, ..options(run, three) })
     });
-    row!(Faults, "crash enumeration", Batch(200), [PROGRAMS], move |run| sim::crashes(is_slow, run.seed));
-    row!(Extended, "simulations", Batch(200), [PROGRAMS], |run| sim::simulations(run.seed));
+    row!(Slow, "crash enumeration", Batch(200), [], |run| sim::crashes(run.seed));
+    row!(Extended, "simulations", Batch(200), [PROGRAMS], |run| sim::simulations(sim::COMMON, run.seed));
+    row!(Slow, "simulations, full volumes and standbys", Batch(200), [PROGRAMS], |run| sim::simulations(sim::SPECIAL, run.seed));
     // The core thread's periodic wakeups add a few instructions to a slow run.
     row!(Budget, "request budget", Alone, [PROGRAMS], |_| bench::budget(Vec::new()));
 
@@ -148,11 +151,10 @@ pub(super) fn table(is_slow: bool) -> Result<Vec<Check>> {
     row!(Extended, "libraries, Python", Deadlines(60), [BROKER, LIBRARIES], |run| libraries::python_tests(&run.binary));
     row!(Extended, "libraries, TypeScript", Deadlines(100), [BROKER, LIBRARIES], |run| libraries::typescript_tests(&run.binary));
     row!(Extended, "libraries, Go", Deadlines(100), [BROKER, LIBRARIES], |run| libraries::go::tests(&run.binary));
-    row!(Extended, "Celery, transport", Deadlines(50), [BROKER, TOOLS], move |run| {
-        libraries::python::celery(&run.binary, "", is_slow.then(bench::redis).transpose()?)
-    });
+    row!(Slow, "Celery, transport", Deadlines(50), [BROKER, TOOLS], |run| libraries::python::celery(&run.binary, ""));
     for (name, scenario) in libraries::scenarios::SCENARIOS {
-        row!(Extended, format!("libraries, {name}"), Deadlines(90), [BROKER, LIBRARIES],
+        let suite = if name == "rolling restart" { Slow } else { Extended };
+        row!(suite, format!("libraries, {name}"), Deadlines(90), [BROKER, LIBRARIES],
             move |run| libraries::scenarios::run(scenario, &run.binary, &libraries::installed()?));
     }
     if is_slow {
@@ -160,13 +162,15 @@ pub(super) fn table(is_slow: bool) -> Result<Vec<Check>> {
     } else {
         row!(Extended, "Kafka, one node", Deadlines(40), [BROKER], |run| kafka::run(&run.binary, kafka::Tier::Standard));
         row!(Extended, "Kafka, Java and clusters", Deadlines(60), [BROKER, JAVA], |run| kafka::run(&run.binary, kafka::Tier::Extended));
+
     }
     for file in dashboard::ALONE {
-        row!(Extended, format!("dashboard, {file}"), Deadlines(110), [BROKER, BROWSER],
+        let suite = if file == dashboard::FINDINGS { Slow } else { Extended };
+        row!(suite, format!("dashboard, {file}"), Deadlines(110), [BROKER, BROWSER],
             move |run| Browser::set_up(is_slow)?.alone(&run.binary, file));
     }
     row!(Extended, "procedures", Deadlines(30), [BROKER, TOOLS], |run| procedures::run(&run.binary));
-    row!(Extended, "rolling restart", Deadlines(100), [BROKER, PYTHON], move |run| restart::run(&run.binary, &python()?, 1, 1));
+    row!(Slow, "rolling restart", Deadlines(100), [BROKER, PYTHON], move |run| restart::run(&run.binary, &python()?, 1, 1));
     row!(Extended, "switchover", Deadlines(60), [BROKER, PYTHON], move |run| standby::switchover(&run.binary, &python()?));
     row!(Extended, "examples", Deadlines(30), [BROKER, PYTHON, LIBRARIES], move |run| examples::run(&run.binary, &python()?));
     row!(Extended, "tutorial", Deadlines(20), [BROKER], |run| tutorial::run("tutorial", &run.binary, None));
@@ -174,7 +178,7 @@ pub(super) fn table(is_slow: bool) -> Result<Vec<Check>> {
     row!(Extended, "README", Deadlines(20), [BROKER, TOOLS], |run| readme::run(&run.binary));
     row!(Extended, "wheels", Deadlines(90), [BROKER], |run| dist::wheels::run(&run.binary));
     row!(Extended, "health check of the image", Deadlines(20), [BROKER, TOOLS], |run| healthcheck::run(&run.binary));
-    row!(Extended, "client, through a follower", Deadlines(60), [BROKER, PYTHON], |run| suite::Suite::new(&run.binary)?.followed());
+    row!(Slow, "client, through a follower", Deadlines(60), [BROKER, PYTHON], |run| suite::Suite::new(&run.binary)?.followed());
 
     row!(Standard, "demo", Deadlines(80), [BROKER, PYTHON], move |run| demo::run(&run.binary, &python()?, (!is_slow).then_some(3000)));
     row!(Extended, "fixtures of the releases", Deadlines(40), [BROKER], |run| Ok(fixtures::run(&run.binary)));
@@ -190,8 +194,8 @@ pub(super) fn table(is_slow: bool) -> Result<Vec<Check>> {
 
     row!(Standard, "documentation examples", Build, [TESTS], workspace::examples);
     row!(Standard, "panics", Build, [], move |run| panics::run(if is_slow { "dist" } else { &run.profile }));
-    row!(Lints, "rustdoc", Build, [], |run| ci::rustdoc(&run.profile));
-    row!(Extended, "operator, unit tests", Build, [], |_| operator::unit_tests());
+    row!(Slow, "rustdoc", Build, [], |run| ci::rustdoc(&run.profile));
+    row!(Slow, "operator, unit tests", Build, [], |_| operator::unit_tests());
     row!(Lints, "operator, clippy", Build, [], |_| ci::operator_clippy());
     let extent = if is_slow { docs::Extent::WithReferences } else { docs::Extent::Manual };
     row!(Extended, "manual", Build, [], move |_| docs::check(extent));
@@ -215,13 +219,13 @@ pub(super) fn table(is_slow: bool) -> Result<Vec<Check>> {
     row!(Slow, "small volumes, cluster", Alone, [BROKER, ROOT], |run| faults::run_cluster_volumes(&run.binary, ""));
     row!(Slow, "deployment", Alone, [BROKER, ROOT], |run| crate::deploy::run(&run.binary, "", None));
     row!(Slow, "outbox", Alone, [BROKER], |run| outbox::run(&run.binary));
-    row!(Slow, "Celery, faults", Alone, [BROKER], |run| libraries::python::celery(&run.binary, "faults.py", Some(bench::redis()?)));
+    row!(Slow, "Celery, faults", Alone, [BROKER], |run| libraries::python::celery(&run.binary, "faults.py"));
     row!(Slow, "Celery, random settings", Alone, [BROKER], |run| {
         let mut python = libraries::python::environment("celery-requirements.txt", "celery-venv")?.command();
         python.env("REDIS_BIN", bench::redis()?).env("CELERY_TEST_SEED", run.seed.to_string());
         libraries::python::pytest(&mut python, &["celery_tests/random_settings.py"], &run.binary)
     });
-    row!(Slow, "Celery, upstream", Alone, [BROKER], |run| libraries::python::celery(&run.binary, "upstream.py", Some(bench::redis()?)));
+    row!(Slow, "Celery, upstream", Alone, [BROKER], |run| libraries::python::celery(&run.binary, "upstream.py"));
     row!(Slow, "Celery, Django", Alone, [BROKER], |run| libraries::python::celery_with("django", &run.binary, "flights.py"));
     row!(Slow, "Celery, Airflow", Alone, [BROKER], |run| libraries::python::celery_with("airflow", &run.binary, "on_airflow.py"));
     for version in ["5.5", "5.6"] {

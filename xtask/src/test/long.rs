@@ -36,18 +36,19 @@ const LONG: &[(&str, &[&str])] = &[
     ]),
 ];
 
-/// The end of each check's name, and its arguments. The part with the empty name is not long.
+/// The end of each check's name, and its arguments. A part whose name starts with `, long` is in the
+/// extended suite, and one whose name starts with `, slow` is in the slow suite.
 pub(super) fn parts(label: &str) -> Vec<(&'static str, Vec<String>)> {
     let parts: &[(&str, &[&str])] = match LONG.iter().find(|(known, _)| *known == label) {
         Some((_, words)) => &[(", long", words), ("", &[])],
         None if label == PROGRAM => &[
             ("", SHORT),
-            (", long, clusters", &["cluster::", "standby::", "groups::"]),
+            (", slow, clusters", &["cluster::", "standby::", "groups::"]),
             (", long, commands", &["commands::", "tls::", "host::", "service::"]),
             (", long", &[]),
         ],
         None if label == "sim (it)" => {
-            &[(", delivery", &["delivery::"]), (", clusters", &["cluster::"]), ("", &[])]
+            &[(", delivery", &["delivery::"]), (", slow, clusters", &["cluster::"]), ("", &[])]
         }
         None => &[("", &[])],
     };

@@ -5,7 +5,7 @@ use crate::baseline::LAST;
 use crate::shell;
 use crate::test::{CI_SUITES, Tally, checks};
 
-const CRASHES: &str = "crash enumeration";
+const CRASHES: &str = "workspace tests, relayout (it)";
 const QLOG: &str = "crates/qlog/qlog/src/lib.rs";
 const CORE: [&str; 4] = ["sim (it), delivery", "simulations", "fixtures", "request budget"];
 
@@ -64,25 +64,25 @@ impl Repository {
 #[test]
 fn each_subject_selects_its_checks_and_no_unrelated_one() {
     let upgrade = format!("upgrade from {}", LAST.commit);
-    let clients = ["conformance", "Celery"];
+    let clients = ["conformance", "client test_consume"];
     #[rustfmt::skip]
     let cases: [(&str, &[&str], &[&str]); 16] = [
-        ("crates/qlog/qlog/src/x.rs", &[CRASHES, "cache flushes", "qlog (it), long"], &["dashboard", "Celery"]),
-        ("crates/node/broker/src/recover.rs", &[CRASHES, "small volumes"], &["operator"]),
-        ("crates/raft/raft/src/x.rs", &["chaos, three nodes", "long, clusters", &upgrade], &[CRASHES]),
-        ("crates/planner/planner/src/x.rs", &clients, &[CRASHES, "upgrade", "small volumes", "operator"]),
+        ("crates/qlog/qlog/src/x.rs", &[CRASHES, "chaos", "qlog (it), long"], &["dashboard", "conformance"]),
+        ("crates/node/broker/src/recover.rs", &[CRASHES, "chaos"], &["operator"]),
+        ("crates/raft/raft/src/x.rs", &["chaos, three nodes", "procedures", &upgrade], &[CRASHES]),
+        ("crates/planner/planner/src/x.rs", &clients, &[CRASHES, "upgrade", "chaos", "operator"]),
         ("crates/node/cycle/src/x.rs", &clients, &[CRASHES]),
         ("crates/http/http-state/src/x.rs", &clients, &[CRASHES]),
         ("crates/base/model/src/x.rs", &[&upgrade], &["upgrade from cf84d292"]),
-        ("crates/kafka/kafka/src/x.rs", &["Kafka, one node", "Kafka, Java"], &["Celery"]),
+        ("crates/kafka/kafka/src/x.rs", &["Kafka, one node", "Kafka, Java"], &["conformance"]),
         ("crates/dash/dash/page/x.js", &["dashboard, look", "scripts"], &["Kafka"]),
         ("crates/cli/cli/src/x.rs", &["procedures", "libraries, switchover"], &["chaos"]),
         ("crates/cli/setup/src/x.rs", &["long, commands", "tutorial"], &["chaos"]),
-        ("clients/python/src/x.py", &["libraries, Python", "Celery", "wheels"], &["libraries, Go"]),
-        ("clients/typescript/src/x.ts", &["TypeScript", "conformance", "scripts"], &["Celery"]),
-        ("clients/go/x.go", &["libraries, Go", "leader kill", "scripts"], &["Celery"]),
-        ("docs/cluster.md", &["manual", "procedures", "examples"], &["rustdoc", "chaos"]),
-        ("operator/src/x.rs", &["operator, unit tests", "operator, clippy"], &["chaos"]),
+        ("clients/python/src/x.py", &["libraries, Python", "wheels"], &["libraries, Go"]),
+        ("clients/typescript/src/x.ts", &["TypeScript", "conformance", "scripts"], &["wheels"]),
+        ("clients/go/x.go", &["libraries, Go", "leader kill", "scripts"], &["wheels"]),
+        ("docs/cluster.md", &["manual", "procedures", "examples"], &["chaos"]),
+        ("operator/src/x.rs", &["operator, clippy"], &["chaos"]),
     ];
     let repository = Repository::new();
     assert_eq!(repository.selected(false), [""; 0], "each check needs a subject");

@@ -103,12 +103,15 @@ fn check_in_steps(script: &Script, fill_step: Option<usize>) -> Result<Cases, St
     })
 }
 
-fn seeds_or(default: Range<u64>) -> Range<u64> {
-    let Ok(text) = std::env::var("DELIVERY_SEEDS") else { return default };
+/// The seeds to run. Outside the slow suite, that is the first quarter of them.
+fn seeds_or(all: Range<u64>) -> Range<u64> {
+    let Ok(text) = std::env::var("DELIVERY_SEEDS") else {
+        let is_slow = std::env::var_os("QUEEN_TEST_SLOW").is_some();
+        return if is_slow { all } else { 0..all.end / 4 };
+    };
     let (first, end) = text.split_once("..").unwrap();
     first.parse().unwrap()..end.parse().unwrap()
 }
-
 /// Runs the seeds on all cores, and fails with the reports of those that fail.
 fn check_seeds(seeds: &Range<u64>, run: impl Fn(u64) -> Result<(), String> + Sync) {
     let failures = Mutex::new(Vec::new());
