@@ -88,6 +88,8 @@ fn a_batch_is_split_late_but_before_a_neighbour_of_its_bad_message_is_given_up()
             assert!(all_succeed(&rig.ack(Some("g"), &batch, status)));
         }
         assert_eq!(sizes[..whole + 4], [vec![6; whole], vec![1; 4]].concat(), "{options} {status}");
+        // A pop that finds the message out of deliveries returns before its payload has been read.
+        eventually(|| !rig.letters("q").is_empty());
         assert_eq!(numbers(&rig.letters("q")), [3], "{options} {status}");
     }
 }
