@@ -31,5 +31,6 @@ pub use machine::{ONLY_THIS_MACHINE, is_this_machine};
 pub use permissions::{Need, Permissions};
 pub use policy::{ALL_TENANTS, RoleGrants, tenant_of};
 pub use scoped::Scoped;
+pub use scoped::job_reads::{SeenJob, WantedJob};
 pub use scoped::jobs::JobCaller;
 pub use scoped::kafka::KafkaGroup;

@@ -5,8 +5,10 @@
 )]
 
 mod control;
+mod enqueue;
 mod ephemeral;
 mod filters;
+pub(crate) mod job_reads;
 pub(crate) mod jobs;
 pub(crate) mod kafka;
 mod limits;

@@ -87,6 +87,8 @@ pub struct BulkReplay {
     pub filter: DeadLetterQuery,
     /// Whether only the group that failed a message receives its copy.
     pub is_group_only: bool,
+    /// Whether the copies start without the checkpoints of their jobs.
+    pub is_fresh: bool,
     /// Whether to count only.
     pub is_dry_run: bool,
 }

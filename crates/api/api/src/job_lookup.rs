@@ -32,6 +32,8 @@ pub struct JobQuery {
     pub group: Option<String>,
     /// Where the previous step stopped.
     pub cursor: Option<JobCursor>,
+    /// Whether the caller does not need to know which limits make the matches wait.
+    pub ignores_limits: bool,
     /// What this hides is left out of the matches, the statuses, the counts and the cursor.
     pub filter: Option<Arc<dyn ReadFilter>>,
 }
@@ -115,6 +117,8 @@ pub struct JobTimer {
     pub due: Micros,
     /// Whether it has a schedule.
     pub is_recurring: bool,
+    /// Whether an enqueue has accepted it, so that deduplication never drops its message.
+    pub is_accepted: bool,
     /// Why deduplication drops its message, if it fires on time.
     pub duplicate_of: Option<DuplicateOf>,
     /// The cap that has no room for its message, if it is due.

@@ -1,6 +1,7 @@
 //! What applications ask about one job: where it is, and what its handler has stored.
 
 use bytes::Bytes;
+use queen_model::Partitions;
 use queen_record::ids::{Micros, Offset, Tenant, Uuid};
 
 use crate::Cancelled;
@@ -43,6 +44,8 @@ pub struct JobName {
     pub queue: String,
     /// Its transaction ID.
     pub id: String,
+    /// Only the jobs of this kind.
+    pub kind: Option<String>,
     /// Only the partitions of this key.
     pub key: Option<String>,
     /// Only this partition.
@@ -84,4 +87,92 @@ pub struct CancelledJob {
     pub timers: usize,
     /// What became of its messages.
     pub messages: Cancelled,
+}
+
+/// What an enqueue needs to know about a queue.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum JobQueue {
+    /// It does not exist or is unused, so it must first get the preset `jobs`.
+    Unprepared,
+    /// It takes jobs as it is, and has this separator.
+    Ready(Option<String>),
+}
+
+/// A question about one job, as one group runs it.
+#[derive(Clone, Debug)]
+pub struct JobRead {
+    /// Queue name.
+    pub queue: String,
+    /// Its partition. In any other scope, only a job that has ended as a timer is found.
+    pub scope: Partitions,
+    /// Its ID.
+    pub id: String,
+    /// Its kind; `None` matches any.
+    pub kind: Option<String>,
+    /// Group name.
+    pub group: String,
+    /// Selects one of several jobs with that ID, and its replays. Otherwise the newest is read.
+    pub message_id: Option<Uuid>,
+    /// The offset of that message, which saves a search.
+    pub offset: Option<Offset>,
+    /// Whether to read its result.
+    pub wants_result: bool,
+}
+
+/// Where a job stands for one group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum JobState {
+    /// It is delayed.
+    Scheduled,
+    /// It has not been delivered.
+    Waiting,
+    /// A worker has it under a lease.
+    Running,
+    /// It was delivered, and will be again.
+    Retrying,
+    /// It has run out of retries, and waits for an operator.
+    Held,
+    /// Only other groups read its partition so far.
+    Unread,
+    /// Its handler has succeeded.
+    Completed,
+    /// It has become a dead letter, or was dropped.
+    Failed,
+    /// It was cancelled.
+    Cancelled,
+    /// A newer job of its name runs in its place.
+    Replaced,
+    /// It has been removed or skipped, and nothing says whether it ran.
+    Gone,
+}
+
+impl JobState {
+    /// Whether the group will not run it, unless an operator replays it.
+    pub fn has_ended(self) -> bool {
+        matches!(
+            self,
+            Self::Completed | Self::Failed | Self::Cancelled | Self::Replaced | Self::Gone
+        )
+    }
+}
+
+/// The answer to a [`JobRead`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct JobStatus {
+    /// Where it stands.
+    pub state: JobState,
+    /// Partition name.
+    pub partition: String,
+    /// `None` if it has no message.
+    pub offset: Option<Offset>,
+    /// As much as is stored.
+    pub stamp: JobStamp,
+    /// The JSON of its latest progress, while it has not ended.
+    pub progress: Option<Bytes>,
+    /// The JSON that its handler has returned.
+    pub result: Option<Bytes>,
+    /// Why it has failed.
+    pub error: Option<String>,
+    /// Whether the values were left out, because the jobs before it have filled the response.
+    pub is_cut: bool,
 }

@@ -115,6 +115,8 @@ pub struct ReplayRequest {
     pub is_group_only: bool,
     /// Whether the queue's preset decides `is_group_only`; see [`replays_to_failed_group`].
     pub follows_preset: bool,
+    /// Whether the copy starts without the checkpoint of its job.
+    pub is_fresh: bool,
     /// Makes the copy a repair. `is_group_only` must then be set.
     pub repair: Option<Repair>,
 }
@@ -131,7 +133,15 @@ pub struct Repair {
 impl ReplayRequest {
     /// A replay to every group.
     pub fn new(tenant: Tenant, letter: LetterRef, to: ReplayTo) -> Self {
-        Self { tenant, letter, to, is_group_only: false, follows_preset: false, repair: None }
+        Self {
+            tenant,
+            letter,
+            to,
+            is_group_only: false,
+            follows_preset: false,
+            is_fresh: false,
+            repair: None,
+        }
     }
 
     /// Decides who receives the copy of this dead letter, if the request leaves that to the preset.

@@ -92,7 +92,10 @@ pub use job_lookup::{
     DuplicateOf, JobBlocker, JobCursor, JobDeadLetter, JobMatch, JobPage, JobQuery, JobTimer,
     JobWait, ReadFilter,
 };
-pub use jobs::{CancelledJob, JobName, JobStamp, JobValue, Resolution, ResolvedJob, RunningState};
+pub use jobs::{
+    CancelledJob, JobName, JobQueue, JobRead, JobStamp, JobState, JobStatus, JobValue, Resolution,
+    ResolvedJob, RunningState,
+};
 pub use keys::{KeyOrder, KeyPage, KeyQuery, KeyRow, QueueCounters};
 pub use kv::{KvNamespace, KvPage, KvQuery, KvRow};
 pub use letters::{
@@ -126,6 +129,7 @@ pub use queen_filter::{Filter, InvalidFilter, Limits as FilterLimits};
 pub use queen_model::{FilterConflict, INTERNAL_TENANT, RefusalKind};
 pub use queen_ops::consume::Throttle;
 pub use queen_ops::consume::{BatchSettled, BatchStep, NotUnblocked, UnblockAction};
+pub use queen_ops::enqueue::{JobCall, JobStart, JobTerms, NewJob, PlacedJob, TimerVerdict};
 pub use queen_ops::job::{JobNote, JobPlace, NoteKind, RESULTS_NAMESPACE};
 pub use queen_ops::kafka;
 pub use queen_ops::kv::{

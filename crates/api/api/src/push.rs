@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use queen_model::Refusal;
+use queen_ops::enqueue::{JobTerms, TimerVerdict};
 use queen_record::frame::any_has_headers;
 use queen_record::headers::{HeaderBlock, HeaderLimits};
 use queen_record::ids::{Offset, Uuid};
@@ -30,6 +31,8 @@ pub struct NewMessage<'a> {
     pub message_id: Option<Uuid>,
     /// In a transaction or a cycle: the stored message that gives it its IDs, its payload and further headers.
     pub link: Option<&'a Link>,
+    /// In an enqueue or a transaction: what makes it a job.
+    pub job: Option<&'a JobTerms>,
 }
 
 /// Names a stored message that is to be copied.
@@ -149,6 +152,8 @@ pub enum PushStatus {
     Queued(Offset),
     /// Not stored: the original stands at this offset.
     Duplicate(Offset),
+    /// A job that is a timer, or that repeats one.
+    Timer(TimerVerdict),
     /// Refused, nothing stored.
     Refused(Refusal),
 }

@@ -36,12 +36,14 @@ pub struct CancelRequest {
     pub partition: String,
     /// The transactionId.
     pub transaction_id: String,
+    /// Only the jobs of this kind.
+    pub kind: Option<String>,
 }
 
 impl CancelRequest {
     /// The arguments are the fields of the same names.
     pub fn new(tenant: Tenant, queue: String, partition: String, transaction_id: String) -> Self {
-        Self { tenant, queue, partition, transaction_id }
+        Self { tenant, queue, partition, transaction_id, kind: None }
     }
 }
 

@@ -7,6 +7,7 @@ mod cluster;
 mod dead_letters;
 mod delivery;
 mod groups;
+mod jobs;
 mod lookup;
 mod messages;
 mod monitoring;
@@ -26,6 +27,7 @@ pub use cluster::Cluster;
 pub use dead_letters::DeadLetters;
 pub use delivery::Delivery;
 pub use groups::Groups;
+pub use jobs::Jobs;
 pub use lookup::Lookup;
 pub use messages::Messages;
 pub use monitoring::Monitoring;
@@ -43,6 +45,8 @@ pub use topics::{KafkaListener, Topics};
 pub struct Api {
     /// Pushes, pops, acks, transactions and leases.
     pub messages: Arc<dyn Messages>,
+    /// Jobs of a kind.
+    pub jobs: Arc<dyn Jobs>,
     /// Reads of stored messages that take no lease.
     pub browse: Arc<dyn Browse>,
     /// Searches for jobs and partitions.
@@ -80,6 +84,7 @@ impl Api {
     pub fn of<B>(broker: Arc<B>) -> Self
     where
         B: Messages
+            + Jobs
             + Browse
             + Lookup
             + Queues
@@ -99,6 +104,7 @@ impl Api {
     {
         Self {
             messages: broker.clone(),
+            jobs: broker.clone(),
             browse: broker.clone(),
             lookup: broker.clone(),
             queues: broker.clone(),

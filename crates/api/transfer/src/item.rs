@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use queen_model::MessageMetadata;
+use queen_model::PartitionTraits;
 use queen_record::headers::{HeaderLimits, HeadersBuilder};
 use queen_record::ids::{Micros, Uuid};
 use serde::{Deserialize, Deserializer, Serialize};
@@ -58,6 +59,12 @@ pub struct Item {
     /// Whether this is a replay that conflating groups skip.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub superseded: bool,
+    /// Whether the partition of this message or timer is that of a unique or debounced job's name.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub conflates: bool,
+    /// Whether this timer is a job that an enqueue has accepted.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub enqueued: bool,
     /// The group of a dead letter.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub consumer_group: Option<String>,
@@ -127,6 +134,11 @@ impl Item {
             .as_bytes()
     }
 
+    /// The traits of its partition.
+    pub fn traits(&self) -> PartitionTraits {
+        PartitionTraits { conflates: self.conflates }
+    }
+
     /// When a one-time timer fires.
     pub fn due(&self) -> Option<Micros> {
         queen_time::parse(self.deliver_at.as_deref()?)
@@ -157,7 +169,7 @@ impl Item {
         let groups = groups.chain(&self.consumer_group);
         let is_timer = self.kind == Kind::Timer;
         let of_timer = [&self.timer_key, &self.deliver_at, &self.cron, &self.timezone];
-        let of_timer = of_timer.iter().any(|field| field.is_some());
+        let of_timer = of_timer.iter().any(|field| field.is_some()) || self.enqueued;
         let is_json = |text: &String| serde_json::from_str::<&RawValue>(text).is_ok();
         let problems = [
             (
@@ -191,6 +203,7 @@ impl Item {
             (self.deliver_at.is_some() && self.due().is_none(), "deliverAt is not a time"),
             (
                 of_letter && !is_letter
+                    || self.conflates && is_letter
                     || of_timer && !is_timer
                     || of_message && self.kind != Kind::Message,
                 "a field belongs to another type",

@@ -21,11 +21,13 @@
 //! | 0x81c0 | time i64, step i64, lead i64; version 12 |
 //! | 0x81c1 | partition u64, group, changes (see `span.rs`); version 12 |
 //! | 0x81d0 | partition u64; version 14 |
+//! | 0x81e0 | partition u64, traits u8; version 15 |
 
 use std::sync::Arc;
 
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant, Uuid};
 
+use crate::PartitionTraits;
 use crate::cleanup::{COMPACTION, Compaction};
 use crate::codec::{DecodeError, Put, Take, length};
 use crate::filter::{EVALUATED, Evaluated, FILTER_SET, FilterSet};
@@ -51,6 +53,7 @@ const MATCHES_DROPPED: u16 = 0x8182;
 const CANCELLED: u16 = 0x8183;
 const PURGED: u16 = 0x8190;
 const READ_BY_OFFSET: u16 = 0x81d0;
+const TRAITS: u16 = 0x81e0;
 const PREFIX_PAUSE: u16 = 0x8191;
 const CLOCK_DOUBT: u16 = 0x81c0;
 const CURSOR_SPANS: u16 = 0x81c1;
@@ -183,6 +186,13 @@ pub enum ExtensionEffect {
         /// The partition.
         id: PartitionId,
     },
+    /// Sets the traits of a partition. Needs cluster version 15.
+    Traits {
+        /// The partition.
+        id: PartitionId,
+        /// All its traits.
+        traits: PartitionTraits,
+    },
     /// Begins, changes or ends a period in which entry time may be behind the real time. Needs
     /// cluster version 12.
     ClockDoubt {
@@ -259,6 +269,7 @@ impl ExtensionEffect {
             | Self::Cancelled { id, .. }
             | Self::Purged { id }
             | Self::ReadByOffset { id }
+            | Self::Traits { id, .. }
             | Self::Transaction(_, TransactionEffect::Append { id, .. }) => {
                 EffectOwner::of_partition(*id)
             }
@@ -292,6 +303,7 @@ impl ExtensionEffect {
             Self::Cancelled { .. } => "cancelled message",
             Self::Purged { .. } => "purge",
             Self::ReadByOffset { .. } => "read by offset",
+            Self::Traits { .. } => "partition traits",
             Self::ClockDoubt { .. } => "doubted clock",
             Self::CursorSpans { .. } => "spans of a cursor",
         }
@@ -317,6 +329,7 @@ impl ExtensionEffect {
             Self::Cancelled { .. } => CANCELLED,
             Self::Purged { .. } => PURGED,
             Self::ReadByOffset { .. } => READ_BY_OFFSET,
+            Self::Traits { .. } => TRAITS,
             Self::ClockDoubt { .. } => CLOCK_DOUBT,
             Self::CursorSpans { .. } => CURSOR_SPANS,
         }
@@ -379,6 +392,10 @@ impl ExtensionEffect {
                 changes.encode(out);
             }
             Self::Purged { id } | Self::ReadByOffset { id } => out.put_u64(id.0),
+            Self::Traits { id, traits } => {
+                out.put_u64(id.0);
+                out.push(traits.to_byte());
+            }
             Self::ClockDoubt { now, step_us, lead_us } => {
                 out.put_i64(now.0);
                 out.put_i64(*step_us);
@@ -458,6 +475,10 @@ impl ExtensionEffect {
                 id: PartitionId(body.u64("partition id")?),
                 group: body.text("group")?.into(),
                 changes: SpanChanges::decode(body)?,
+            },
+            TRAITS => Self::Traits {
+                id: PartitionId(body.u64("partition id")?),
+                traits: PartitionTraits::take(body)?,
             },
             READ_BY_OFFSET => Self::ReadByOffset { id: PartitionId(body.u64("partition id")?) },
             PURGED => Self::Purged { id: PartitionId(body.u64("partition id")?) },

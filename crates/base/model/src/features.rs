@@ -27,6 +27,9 @@ pub enum Feature {
     LinkedClusters,
     /// A cursor that moves back forgets that it had settled the cancelled messages above it.
     RewoundCancels,
+    /// The operation `enqueue` with all that it stores: the traits of partitions and timers, the
+    /// kinds in stripped records, and the rows of cancelled messages until their hashes go.
+    Jobs,
 }
 
 impl Feature {
@@ -38,6 +41,7 @@ impl Feature {
             Self::StrippedRecords | Self::Truncations => 9,
             Self::LeasedCancels | Self::LinkedClusters => 10,
             Self::RewoundCancels => 12,
+            Self::Jobs => 15,
         }
     }
 }

@@ -96,6 +96,15 @@ pub const LEASE_TIME_DEFAULT: i32 = 300;
 pub const LEASE_TIME_IMPLICIT: i32 = 60;
 
 impl QueueOptions {
+    /// Whether these are the options with which the first use of a queue creates it, under any
+    /// defaults of the node.
+    pub fn are_first_of(&self, name: &str) -> bool {
+        let mut first = Self::implicit(name).with_preset(self.preset);
+        first.cleanup.consumed_retention_seconds = self.cleanup.consumed_retention_seconds;
+        (first.encryption_enabled, first.timeline) = (self.encryption_enabled, self.timeline);
+        *self == first
+    }
+
     /// The starting point to which the table's defaults are applied.
     const ZERO: Self = Self {
         namespace: String::new(),

@@ -87,6 +87,12 @@ pub enum Refusal {
          or use a new key"
     )]
     IdempotencyKeyReused,
+    /// A job's `idempotencyKey` would have to be stored, and its caller's keys fill their memory.
+    #[error(
+        "this caller's idempotency keys use all of their {0} bytes: retry when older keys have \
+         expired, or raise the node's memory limit"
+    )]
+    NoRoomForKeys(u64),
     /// The leader has refused a push that this member relayed.
     #[error("{text}")]
     Relayed {
@@ -248,7 +254,7 @@ impl Refusal {
     pub fn kind(&self) -> RefusalKind {
         match self {
             Self::NameTooLong { .. } => RefusalKind::NameTooLong,
-            Self::TooLarge { .. } => RefusalKind::TooLarge,
+            Self::TooLarge { .. } | Self::NoRoomForKeys(_) => RefusalKind::TooLarge,
             Self::BadRequest(_) => RefusalKind::BadRequest,
             Self::ClusterVersion { .. } => RefusalKind::ClusterVersion,
             Self::BacklogFull { key, excess } => RefusalKind::BacklogFull {

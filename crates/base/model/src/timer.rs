@@ -2,18 +2,22 @@
 //!
 //! | kind | rest of the body |
 //! | --- | --- |
-//! | 0x8150 | options: opt (cron, timezone), header block (empty for none) |
+//! | 0x8150 | options: flags u8, with flag 1 cron and timezone, with flag 2 (version 15) traits u8, header block (empty for none) |
 //! | 0x8151 | due i64, message id, transactionId |
 //! | 0x8152 | nothing; version 12 |
 
 use queen_record::headers::{HeaderBlock, Headers};
 use queen_record::ids::{Micros, Uuid};
 
+use crate::PartitionTraits;
 use crate::codec::{DecodeError, Put, Take};
 
 pub(crate) const OPTIONS: u16 = 0x8150;
 pub(crate) const ADVANCE: u16 = 0x8151;
 pub(crate) const RELATIVE: u16 = 0x8152;
+
+const HAS_SCHEDULE: u8 = 1;
+const IS_JOB: u8 = 2;
 
 /// When a recurring timer fires. Only the leader evaluates it, and writes each due time to the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,12 +42,15 @@ pub struct TimerOptions {
     pub schedule: Option<TimerSchedule>,
     /// The headers of each message that it pushes.
     pub headers: Headers,
+    /// Set if an enqueue has accepted the timer. It has the traits that the timer gives to its
+    /// partition. Needs cluster version 15.
+    pub job: Option<PartitionTraits>,
 }
 
 impl TimerOptions {
-    /// The name of a request field that is set, if any is.
-    pub fn first_field(&self) -> Option<&'static str> {
-        self.schedule.as_ref().map(|_| "cron").or((!self.headers.is_empty()).then_some("headers"))
+    /// Whether it has nothing to store.
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
     }
 
     /// About the length of the encoding.
@@ -54,11 +61,14 @@ impl TimerOptions {
 
     /// Appends the encoding that the log and the checkpoint share.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        out.put_bool(self.schedule.is_some());
+        out.push(
+            self.schedule.as_ref().map_or(0, |_| HAS_SCHEDULE) | self.job.map_or(0, |_| IS_JOB),
+        );
         if let Some(schedule) = &self.schedule {
             out.put_text(&schedule.cron);
             out.put_text(&schedule.timezone);
         }
+        out.extend(self.job.map(PartitionTraits::to_byte));
         out.put_blob(self.headers.block().as_bytes());
     }
 
@@ -72,9 +82,17 @@ impl TimerOptions {
     }
 
     fn take(body: &mut Take<'_>) -> Result<Self, DecodeError> {
-        let schedule = body.option("schedule", |body| {
-            Ok(TimerSchedule::new(body.text("cron")?.to_owned(), body.text("timezone")?.to_owned()))
-        })?;
+        let (at, what) = (body.at(), "timer options");
+        let flags = body.u8(what)?;
+        if flags & !(HAS_SCHEDULE | IS_JOB) != 0 {
+            return Err(DecodeError::Invalid { what, at, detail: format!("flags {flags}") });
+        }
+        let mut schedule = None;
+        if flags & HAS_SCHEDULE != 0 {
+            let cron = body.text("cron")?.to_owned();
+            schedule = Some(TimerSchedule::new(cron, body.text("timezone")?.to_owned()));
+        }
+        let job = (flags & IS_JOB != 0).then(|| PartitionTraits::take(body)).transpose()?;
         let at = body.at();
         let headers = match body.blob("headers")? {
             [] => HeaderBlock::default(),
@@ -84,7 +102,7 @@ impl TimerOptions {
                 detail: error.to_string(),
             })?,
         };
-        Ok(Self { schedule, headers: headers.into() })
+        Ok(Self { schedule, headers: headers.into(), job })
     }
 }
 

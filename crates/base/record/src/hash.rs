@@ -2,6 +2,7 @@
 
 use xxhash_rust::xxh3::{Xxh3Default, xxh3_64, xxh3_128};
 
+use crate::headers::{HeaderBlock, KIND_HEADER};
 use crate::ids::{QueueId, Tenant, TxHash};
 
 /// Digest of a transactionId: XXH3-128, seed 0, of its UTF-8 bytes alone.
@@ -22,6 +23,29 @@ pub fn queue_id(tenant: Tenant, queue: &str) -> QueueId {
     hasher.update(&[0x1f]);
     hasher.update(queue.as_bytes());
     QueueId(never_zero(hasher.digest()))
+}
+
+/// The digest of a message's header `kind`, which tells jobs with the same ID apart.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct KindHash(pub u64);
+
+impl KindHash {
+    /// The message has no such header.
+    pub const NONE: Self = Self(0);
+    /// The message was stripped below cluster version 15, so its kind is not known.
+    pub const UNKNOWN: Self = Self(1);
+
+    /// XXH3-64, seed 0, of the name. A value below 2 becomes 2.
+    #[must_use]
+    pub fn of(kind: &str) -> Self {
+        Self(xxh3_64(kind.as_bytes()).max(2))
+    }
+
+    /// The digest of the kind in these headers.
+    #[must_use]
+    pub fn in_headers(headers: HeaderBlock<'_>) -> Self {
+        headers.get(KIND_HEADER).map_or(Self::NONE, Self::of)
+    }
 }
 
 /// XXH3-64, seed 0: the checksum of records, indexes and entries.

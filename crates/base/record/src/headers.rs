@@ -16,6 +16,8 @@ pub const NAME_BYTES_MAX: usize = 64;
 pub const BLOCK_BYTES_MAX: usize = 65_535;
 /// Clients cannot set names with this prefix.
 pub const RESERVED_PREFIX: &str = "queen-";
+/// The header that names a job's kind.
+pub const KIND_HEADER: &str = "kind";
 /// The size of a block's count.
 const COUNT_BYTES: usize = 2;
 

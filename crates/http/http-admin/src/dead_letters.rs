@@ -216,7 +216,7 @@ async fn replay(
     } else {
         read::body::<Lenient<ReplayRequest<'_>>>(body)?.0
     };
-    let repair = to.repair(call)?;
+    let (repair, is_fresh) = (to.repair(call)?, to.fresh == Some(true));
     let is_group_only = to.is_group_only.or(repair.is_some().then_some(true));
     let to = ReplayTo {
         queue: ReplayRequest::half("queue", to.queue.as_ref())?,
@@ -227,7 +227,7 @@ async fn replay(
             let mut request = queen_api::ReplayRequest::new(call.tenant, letter, to);
             request.is_group_only = is_group_only == Some(true);
             request.follows_preset = is_group_only.is_none();
-            request.repair = repair;
+            (request.repair, request.is_fresh) = (repair, is_fresh);
             call.api()?.replay_letter(request, call.deadline()).await?
         }
         None => None,
@@ -279,7 +279,7 @@ fn render_replay(replay: &Replay) -> Handled {
             status: if is_moved { "queued" } else { "duplicate" },
             offset: match &answer.status {
                 PushStatus::Queued(offset) | PushStatus::Duplicate(offset) => Some(offset.0),
-                PushStatus::Refused(_) => None,
+                PushStatus::Timer(_) | PushStatus::Refused(_) => None,
             },
         },
         dlq_row_removed: is_moved,
@@ -338,6 +338,8 @@ pub(crate) struct ReplayRequest<'a> {
     partition: Option<Text<'a>>,
     #[serde(rename = "failedGroupOnly")]
     is_group_only: Option<bool>,
+    /// Start without the job's [checkpoint](job-kinds.md#progress-and-checkpoints).
+    fresh: Option<bool>,
     #[serde(borrow, default, deserialize_with = "read::present")]
     payload: Option<Raw<'a>>,
 }

@@ -481,6 +481,25 @@ impl ApiError {
         self.status.as_u16()
     }
 
+    /// The code that the body has, if it has one.
+    #[must_use]
+    pub fn code(&self) -> Option<&'static str> {
+        match self.shape {
+            Shape::Coded(code)
+            | Shape::NotOk(code)
+            | Shape::Reasoned(code, _)
+            | Shape::ReasonAsCode(_, code) => Some(code),
+            Shape::NoRoute(_) => Some("no_such_route"),
+            Shape::Bare | Shape::Plain | Shape::Pop | Shape::Unsuccessful => None,
+        }
+    }
+
+    /// The message for a person.
+    #[must_use]
+    pub fn text(&self) -> &str {
+        &self.text
+    }
+
     pub fn into_answer(self) -> Answer {
         let body = self.body();
         let kind = if self.shape == Shape::Plain { "text/plain; charset=utf-8" } else { JSON };

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use queen_api::{NewMessage, TimerChange};
+use queen_record::headers::HeaderError;
 use queen_record::headers::{HeaderBlock, HeaderLimits, Headers, HeadersBuilder};
 use serde::de::{Deserializer, Error, MapAccess, Visitor};
 use serde::{Deserialize, Serialize, Serializer};
@@ -58,7 +59,13 @@ impl<'de> Visitor<'de> for HeadersVisitor {
 
 /// Refuses headers that exceed the limits, or have a reserved name.
 pub fn check_block(limits: HeaderLimits, headers: HeaderBlock<'_>) -> Result<(), ApiError> {
-    limits.check(headers).map_err(|error| ApiError::bad_request(format!("{INVALID}{error}")))
+    limits.check(headers).map_err(invalid)
+}
+
+/// The response to invalid headers.
+#[expect(clippy::needless_pass_by_value, reason = "it is an argument of `map_err`")]
+pub fn invalid(error: HeaderError) -> ApiError {
+    ApiError::bad_request(format!("{INVALID}{error}"))
 }
 
 /// [`check_block`] for each message.

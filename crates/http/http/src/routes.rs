@@ -5,7 +5,9 @@ pub(crate) mod ack;
 mod ack_parts;
 mod browse;
 mod changed;
+mod enqueue;
 pub(crate) mod fetch;
+mod job_reads;
 mod jobs;
 mod lease;
 mod messages;
@@ -31,6 +33,6 @@ use transaction::batch;
 pub(crate) use transaction::{Bundle, Shape, framed};
 
 queen_http_core::routes_of! {
-    pub(crate) mod push, pop, transaction, batch, ack, next, ack_parts, lease, polls, pop_keys, browse, search, messages, outcomes, jobs,
+    pub(crate) mod push, pop, transaction, batch, ack, next, ack_parts, lease, polls, pop_keys, browse, search, messages, outcomes, enqueue, job_reads, jobs,
     positions, fetch, changed, state, admin, monitor, page,
 }

@@ -30,6 +30,7 @@ impl Ready {
 
 /// What a pop was granted; no claim means nothing.
 #[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
 pub struct PopGranted {
     /// `None` with commit at delivery.
     pub lease: Option<Uuid>,
@@ -39,6 +40,8 @@ pub struct PopGranted {
     pub sealed: bool,
     /// Whether the group's policy is to deliver only the newest message.
     pub conflates: bool,
+    /// Whether a claim is of its partition's newest message, whose record may hold older ones.
+    pub has_newest: bool,
     /// What the autopilot chose.
     pub chosen: Option<Chosen>,
     /// See [`queen_api::PopAnswer::allows_spares`].
@@ -49,8 +52,8 @@ impl PopGranted {
     /// Whether the records can be handed on whole: they may hold more than was granted, and it must be plain and without headers.
     pub fn can_be_framed(&self) -> bool {
         let mut records = self.claims.iter().flat_map(|claim| &claim.records);
-        !self.conflates
-            && !self.sealed
+        let needs_decoding = self.conflates || self.has_newest || self.sealed;
+        !needs_decoding
             && !records.any(|it| queen_record::compress::has_headers(&it.payload, it.compressed))
     }
 

@@ -3,6 +3,7 @@
 use queen_api::CallError;
 use queen_clock::Calendar;
 use queen_lookup::Reader;
+use queen_model::Features;
 use queen_model::{Entry, Flags};
 use queen_planner::consume::Engine;
 use queen_planner_ingest::catalog::Catalog;
@@ -78,6 +79,11 @@ impl<'r> Round<'r> {
         result: Result<T, CallError>,
     ) {
         self.plans.after_planned(&self.draft, Ready::done(reply, result));
+    }
+
+    /// What this plan may use. Its entry raises the cluster version if that is needed.
+    pub fn features(&self) -> Features {
+        Features::of(self.plans.cluster_version(self.state))
     }
 
     /// Whether the draft has reached the size at which a plan takes no further work.

@@ -6,6 +6,7 @@
 )]
 
 use bytes::{Buf, BufMut, Bytes, TryGetError};
+use queen_ops::enqueue::TimerVerdict;
 use queen_planner_ingest::overlay::Original;
 use queen_planner_ingest::push::PushVerdict;
 use queen_record::ids::{Micros, Offset, Uuid};
@@ -37,17 +38,33 @@ pub fn put_verdict(out: &mut Vec<u8>, verdict: &PushVerdict) {
             out.put_i64_le(created.0);
             out.put_slice(&id.0);
         }
+        PushVerdict::Timer(timer) => {
+            out.put_u8(2);
+            out.put_slice(&timer.id.0);
+            out.put_i64_le(timer.due.0);
+            out.put_u8(timer.is_duplicate.into());
+            out.put_u8(timer.has_second_key.into());
+        }
     }
 }
 
 /// Reads the verdict on a pushed item.
 pub fn verdict(from: &mut Bytes) -> Read<PushVerdict> {
-    let (is_repeat, offset) = (flag(from)?, Offset(from.try_get_u64_le()?));
-    if !is_repeat {
-        return Ok(PushVerdict::Queued { offset, id: uuid(from)? });
-    }
-    let created = Micros(from.try_get_i64_le()?);
-    Ok(PushVerdict::Duplicate(Original { offset, created, id: uuid(from)? }))
+    Ok(match from.try_get_u8()? {
+        0 => PushVerdict::Queued { offset: Offset(from.try_get_u64_le()?), id: uuid(from)? },
+        1 => PushVerdict::Duplicate(Original {
+            offset: Offset(from.try_get_u64_le()?),
+            created: Micros(from.try_get_i64_le()?),
+            id: uuid(from)?,
+        }),
+        2 => PushVerdict::Timer(TimerVerdict {
+            id: uuid(from)?,
+            due: Micros(from.try_get_i64_le()?),
+            is_duplicate: flag(from)?,
+            has_second_key: flag(from)?,
+        }),
+        _ => return Err(Unread),
+    })
 }
 
 /// Writes a list.

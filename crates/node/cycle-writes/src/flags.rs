@@ -50,6 +50,6 @@ pub(super) fn check_timers(round: &Round<'_>, ops: &[TimerChange]) -> Result<(),
     check_flag(round, Flag::TimersSchedule, ops.iter().all(cancels))
 }
 
-fn check_flag(round: &Round<'_>, flag: Flag, is_exempt: bool) -> Result<(), CallError> {
+pub(super) fn check_flag(round: &Round<'_>, flag: Flag, is_exempt: bool) -> Result<(), CallError> {
     if is_exempt || round.flags.is_on(flag) { Ok(()) } else { Err(CallError::Disabled(flag)) }
 }

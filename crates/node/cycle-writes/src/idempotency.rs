@@ -14,6 +14,7 @@ use bytes::Bytes;
 use queen_api::{CallError, IdempotencyKey, RefusalKind, Rollback};
 use queen_cycle_core::Round;
 use queen_model::Outcome;
+use queen_model::Refusal;
 use queen_ops::timer::{TimerChange, TimerResult};
 use queen_record::ids::{Tenant, Uuid};
 use queen_state::State;
@@ -37,14 +38,16 @@ pub(super) fn check_key(
     if let Some(row) = round.row::<IdempotencyTable>(outcome_key(key)) {
         return Some(repeat(round, key, row.value()));
     }
-    let stored = round.state.kv_totals(outcome_key(key).owner);
-    (stored.bytes + stored.rows * ROW_OVERHEAD_BYTES >= bytes_max).then(|| {
-        let error = format!(
-            "transaction rolled back: this caller's idempotency keys use all of their {bytes_max} bytes; retry when older \
-             keys have expired, or raise the node's memory limit"
-        );
+    (bytes_of_keys(round.state, outcome_key(key).owner) >= bytes_max).then(|| {
+        let error = format!("transaction rolled back: {}", Refusal::NoRoomForKeys(bytes_max));
         Ok(TransactionOutcome::RolledBack(Rollback { reason: RefusalKind::TooLarge, error }))
     })
+}
+
+/// The memory that the keys of one owner take.
+pub(super) fn bytes_of_keys(state: &State, owner: Tenant) -> u64 {
+    let stored = state.kv_totals(owner);
+    stored.bytes + stored.rows * ROW_OVERHEAD_BYTES
 }
 
 /// The outcome of the first transaction with this key, with the IDs of its timers.

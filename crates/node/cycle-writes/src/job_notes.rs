@@ -5,6 +5,9 @@
 //!   place ([`Engine::stays_open`]), and the deletion of a group removes all of its own. That happens
 //!   in the same entry, so a job that runs again after it has ended starts without a checkpoint.
 //! - N3: a sweep removes the notes of jobs that have ended. No ack pays for that.
+//! - N4: the checkpoint of a dead letter moves to a table of its own instead (`letters.rs`).
+
+mod letters;
 
 use queen_api::{RefusalKind, Rollback};
 use queen_cycle_core::{PlannedRow, Round};
@@ -15,6 +18,8 @@ use queen_state::internal::{InternalTable, JobNoteTable, NoteKey, Prefix, Stored
 use queen_state::{Queue, State};
 
 use crate::acks;
+
+pub(super) use letters::is_checkpoint_lost;
 
 /// The rows that one step of the sweep looks at.
 const SWEEP_ROWS: usize = 256;
@@ -32,11 +37,12 @@ pub struct JobNotes {
     sweeps_at: Micros,
     /// The key at which the sweep continues.
     sweeps_from: Option<NoteKey>,
+    kept: letters::Kept,
 }
 
 impl JobNotes {
     pub(super) fn new(state: &State) -> Self {
-        Self { may_exist: has_rows(state), ..Self::default() }
+        Self { may_exist: has_rows(state), kept: letters::Kept::new(state), ..Self::default() }
     }
 
     pub(super) fn applied(&mut self, state: &State, plan: u64) {
@@ -44,7 +50,7 @@ impl JobNotes {
     }
 
     pub(super) fn sweep_due(&self) -> Option<Micros> {
-        self.may_exist.then_some(self.sweeps_at)
+        self.may_exist.then_some(self.sweeps_at).into_iter().chain(self.kept.sweeps_at).min()
     }
 
     pub(super) fn write(&mut self, round: &mut Round<'_>, key: NoteKey, note: &JobNote) {
@@ -56,7 +62,7 @@ impl JobNotes {
     /// Removes the selected notes of a group (N2). `only` spares the search of the other partitions.
     /// Call it before the cursors move.
     pub fn forget(
-        &self,
+        &mut self,
         round: &mut Round<'_>,
         group: &str,
         only: Option<PartitionId>,
@@ -77,21 +83,29 @@ impl JobNotes {
         };
         let forgotten: Vec<_> =
             rows.iter().filter_map(PlannedRow::key).filter(is_forgotten).collect();
+        for key in &forgotten {
+            self.kept.keep(round, *key);
+        }
         round.change_rows(forgotten.into_iter().map(JobNoteTable::delete));
     }
 
     /// Takes one step of the sweep, if that is due (N3).
     pub fn sweep(&mut self, round: &mut Round<'_>) {
         let now = round.now;
-        if self.sweep_due().is_none_or(|due| due > now) {
+        self.kept.sweep(round);
+        if !self.may_exist || self.sweeps_at > now {
             return;
         }
         let state = round.state;
         let mut rows = state.rows_from::<JobNoteTable>(self.sweeps_from);
         let ended = rows.by_ref().take(SWEEP_ROWS).filter(|(key, _)| !state.is_note_needed(*key));
+        let ended: Vec<_> = ended.collect();
+        for (key, _) in &ended {
+            self.kept.keep(round, *key);
+        }
         // The version spares a note that was written again after a seek which is not applied yet.
         round.change_rows(
-            ended.map(|(key, row)| JobNoteTable::delete(key).if_version(row.version())),
+            ended.into_iter().map(|(key, row)| JobNoteTable::delete(key).if_version(row.version())),
         );
         self.sweeps_from = rows.next().map(|(key, _)| key);
         let pause_us = if self.sweeps_from.is_some() { STEP_PAUSE_US } else { PASS_PAUSE_US };

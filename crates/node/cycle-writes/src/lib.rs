@@ -11,6 +11,7 @@ mod flags;
 mod idempotency;
 mod import;
 mod job_notes;
+mod jobs;
 mod kv;
 mod open_transactions;
 mod outcome;

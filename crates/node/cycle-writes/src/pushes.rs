@@ -6,10 +6,11 @@ use queen_api::{BatchAction, CallError, TransactionStep};
 use queen_cycle_core::{Ready, Reply, Round, Table};
 use queen_lookup::{Known, Lookup, LookupError};
 use queen_model::{OpenTransactionId, Refusal};
+use queen_planner::consume::Passes;
 use queen_planner_ingest::caps::Earlier;
-use queen_planner_ingest::overlay::Original;
 use queen_planner_ingest::push::{PushFacts, PushJudged, PushPart, PushPlan, PushVerdict};
 
+use crate::jobs::{self, JudgedPart, Undecided};
 use crate::open_transactions::OpenTransactions;
 use crate::spare_parts;
 use crate::timers::{DueTimers, Fired, Timers};
@@ -25,15 +26,16 @@ pub type PartAnswer = Result<Vec<PushVerdict>, Refusal>;
 pub struct Pushed {
     /// One per part.
     pub parts: Vec<PartAnswer>,
-    /// The items that are duplicates in the parts that a cap has refused, by part and item.
-    pub duplicates: BTreeMap<(u32, u32), Original>,
+    /// The items that need no room in the parts that a cap has refused, by part and item. Those are
+    /// duplicates and delayed jobs.
+    pub exempt: BTreeMap<(u32, u32), PushVerdict>,
 }
 
 /// The receiver of a push's result.
 pub enum PushReply {
     /// It gets the verdicts of each part.
     Parts(Reply<Vec<PartAnswer>>),
-    /// It also gets the duplicates in refused parts.
+    /// It also gets [`Pushed::exempt`].
     Whole(Reply<Pushed>),
 }
 
@@ -60,7 +62,7 @@ struct PendingPush {
     /// The parts that are not decided, by position.
     waiting: BTreeMap<usize, Asked>,
     answers: Vec<Option<PartAnswer>>,
-    duplicates: BTreeMap<(u32, u32), Original>,
+    exempt: BTreeMap<(u32, u32), PushVerdict>,
     failed: Option<CallError>,
     /// `None` for the messages of timers.
     reply: Option<PushReply>,
@@ -88,7 +90,7 @@ impl PendingPush {
             timers: Vec::new(),
             batches: None,
             waiting: BTreeMap::new(),
-            duplicates: BTreeMap::new(),
+            exempt: BTreeMap::new(),
             failed: None,
             reply,
         }
@@ -103,7 +105,7 @@ impl PendingPush {
         match self.reply {
             Some(PushReply::Parts(reply)) => drop(reply.send(answer)),
             Some(PushReply::Whole(reply)) => {
-                drop(reply.send(answer.map(|parts| Pushed { parts, duplicates: self.duplicates })));
+                drop(reply.send(answer.map(|parts| Pushed { parts, exempt: self.exempt })));
             }
             None => {}
         }
@@ -122,7 +124,13 @@ impl Pushes {
         parts: Vec<PushPart>,
         reply: PushReply,
     ) {
-        self.start(round, senders, PendingPush::new(parts, Some(reply)));
+        let allowed = jobs::check(round, parts.iter());
+        let mut push = PendingPush::new(parts, Some(reply));
+        push.failed = allowed.err();
+        if push.failed.is_some() {
+            return push.answer();
+        }
+        self.start(round, senders, push);
     }
 
     pub(super) fn push_timers(
@@ -235,8 +243,16 @@ fn plan_part(
         return round.hashes.decided(asked.at);
     }
     let mut earlier = push.batches.as_ref().map(|batches| batches.earlier.clone());
-    let (mut context, draft) = round.ingest();
-    let plan = context.plan_after(draft, part, &asked.facts, earlier.as_mut());
+    let plan = if part.jobs.is_empty() {
+        let (mut context, draft) = round.ingest();
+        context.plan_after(draft, part, &asked.facts, earlier.as_mut())
+    } else {
+        let position = |index: usize| u32::try_from(index).unwrap_or(u32::MAX);
+        let exempt = |item, verdict| {
+            push.exempt.insert((position(at), position(item)), verdict);
+        };
+        plan_jobs(round, senders.timers, part, &asked.facts, exempt)
+    };
     let answer = match plan {
         PushPlan::Done(verdicts) => {
             if let Some(id) = transaction {
@@ -250,14 +266,15 @@ fn plan_part(
         PushPlan::Refused(refusal) if refusal.kind().is_cap() => {
             if let Some(timers) = timers {
                 senders.timers.refused(timers);
-            } else if let PushJudged::Decided(stored) =
-                round.push_context().judge(now, part, &asked.facts)
+            } else if part.jobs.is_empty()
+                && let PushJudged::Decided(stored) =
+                    round.push_context().judge(now, part, &asked.facts)
             {
                 let duplicates = (0..).zip(&part.items).filter_map(|(item, it)| {
                     let original = (*stored.get(it.leader.unwrap_or(item) as usize)?)?;
-                    Some(((u32::try_from(at).ok()?, item), original))
+                    Some(((u32::try_from(at).ok()?, item), PushVerdict::Duplicate(original)))
                 });
-                push.duplicates.extend(duplicates);
+                push.exempt.extend(duplicates);
             }
             Err(refusal)
         }
@@ -287,4 +304,37 @@ fn plan_part(
     if let Some(slot) = push.answers.get_mut(at) {
         *slot = Some(answer);
     }
+}
+
+/// Plans a part that has jobs. If a cap refuses its messages, `exempt` gets the other verdicts.
+fn plan_jobs(
+    round: &mut Round<'_>,
+    timers: &mut Timers,
+    part: &PushPart,
+    facts: &PushFacts,
+    mut exempt: impl FnMut(usize, PushVerdict),
+) -> PushPlan {
+    let now = round.now;
+    let judged = JudgedPart::of(round.push_context().judge(now, part, facts));
+    let plan = match judged
+        .and_then(|it| it.with_jobs(round, timers, (part, facts), &Passes::new()))
+    {
+        Err(Undecided::NeedLog(id, questions)) => PushPlan::NeedLog(id, questions),
+        Err(Undecided::Refused(refusal)) => PushPlan::Refused(refusal),
+        Ok(judged) => {
+            match round.push_context().check_caps(part, &judged.stored, &mut Earlier::default()) {
+                Ok(()) => PushPlan::Done(judged.carry_out(round, timers, part)),
+                Err(refusal) => {
+                    for (item, verdict) in judged.carry_out_without_messages(round, timers, part) {
+                        exempt(item, verdict);
+                    }
+                    PushPlan::Refused(refusal)
+                }
+            }
+        }
+    };
+    if !matches!(plan, PushPlan::Done(_)) || !facts.is_empty() {
+        round.draft.note_partial_push();
+    }
+    plan
 }

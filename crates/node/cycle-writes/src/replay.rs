@@ -7,6 +7,7 @@
 //! - R4: the group that failed a message gets its copy, even if the group's filter no longer matches it.
 //! - R5: for a conflating group, a copy never replaces a message that is newer than its original.
 //!   If it is not known whether the failing group has such a message, its dead letter stays.
+//! - R6: the copy continues from the checkpoint of its dead letter, unless the replay starts afresh.
 
 mod successor;
 
@@ -14,16 +15,19 @@ use std::collections::BTreeMap;
 
 use queen_api::{RefusalKind, Rollback};
 use queen_cycle_core::{Round, Table};
-use queen_cycle_pops::{Scans, filters};
+use queen_cycle_pops::filters;
 use queen_model::{Effect, Evaluated, ExtensionEffect, PassReason, SharedCopy};
 use queen_planner_ingest::draft::Route;
 use queen_planner_ingest::overlay::Original;
 use queen_planner_ingest::push::{PushFacts, PushPart, PushVerdict};
 use queen_record::ids::{Micros, Offset, PartitionId, QueueId, Tenant, Uuid};
+use queen_state::internal::{NoteKey, NoteKind};
 use queen_state::{DeliveryStatus, Group, LetterEntry, Queue, State, Successor};
 
 use crate::TransactionOutcome;
+use crate::job_notes;
 use crate::open_transactions::OpenTransactions;
+use crate::participants::Participants;
 
 /// The part and the item of a message in a transaction.
 type Place = (u32, u32);
@@ -39,6 +43,8 @@ pub struct ReplayedLetter {
     pub only_for: Option<(String, (u32, u32))>,
     /// Whether the copy has a new payload, so that no earlier copy can stand for it.
     pub is_repaired: bool,
+    /// Whether the copy starts without the checkpoint of its job.
+    pub is_fresh: bool,
 }
 
 /// Which copies of a replay are appended.
@@ -47,6 +53,8 @@ pub(super) struct CopyPlan {
     tenant: Tenant,
     /// The dead letters, each with the only group that gets its copy, if there is one.
     letters: Vec<ReplayedLetter>,
+    /// The copy of each.
+    places: Vec<Place>,
     /// The earlier copy that takes the place of an item, by part and item.
     stored: Table<u32, Vec<Option<Original>>>,
     /// The new copies for all groups, each with its original.
@@ -101,6 +109,10 @@ impl Source {
         Some(Self { key: (id, offset.or_else(|| entry.stand_in_offset())?), offset })
     }
 
+    fn conflates(self, round: &Round<'_>, group: &Group) -> bool {
+        round.state.partition(self.key.0).is_some_and(|row| group.conflates_in(row))
+    }
+
     fn is_superseded(self, round: &Round<'_>, in_flight: CopiesInFlight<'_>) -> bool {
         match self.offset {
             Some(offset) => successor::is_superseded(round, in_flight, self.key.0, offset),
@@ -116,7 +128,7 @@ impl Source {
     ) -> Successor {
         match self.offset {
             Some(offset) => successor::of_group(round, in_flight, group, self.key.0, offset),
-            None if group.conflates() && self.is_superseded(round, in_flight) => {
+            None if self.conflates(round, group) && self.is_superseded(round, in_flight) => {
                 Successor::Forgotten
             }
             None => Successor::None,
@@ -150,9 +162,12 @@ pub(super) fn judge_letters(
     let refuse = |error| {
         Err(TransactionOutcome::RolledBack(Rollback { reason: RefusalKind::BadRequest, error }))
     };
-    for ReplayedLetter { queue: name, id, only_for, .. } in letters {
-        let (queue, _) =
+    for ReplayedLetter { queue: name, id, only_for, is_fresh, .. } in letters {
+        let (queue, entry) =
             live_letter(round, tenant, name, *id).ok_or(TransactionOutcome::LetterGone)?;
+        if !is_fresh && job_notes::is_checkpoint_lost(round, entry) {
+            return refuse("there was no room to keep the checkpoint of this job: replay it with fresh=true, which runs it from its start".to_owned());
+        }
         let Some((group, _)) = only_for else { continue };
         if queue.group(group).is_none() || round.overlay.is_group_deleted(tenant, name, group) {
             return refuse(format!(
@@ -189,8 +204,8 @@ fn reason_to_stay(
     part: &PushPart,
 ) -> Option<&'static str> {
     let (queue, entry) = live_letter(round, tenant, &letter.queue, letter.id)?;
-    let group = queue.group(entry.group()).filter(|group| group.conflates())?;
     let source = Source::of(round.state, queue, entry, part)?;
+    let group = queue.group(entry.group()).filter(|group| source.conflates(round, group))?;
     let earlier = earlier_copy(round, in_flight, queue, entry.group(), letter, source);
     match (source.successor(round, in_flight, group), earlier) {
         (_, Earlier::Suffices(_)) => None,
@@ -291,7 +306,7 @@ pub(super) fn plan_copies(
             }
         }
     }
-    CopyPlan { tenant, letters, ..plan }
+    CopyPlan { tenant, letters, places: places.to_vec(), ..plan }
 }
 
 fn earlier_copy(
@@ -313,7 +328,8 @@ fn earlier_copy(
         // A filter that has changed can skip it before this plan is applied.
         let may_skip = queue.group(group).is_some_and(|group| {
             group.filter().is_some_and(|filter| filter.has_changed())
-                || group.conflates() && in_flight.marked.0.contains_key(&(id, copy.offset))
+                || source.conflates(round, group)
+                    && in_flight.marked.0.contains_key(&(id, copy.offset))
         });
         return if may_skip { Earlier::Missed } else { Earlier::Suffices(copy) };
     }
@@ -343,16 +359,16 @@ fn earlier_copy(
 /// Removes the dead letters, and records who gets their copies, which `verdicts` locate.
 pub(super) fn move_letters(
     round: &mut Round<'_>,
-    marked: &mut MarkedCopies,
-    scans: &mut Scans,
+    participants: &mut Participants<'_>,
     plan: CopyPlan,
     verdicts: &[Vec<PushVerdict>],
     parts: &[(PushPart, PushFacts)],
 ) {
-    let tenant = plan.tenant;
+    let (tenant, Participants { marked_copies: marked, scans, job_notes, .. }) =
+        (plan.tenant, participants);
     let appended = |(part, item): Place| match verdicts.get(part as usize)?.get(item as usize)? {
         PushVerdict::Queued { offset, id } => Some((&parts.get(part as usize)?.0, *offset, *id)),
-        PushVerdict::Duplicate(_) => None,
+        PushVerdict::Duplicate(_) | PushVerdict::Timer(_) => None,
     };
     for ((id, original), place) in plan.shared {
         let Some((part, offset, message_id)) = appended(place) else { continue };
@@ -387,7 +403,20 @@ pub(super) fn move_letters(
         );
         marked.add(round.plan, (id, offset));
     }
-    for ReplayedLetter { queue, id, only_for, .. } in plan.letters {
+    for (ReplayedLetter { queue, id, only_for, is_fresh, .. }, place) in
+        plan.letters.into_iter().zip(plan.places)
+    {
+        if let Some((_, letter)) = live_letter(round, tenant, &queue, id) {
+            let copy = || {
+                let (part, _) = parts.get(place.0 as usize)?;
+                let group = round.state.queue(tenant, &part.queue)?.group(letter.group())?.number;
+                let ((_, partition), offset) =
+                    place_of(round, tenant, part).zip(offset_of(verdicts, place))?;
+                Some(NoteKey { partition, group, offset, kind: NoteKind::Checkpoint })
+            };
+            let copy = copy().filter(|_| !is_fresh && !plan.outdated.contains_key(&id));
+            job_notes.pass_to_copy(round, letter, copy);
+        }
         if let Some((group, place)) = only_for
             && let Some((part, offset, _)) = appended(place)
             && let Some((route, partition)) = place_of(round, tenant, part)
@@ -413,9 +442,12 @@ pub(super) fn move_letters(
 
 /// The offset of a copy, whether it is new or not.
 fn offset_of(verdicts: &[Vec<PushVerdict>], (part, item): Place) -> Option<Offset> {
-    let (PushVerdict::Queued { offset, .. } | PushVerdict::Duplicate(Original { offset, .. })) =
-        verdicts.get(part as usize)?.get(item as usize)?;
-    Some(*offset)
+    match verdicts.get(part as usize)?.get(item as usize)? {
+        PushVerdict::Queued { offset, .. } | PushVerdict::Duplicate(Original { offset, .. }) => {
+            Some(*offset)
+        }
+        PushVerdict::Timer(_) => None,
+    }
 }
 
 /// The route of a part's queue, and its partition.

@@ -44,6 +44,7 @@ impl Pool {
         }
         for part in &mut parts {
             (part.frames, part.packed) = (Bytes::new(), None);
+            part.jobs = Vec::new();
             part.items.clear();
             part.items.shrink_to(ITEMS_MAX);
         }
@@ -74,6 +75,8 @@ mod tests {
             frames: frames.clone(),
             packed: Some(frames.clone()),
             ids: IdsOf::Node,
+            jobs: Vec::new(),
+            traits: queen_model::PartitionTraits::default(),
         };
         let pool = Pool(Mutex::default());
         for parts in vec![vec![part; PARTS_MAX / 2]; 3] {

@@ -7,6 +7,7 @@
 //!   come first in a plan, before it gets any. Giving them a later time instead would carry the clock ahead, and end leases early.
 //! - F5: a timer waits while a cap would refuse its message, and delays no other partition (`waiting.rs`).
 
+mod ended;
 mod hidden;
 mod realign;
 mod recurring;
@@ -17,10 +18,12 @@ use queen_cipher::{QueueSealing, Vault, sealed_len_max};
 use queen_clock::Calendar;
 use queen_cycle_core::{Reply, Round, Table};
 use queen_model::Flags;
+use queen_model::PartitionTraits;
 use queen_model::{Entry, Flag, Refusal};
 use queen_ops::timer::{TimerAction, TimerChange, TimerResult};
 use queen_planner_ingest::origin::Origin;
 use queen_planner_ingest::push::{IdsOf, PushPart, PushPartItem};
+use queen_planner_ingest::timer::Pending;
 use queen_planner_ingest::timer::{self, TimerOverlay};
 use queen_record::frame::Frame;
 use queen_record::hash::tx_hash;
@@ -31,6 +34,8 @@ use queen_time::Schedule;
 use crate::duplicates::note_leaders;
 use crate::requests::{Arrival, Requests};
 use crate::{flags, outcome};
+
+pub(super) use recurring::check_schedule;
 
 /// Messages that one plan pushes at most, and their bytes: what is left comes with the next.
 const FIRED_MAX: usize = 256;
@@ -170,6 +175,9 @@ impl Timers {
         tenant: Tenant,
         mut ops: Vec<TimerChange>,
     ) -> Vec<TimerResult> {
+        for op in &ops {
+            ended::record(round, &self.in_flight.overlay, tenant, op);
+        }
         let occurrences: Vec<_> = ops
             .iter_mut()
             .map(|op| recurring::set_due(round, &self.in_flight.overlay, tenant, op))
@@ -187,6 +195,22 @@ impl Timers {
             }
         }
         results
+    }
+
+    /// The timer of this key, as the plans so far leave it.
+    pub(super) fn pending(
+        &self,
+        state: &State,
+        tenant: Tenant,
+        queue: &str,
+        key: &str,
+    ) -> Option<Pending> {
+        self.in_flight.overlay.pending(state, tenant, queue, key)
+    }
+
+    /// Whether a plan in flight changes any timer.
+    pub(super) fn are_changing(&self) -> bool {
+        !self.in_flight.overlay.is_empty()
     }
 
     /// When timers are to be looked at next; never while they are switched off.
@@ -379,14 +403,14 @@ pub(super) struct Fired {
     schedule: Option<Box<Schedule>>,
 }
 
-/// Two timers with one transactionId push one message, unless either is debounced (F2).
+/// Two timers with one transactionId push one message, unless either is debounced or a job (F2).
 fn note_repeats(items: &mut [PushPartItem]) {
     note_leaders(items);
-    let is_debounced = |item: &PushPartItem| Origin::of(item.id, item.hash) == Origin::Debounced;
-    let debounced: Vec<bool> = items.iter().map(is_debounced).collect();
+    let is_accepted = |item: &PushPartItem| Origin::of(item.id, item.hash) == Origin::Accepted;
+    let accepted: Vec<bool> = items.iter().map(is_accepted).collect();
     for item in items {
-        let is_own = is_debounced(item);
-        item.leader.take_if(|at| is_own || debounced.get(*at as usize) == Some(&true));
+        let is_own = is_accepted(item);
+        item.leader.take_if(|at| is_own || accepted.get(*at as usize) == Some(&true));
     }
 }
 
@@ -423,6 +447,8 @@ fn empty_part(tenant: Tenant, queue: &str, partition: &str) -> PushPart {
         packed: None,
         // They were told when the timers were set.
         ids: IdsOf::Earlier,
+        jobs: Vec::new(),
+        traits: PartitionTraits::default(),
     }
 }
 
@@ -480,6 +506,7 @@ fn add(part: &mut PushPart, stored: &StoredTimer<'_>, sealing: QueueSealing<'_>)
     frame.headers = stored.options.headers.block();
     let is_added = frame.encode(&mut frames).is_ok();
     if is_added {
+        part.traits = part.traits.with(stored.options.job.unwrap_or_default());
         part.items.push(PushPartItem {
             hash: tx_hash(timer.transaction_id),
             id: timer.id,

@@ -16,11 +16,11 @@ use queen_lookup::{Lookup, LookupError};
 use queen_model::OpenTransactionId;
 use queen_ops::kv::{KvAction, KvOp, KvResult};
 use queen_planner::consume::{AckFacts, BundleStep, GroupAcks};
-use queen_planner_ingest::overlay::Original;
 use queen_planner_ingest::push::{PushFacts, PushPart};
 use queen_state::QUEUE_MODE;
 
 use crate::acks::{self, AckFact, AckGroup};
+use crate::jobs::{self, JudgedPart};
 use crate::participants::Participants;
 use crate::requests::Arrival;
 use crate::transaction_outcome::TransactionOutcome;
@@ -80,8 +80,8 @@ impl PendingTransaction {
     }
 }
 
-/// For each part, the stored message that each item repeats. Empty unless duplicates are allowed.
-type Duplicates = Vec<Vec<Option<Original>>>;
+/// The decision on each part. Empty for a replay, whose copies are no duplicates.
+type Duplicates = Vec<JudgedPart>;
 
 /// What judging came to.
 enum Judged {
@@ -183,6 +183,7 @@ impl Transactions {
         // Here, as something may be switched off while the log is asked.
         let allowed = flags::check_keys(round, pending.prepared.tenant, &pending.prepared.kv)
             .and(flags::check_timers(round, &pending.prepared.timers))
+            .and(jobs::check(round, pending.parts.iter().map(|(part, _)| part)))
             .and_then(|()| {
                 participants.timers.resolve(
                     round,

@@ -7,6 +7,7 @@ use queen_cycle_core::{Reply, Round};
 use queen_cycle_pops::filters::{self, GroupName};
 use queen_cycle_pops::{Scans, consumption};
 use queen_cycle_writes::{JobNotes, delete_kafka_rows, remove_letter};
+use queen_model::OptionChanges;
 use queen_model::{PassReason, Refusal};
 use queen_planner::consume::Place;
 use queen_planner::retention::RetentionContext;
@@ -108,7 +109,7 @@ pub(super) fn resubscribe(round: &mut Round<'_>, scans: &mut Scans, command: Res
 pub(super) fn seek(
     round: &mut Round<'_>,
     scans: &mut Scans,
-    job_notes: &JobNotes,
+    job_notes: &mut JobNotes,
     command: SeekCommand,
 ) {
     let state = round.state;
@@ -173,23 +174,27 @@ pub(super) fn configure(round: &mut Round<'_>, request: QueueChange, reply: Repl
 
 fn plan_configure(round: &mut Round<'_>, request: QueueChange) -> Result<Configured, Refusal> {
     let state = round.state;
-    let QueueChange { tenant, queue, changes, replace, only_if_unused } = request;
+    let QueueChange { tenant, queue, mut changes, replace, only_if_unused } = request;
+    let preset_limits = changes.preset_limits();
     let name = (tenant, queue.as_str());
     if only_if_unused {
         check_names(&queue, "")?;
         let mut catalog = Catalog { state, overlay: round.overlay, plan: round.plan };
         // Created as by a push, so that it still inherits the encryption of a job that writes to it.
         let queue_id = catalog.queue_or_new(&mut round.draft, name).id;
-        let is_unused =
-            catalog.has_first_options(tenant, &queue) && job_queues::is_new(state, tenant, &queue);
+        let options = round.overlay.options(state, tenant, &queue).cloned().unwrap_or_default();
+        let is_unused = job_queues::awaits_jobs_preset(state, tenant, &queue, &options);
         if !(is_unused && throttle::lacks_limits(round, tenant, &queue)?) {
-            let options = round.overlay.options(state, tenant, &queue).cloned().unwrap_or_default();
             return Ok(Configured { queue_id, options });
+        }
+        // Somebody has chosen its options. It gets only what unordered jobs need.
+        if !options.are_first_of(&queue) {
+            changes = OptionChanges::default().unordered_spread(true);
         }
     }
     // Checked before the options are planned, so that the entry has both them and the limits, or
     // neither.
-    let new_limits = match changes.preset_limits() {
+    let new_limits = match preset_limits {
         Some(limits) if throttle::lacks_limits(round, tenant, &queue)? => Some(limits),
         _ => None,
     };
@@ -243,7 +248,7 @@ pub(super) fn mark_read_by_offset(round: &mut Round<'_>, ids: &[PartitionId], re
 pub(super) fn delete_group(
     round: &mut Round<'_>,
     scans: &mut Scans,
-    job_notes: &JobNotes,
+    job_notes: &mut JobNotes,
     command: DeleteGroupCommand,
 ) {
     let state = round.state;

@@ -1,10 +1,11 @@
 //! Decides whether a queue is new enough to get the preset `jobs` from a producer.
 //!
-//! A library prepares a queue once a minute. If the queue is deleted in between, its next push
-//! creates it without the preset. So a deleted queue with that preset leaves a KV row for a while.
-//! The row also tells an erasure the separator of that queue.
+//! If a queue is deleted between its preparation and a push, that push creates it without the preset.
+//! So a deleted queue with that preset leaves a KV row for a while. The row also tells an erasure the
+//! separator of that queue.
 
 use queen_cycle_core::Round;
+use queen_model::QueueOptions;
 use queen_record::ids::Tenant;
 use queen_state::internal::{DeletedJobQueueTable, InternalTable, QueueName};
 use queen_state::{Queue, State};
@@ -30,8 +31,17 @@ pub fn separator_of_deleted(state: &State, tenant: Tenant, queue: &str) -> Optio
     state.row::<DeletedJobQueueTable>(QueueName { tenant, queue }).map(|_| SEPARATOR)
 }
 
-/// Whether a queue has no partition yet, or has replaced a deleted one with the preset.
-pub(super) fn is_new(state: &State, tenant: Tenant, name: &str) -> bool {
-    state.queue(tenant, name).is_none_or(|queue| queue.partitions().next().is_none())
-        || state.row::<DeletedJobQueueTable>(QueueName { tenant, queue: name }).is_some()
+/// Whether a producer of jobs sets up a queue that has these options and no limits. That is one
+/// without a partition, or one that a push has created in place of a deleted queue with the preset.
+pub fn awaits_jobs_preset(
+    state: &State,
+    tenant: Tenant,
+    name: &str,
+    options: &QueueOptions,
+) -> bool {
+    if state.queue(tenant, name).is_none_or(|queue| queue.partitions().next().is_none()) {
+        return !options.cleanup.compaction;
+    }
+    state.row::<DeletedJobQueueTable>(QueueName { tenant, queue: name }).is_some()
+        && options.are_first_of(name)
 }

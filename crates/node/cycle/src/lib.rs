@@ -53,7 +53,7 @@ pub use command::Command;
 pub use control::RetryCommand;
 pub use ephemeral::DeclareCommand;
 pub use events::{EventBuffer, EventPush};
-pub use job_queues::separator_of_deleted;
+pub use job_queues::{awaits_jobs_preset, separator_of_deleted};
 use phases::Prepared;
 use planners::Planners;
 pub use throttle::EncodedPatched;

@@ -8,6 +8,7 @@ mod decrypt;
 mod evaluate;
 mod filtered;
 mod message;
+mod originals;
 mod overdue;
 mod record_cache;
 
@@ -17,7 +18,6 @@ pub use filtered::{FilterAnswer, FilterRead};
 pub use message::stored_message;
 pub use overdue::{Overdue, overdue};
 pub use record_cache::{CacheUsage, Unpacked, decompressed};
-use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -27,12 +27,11 @@ use hashbrown::HashMap;
 use queen_cipher::{CipherError, Vault};
 use queen_model::MessageMetadata;
 use queen_planner::consume::{AckQuestion, DeadMessage};
-use queen_planner_ingest::overlay::Original;
 use queen_planner_ingest::push::{HashQuestion, PushFacts};
 use queen_qlog::{Damage, Qlog, ReadError, ReadLimit, SeqRange, StoredRecord};
 use queen_record::compress::decompress;
 use queen_record::frame::{Frame, FrameReader};
-use queen_record::ids::{EntryIndex, LogId, Offset, PartitionId, QueueId, TxHash, Uuid};
+use queen_record::ids::{EntryIndex, LogId, Offset, PartitionId, QueueId, TxHash};
 use queen_state::{Partition, State};
 
 pub use claims::{ClaimAnswer, ClaimLookup, ClaimRead, ClaimRoom, Weight};
@@ -299,62 +298,6 @@ impl Reader {
         Answer { found, metadata }
     }
 
-    fn originals(
-        &self,
-        log: LogId,
-        Known { partition, from }: Known,
-        questions: &[HashQuestion],
-    ) -> Result<PushFacts, LookupError> {
-        let bands = questions.iter().flat_map(|question| &question.bands);
-        let within: Vec<SeqRange> =
-            bands.map(|band| SeqRange { from: band.from, to: band.to }).collect();
-        let mut found: Table<TxHash, Vec<Original>> =
-            questions.iter().map(|question| (question.hash, Vec::new())).collect();
-        let is_asked = |hash: &TxHash| found.contains_key(hash);
-        let known = from..Offset(u64::MAX);
-        let hits = self.qlog.find_hashes(log, partition, is_asked, &within, known)?;
-        let offsets: BTreeSet<Offset> = hits.iter().map(|hit| hit.offset).collect();
-        let mut ids = self.ids(log, partition, &offsets)?;
-        for hit in hits {
-            let (Some(originals), Some(id)) = (found.get_mut(&hit.hash), ids.remove(&hit.offset))
-            else {
-                continue;
-            };
-            originals.push(Original { offset: hit.offset, created: hit.created, id });
-        }
-        let mut facts = PushFacts::default();
-        for (hash, mut originals) in found {
-            originals.sort_unstable_by_key(|original| original.offset);
-            facts.put(hash, originals);
-        }
-        Ok(facts)
-    }
-
-    /// The IDs of these messages, whose payloads may have been reclaimed. Each record is read once.
-    fn ids(
-        &self,
-        log: LogId,
-        partition: PartitionId,
-        offsets: &BTreeSet<Offset>,
-    ) -> Result<Table<Offset, Uuid>, LookupError> {
-        let mut ids = Table::default();
-        for &offset in offsets {
-            if ids.contains_key(&offset) {
-                continue;
-            }
-            if let Some(record) = self.qlog.record_at(log, partition, offset)? {
-                let mut reservation = self.empty_reservation();
-                reservation.cover(std::slice::from_ref(&record));
-                let all = (record.base.0..).map(Offset).zip(ids_of(&record).unwrap_or_default());
-                ids.extend(all.filter(|(at, _)| offsets.contains(at)));
-            }
-            if !ids.contains_key(&offset) {
-                return Err(missing(partition, offset));
-            }
-        }
-        Ok(ids)
-    }
-
     fn offsets(
         &self,
         log: LogId,
@@ -446,13 +389,6 @@ impl Reader {
         }
         Ok(())
     }
-}
-
-fn ids_of(record: &StoredRecord) -> Option<Vec<Uuid>> {
-    if let Some(ids) = queen_record::stripped::ids(&record.payload) {
-        return Some(ids.collect());
-    }
-    Some(FrameReader::new(&frames_of(record)?).map_while(|frame| Some(frame.ok()?.id)).collect())
 }
 
 fn end_of(record: &StoredRecord) -> Offset {

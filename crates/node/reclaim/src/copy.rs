@@ -151,8 +151,9 @@ impl Reclaimer {
             liveness.look_up(std::iter::once(record.partition));
             match liveness.need_of(log, record) {
                 Need::Nothing => Keep::Nothing,
-                Need::Ids if !record.is_stripped() => Keep::Ids,
-                Need::Ids => Keep::Without(Vec::new()),
+                Need::Ids if record.is_stripped() => Keep::Without(Vec::new()),
+                Need::Ids if liveness.may_keep_kinds => Keep::IdsAndKinds,
+                Need::Ids => Keep::Ids,
                 Need::Payload => Keep::Without(liveness.released_gaps(
                     record.partition,
                     record.base..record.end,

@@ -31,6 +31,11 @@ pub trait Partitions: Send {
         vec![Lifetime::default(); ids.len()]
     }
 
+    /// Whether every member can read stripped records that have the kinds of jobs.
+    fn may_keep_kinds(&self) -> bool {
+        false
+    }
+
     /// Whether every member can read stripped records and merged files.
     fn may_reshape(&self) -> bool {
         false
@@ -69,6 +74,7 @@ pub(crate) enum Need {
 pub(crate) struct Liveness {
     pub(crate) partitions: Box<dyn Partitions>,
     pub(crate) may_reshape: bool,
+    pub(crate) may_keep_kinds: bool,
     known: BTreeMap<PartitionId, (Fate, Lifetime)>,
     /// The `released` marks of those that have one.
     released: BTreeMap<PartitionId, Offset>,
@@ -76,13 +82,20 @@ pub(crate) struct Liveness {
 
 impl Liveness {
     pub(crate) fn new(partitions: Box<dyn Partitions>) -> Self {
-        Self { partitions, may_reshape: false, known: BTreeMap::new(), released: BTreeMap::new() }
+        Self {
+            partitions,
+            may_reshape: false,
+            may_keep_kinds: false,
+            known: BTreeMap::new(),
+            released: BTreeMap::new(),
+        }
     }
 
     pub(crate) fn begin_pass(&mut self) {
         self.known.clear();
         self.released.clear();
         self.may_reshape = self.partitions.may_reshape();
+        self.may_keep_kinds = self.partitions.may_keep_kinds();
     }
 
     pub(crate) fn len(&self) -> usize {

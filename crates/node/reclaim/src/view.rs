@@ -81,6 +81,10 @@ impl Partitions for StateView {
         found
     }
 
+    fn may_keep_kinds(&self) -> bool {
+        self.state.read().features().has(Feature::Jobs)
+    }
+
     fn may_reshape(&self) -> bool {
         self.state.read().features().has(Feature::StrippedRecords)
     }

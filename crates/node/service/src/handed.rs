@@ -2,6 +2,7 @@
 
 use queen_api::{PushAnswer, PushStatus};
 use queen_cycle::PartAnswer;
+use queen_cycle::Pushed;
 use queen_planner_ingest::push::{PushPart, PushVerdict};
 use queen_record::ids::Uuid;
 use smallvec::SmallVec;
@@ -34,13 +35,7 @@ pub(crate) fn push_answer(
     let (part, item) = (place.0 as usize, place.1 as usize);
     match answers.get(part) {
         Some(Ok(verdicts)) => match verdicts.get(item) {
-            Some(PushVerdict::Queued { offset, id }) => {
-                PushAnswer { message_id: *id, status: PushStatus::Queued(*offset) }
-            }
-            Some(PushVerdict::Duplicate(original)) => PushAnswer {
-                message_id: original.id,
-                status: PushStatus::Duplicate(original.offset),
-            },
+            Some(verdict) => answer_of(verdict),
             None => unreachable!("a part has a verdict for each of its items"),
         },
         Some(Err(refusal)) => {
@@ -51,4 +46,28 @@ pub(crate) fn push_answer(
         }
         None => unreachable!("a push has an answer for each of its parts"),
     }
+}
+
+/// The answers to all items of a push, in the order of `places`.
+pub(crate) fn push_answers(
+    places: &[(u32, u32)],
+    minted: &[Minted],
+    pushed: &Pushed,
+) -> Vec<PushAnswer> {
+    let answer = |place: &(u32, u32)| {
+        pushed
+            .exempt
+            .get(place)
+            .map_or_else(|| push_answer(*place, minted, &pushed.parts), answer_of)
+    };
+    places.iter().map(answer).collect()
+}
+
+fn answer_of(verdict: &PushVerdict) -> PushAnswer {
+    let (message_id, status) = match *verdict {
+        PushVerdict::Queued { offset, id } => (id, PushStatus::Queued(offset)),
+        PushVerdict::Duplicate(original) => (original.id, PushStatus::Duplicate(original.offset)),
+        PushVerdict::Timer(timer) => (timer.id, PushStatus::Timer(timer)),
+    };
+    PushAnswer { message_id, status }
 }

@@ -40,6 +40,7 @@ const THROTTLE_MAX: Duration = Duration::from_millis(500);
 struct Copies {
     is_group_only: bool,
     is_repaired: bool,
+    is_fresh: bool,
 }
 
 #[expect(clippy::missing_errors_doc, reason = "as `Api`")]
@@ -73,7 +74,7 @@ impl<N: Node> Service<N> {
         });
         let Some((mut found, mut metadata)) = found.await?.pop() else { return Ok(None) };
         apply_preset(&mut request, &origin_of(&found));
-        let ReplayRequest { to, is_group_only, repair, .. } = request;
+        let ReplayRequest { to, is_group_only, is_fresh, repair, .. } = request;
         let queue = to.queue.unwrap_or_else(|| found.letter.queue.clone());
         let partition = to.partition.unwrap_or_else(|| found.partition.clone());
         let is_moved = queue != found.letter.queue || partition != found.partition;
@@ -89,7 +90,7 @@ impl<N: Node> Service<N> {
             found.letter.transaction_id = id;
         }
         found.partition.clone_from(&partition);
-        let copies = Copies { is_group_only, is_repaired: repair.is_some() };
+        let copies = Copies { is_group_only, is_repaired: repair.is_some(), is_fresh };
         if let Some(Repair { payload, subject }) = repair {
             self.check_repair(&found.letter, &payload)?;
             found.letter.payload = payload;
@@ -124,10 +125,10 @@ impl<N: Node> Service<N> {
         scope: Partitions,
         deadline: Duration,
     ) -> Result<BulkReplayed, CallError> {
-        let BulkReplay { mut filter, is_group_only, is_dry_run } = request;
+        let BulkReplay { mut filter, is_group_only, is_fresh, is_dry_run } = request;
         let (tenant, queue) = (filter.tenant, required_queue(&filter)?);
         let stop_at = Instant::now() + deadline / 2;
-        let copies = Copies { is_group_only, is_repaired: false };
+        let copies = Copies { is_group_only, is_repaired: false, is_fresh };
         self.node.read_barrier(deadline).await?;
         let next = Micros(self.data.state.read().last_time().0 + 1);
         let before = *filter.to.insert(filter.to.map_or(next, |to| to.min(next)));
@@ -171,7 +172,7 @@ impl<N: Node> Service<N> {
         &self,
         (tenant, queue): (Tenant, &str),
         letters: &[(LoadedLetter, Option<MessageMetadata>)],
-        Copies { is_group_only, is_repaired }: Copies,
+        Copies { is_group_only, is_repaired, is_fresh }: Copies,
         deadline: Duration,
     ) -> Result<Option<ReplayEnd>, CallError> {
         let items: Vec<_> = letters
@@ -207,6 +208,7 @@ impl<N: Node> Service<N> {
                 id: letter.id,
                 only_for: is_group_only.then(|| (letter.group.clone(), *place)),
                 is_repaired,
+                is_fresh,
             })
             .collect();
         transaction.copies.clone_from(&places);

@@ -6,9 +6,11 @@
 #![forbid(unsafe_code)]
 
 mod backups;
+mod cancels;
 mod checks;
 mod data;
 mod delete_records;
+mod enqueue;
 mod erasure;
 mod events;
 mod handed;

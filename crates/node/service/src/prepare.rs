@@ -12,6 +12,7 @@ use hashbrown::HashMap;
 use queen_api::{CallError, NewMessage, Pushes};
 use queen_cipher::{CipherError, QueueSealing, Sealing, Stored};
 use queen_cycle::{note_leaders, take_spare_parts};
+use queen_model::PartitionTraits;
 use queen_model::Refusal;
 use queen_planner_ingest::limits::{check_names, check_transaction_id};
 use queen_planner_ingest::push::{IdsOf, PushPart, PushPartItem};
@@ -104,7 +105,14 @@ fn prepare_items<'a>(
         if item.message_id.is_some() {
             part.ids = IdsOf::Caller;
         }
-        add(part, frames, building.sealing, item, item.message_id.unwrap_or(id))?;
+        let mut id = item.message_id.unwrap_or(id);
+        if let Some(job) = item.job {
+            id = job.call.map_or(id, |call| call.mark(id));
+            part.traits = part.traits.with(job.traits);
+            part.jobs.resize(part.items.len(), None);
+            part.jobs.push(Some(job.clone()));
+        }
+        add(part, frames, building.sealing, item, id)?;
     }
     // A small part has one item, so the frames are in the order of the parts.
     let mut shared = Bytes::from(shared);
@@ -208,9 +216,11 @@ impl<'a> Split<'a> {
             frames: Bytes::new(),
             packed: None,
             ids,
+            jobs: Vec::new(),
+            traits: PartitionTraits::default(),
         });
         for (building, part) in self.building.iter().zip(&mut parts) {
-            (part.tenant, part.ids) = (tenant, ids);
+            (part.tenant, part.ids, part.traits) = (tenant, ids, PartitionTraits::default());
             // Memory that is not written stays in the core thread's cache.
             if part.queue != building.queue {
                 building.queue.clone_into(&mut part.queue);
@@ -276,10 +286,26 @@ pub(crate) fn sealed<'p>(
 
 fn finish(part: &mut PushPart, frames: Vec<u8>, zstd_level: i32) {
     if part.items.len() > 1 {
-        note_leaders(&mut part.items);
+        if part.jobs.is_empty() {
+            note_leaders(&mut part.items);
+        } else {
+            note_leaders_beside_jobs(part);
+        }
     }
     part.packed = compress(&frames, zstd_level);
     part.frames = frames.into();
+}
+
+/// The planner finds the duplicates among jobs, because those depend on their kinds.
+fn note_leaders_beside_jobs(part: &mut PushPart) {
+    let PushPart { items, jobs, .. } = part;
+    let mut first_pushes: HashMap<_, u32, FixedState> = HashMap::default();
+    for (at, item) in (0..).zip(items) {
+        let is_job = jobs.get(at as usize).is_some_and(Option::is_some);
+        item.leader = (!is_job)
+            .then(|| *first_pushes.entry(item.hash).or_insert(at))
+            .filter(|first| *first != at);
+    }
 }
 
 fn compress(frames: &[u8], level: i32) -> Option<Bytes> {

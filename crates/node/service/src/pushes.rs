@@ -7,15 +7,13 @@ use std::pin::pin;
 use std::time::Duration;
 
 use queen_api::panic::fatal_future;
-use queen_api::{
-    BatchAction, BatchAnswer, CallError, Place, PushAnswer, PushStatus, Pushes, RequestId,
-};
-use queen_cycle::{Command, PartAnswer, Pushed};
+use queen_api::{BatchAction, BatchAnswer, CallError, Place, PushAnswer, Pushes, RequestId};
+use queen_cycle::{Command, PartAnswer};
 use queen_planner_ingest::push::{PushPart, PushVerdict, is_stored_as};
 use queen_record::ids::{Micros, Tenant, Uuid};
 use tokio::time::Instant;
 
-use crate::handed::{Handed, hand_over, push_answer};
+use crate::handed::{Handed, hand_over, push_answers};
 use crate::relay::Relayed;
 use crate::{Node, Service};
 
@@ -64,18 +62,11 @@ impl<N: Node> Service<N> {
                 fatal_future(pin!(self.relay(&parts, left))).await
             };
             match relayed {
-                Relayed::Planned(Ok(Pushed { parts: mut answers, duplicates, .. })) => {
+                Relayed::Planned(Ok(mut pushed)) => {
                     if let Some(parts) = repeated {
-                        claim_own(&parts, &mut answers, stored_before);
+                        claim_own(&parts, &mut pushed.parts, stored_before);
                     }
-                    let answer = |place: &(u32, u32)| match duplicates.get(place) {
-                        Some(it) => PushAnswer {
-                            message_id: it.id,
-                            status: PushStatus::Duplicate(it.offset),
-                        },
-                        None => push_answer(*place, &minted, &answers),
-                    };
-                    return Ok(places.iter().map(answer).collect());
+                    return Ok(push_answers(&places, &minted, &pushed));
                 }
                 Relayed::Planned(Err(CallError::LeadLost)) => {
                     let id = |(part, item): &(u32, u32)| {
@@ -109,13 +100,14 @@ impl<N: Node> Service<N> {
         let base_offset = |verdicts: Vec<PushVerdict>| match verdicts.first()? {
             PushVerdict::Queued { offset, .. } => Some(*offset),
             PushVerdict::Duplicate(original) => Some(original.offset),
+            PushVerdict::Timer(_) => None,
         };
         let answers = self.call(deadline, command).await?;
         Ok(answers.into_iter().map(|answer| answer.map(base_offset)).collect())
     }
 
     /// Waits for the queues' current options, and checks that they still deduplicate a push that began `before` earlier than `came`.
-    async fn await_safe_repeat(
+    pub(crate) async fn await_safe_repeat(
         &self,
         tenant: Tenant,
         batch: Pushes<'_>,

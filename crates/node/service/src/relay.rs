@@ -26,8 +26,9 @@ use queen_cycle::codec::{
     uuid, verdict,
 };
 use queen_cycle::{Command, Pushed};
+use queen_model::PartitionTraits;
 use queen_planner_ingest::limits::check_names;
-use queen_planner_ingest::push::{IdsOf, PushPart, PushPartItem, PushVerdict};
+use queen_planner_ingest::push::{IdsOf, PushPart, PushPartItem};
 use queen_record::compress::{CONTENT_MAX, content_size, decompress};
 use queen_record::frame::FrameReader;
 use queen_record::ids::{PartitionId, Tenant, TxHash};
@@ -208,6 +209,8 @@ fn part(from: &mut Bytes, left: &mut u64) -> Read<PushPart> {
         frames,
         packed,
         ids: if flags & CALLERS_IDS == 0 { IdsOf::Node } else { IdsOf::Caller },
+        jobs: Vec::new(),
+        traits: PartitionTraits::default(),
     };
     if is_prepared(&part) { Ok(part) } else { Err(Unread) }
 }
@@ -230,8 +233,8 @@ fn put_answer(out: &mut Vec<u8>, relayed: &Relayed) {
     match relayed {
         Relayed::NotPlanned => out.put_u8(0),
         Relayed::Unsealed => out.put_u8(3),
-        Relayed::Planned(Ok(Pushed { parts, duplicates, .. })) => {
-            out.put_u8(if duplicates.is_empty() { 1 } else { 4 });
+        Relayed::Planned(Ok(Pushed { parts, exempt })) => {
+            out.put_u8(if exempt.is_empty() { 1 } else { 4 });
             put_list(out, parts, |out, answer| match answer {
                 Ok(verdicts) => {
                     out.put_u8(0);
@@ -242,11 +245,11 @@ fn put_answer(out: &mut Vec<u8>, relayed: &Relayed) {
                     put_refusal(out, refusal);
                 }
             });
-            if !duplicates.is_empty() {
-                put_list(out, &Vec::from_iter(duplicates), |out, ((part, item), original)| {
+            if !exempt.is_empty() {
+                put_list(out, &Vec::from_iter(exempt), |out, ((part, item), verdict)| {
                     out.put_u32_le(*part);
                     out.put_u32_le(*item);
-                    put_verdict(out, &PushVerdict::Duplicate(**original));
+                    put_verdict(out, verdict);
                 });
             }
         }
@@ -269,13 +272,8 @@ fn read_answer(mut from: Bytes) -> Read<Relayed> {
                 ..Pushed::default()
             };
             if kind == 4 {
-                produced.duplicates.extend(list(from, |from| {
-                    match (from.try_get_u32_le()?, from.try_get_u32_le()?, verdict(from)?) {
-                        (part, item, PushVerdict::Duplicate(original)) => {
-                            Ok(((part, item), original))
-                        }
-                        _ => Err(Unread),
-                    }
+                produced.exempt.extend(list(from, |from| {
+                    Ok(((from.try_get_u32_le()?, from.try_get_u32_le()?), verdict(from)?))
                 })?);
             }
             Relayed::Planned(Ok(produced))
@@ -291,6 +289,7 @@ fn read_answer(mut from: Bytes) -> Read<Relayed> {
 mod tests {
     use queen_model::Refusal;
     use queen_planner_ingest::overlay::Original;
+    use queen_planner_ingest::push::PushVerdict;
     use queen_record::ids::{Micros, Offset, Uuid};
 
     use super::*;
@@ -395,7 +394,9 @@ mod tests {
                 PushVerdict::Duplicate(original),
             ]));
             produced.parts.extend(refusals.iter().cloned().map(Err));
-            produced.duplicates.extend(duplicates.iter().copied());
+            produced
+                .exempt
+                .extend(duplicates.iter().map(|&(place, it)| (place, PushVerdict::Duplicate(it))));
             Relayed::Planned(Ok(produced))
         };
         let (plain, capped) = (produced(&[]), produced(&[((1, 2), original)]));

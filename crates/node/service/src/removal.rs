@@ -1,11 +1,8 @@
-//! Cancels, purges and erasures, which read the state and then send commands. Also the quotas of tenants.
+//! Purges and erasures, which read the state and then send commands. Also the quotas of tenants.
 
 use std::time::Duration;
 
-use queen_api::{
-    CallError, CancelRequest, Cancelled, DeliveryStatus, PartitionRef, PurgeRequest, Purged,
-    Selection,
-};
+use queen_api::{CallError, PurgeRequest, Purged, Selection};
 use queen_cycle::{Command, DeleteQueueCommand};
 use queen_model::{Erasure, Partitions, Quota, Refusal, Removed};
 use queen_ops::kafka;
@@ -42,31 +39,6 @@ pub enum Erasing {
 
 #[expect(clippy::missing_errors_doc, reason = "as `Api`")]
 impl<N: Node> Service<N> {
-    /// Withdraws a message; `None` if there is none.
-    pub async fn cancel(
-        &self,
-        request: CancelRequest,
-        deadline: Duration,
-    ) -> Result<Option<Cancelled>, CallError> {
-        self.node.read_barrier(deadline).await?;
-        let (tenant, name) = (request.tenant, request.transaction_id.clone());
-        let Some(found) = self.read(move |data| find(data, &request)).await? else {
-            return Ok(None);
-        };
-        let (mut done, id) = (Cancelled::default(), found.0);
-        done.offsets.clone_from(&found.1);
-        done.held_by = self.call(deadline, |reply| Command::Cancel(tenant, found, reply)).await?;
-        let report = self.read(move |data| {
-            queen_views::message_report(&data.views, tenant, PartitionRef::Number(id), &name)
-        });
-        let groups = report.await?.into_iter().flat_map(|report| report.groups);
-        done.completed_by = groups
-            .filter(|it| it.status == DeliveryStatus::Completed)
-            .map(|it| it.group.name)
-            .collect();
-        Ok(Some(done))
-    }
-
     /// Removes the messages of some partitions; `None` if the queue does not exist and has no timers.
     pub async fn purge(
         &self,
@@ -229,32 +201,6 @@ fn purge_key(Selection { tenant, queue, partitions, .. }: &Selection, key: &str)
     let (partition, prefix) = partitions.fields();
     let names = [queue, partition.unwrap_or_default(), prefix.unwrap_or_default(), key];
     format!("{tenant}{}", names.map(|name| format!("{}:{name}", name.len())).concat())
-}
-
-/// The messages that a request names, if there are any. Those that are cancelled already count.
-fn find(
-    data: &Data,
-    request: &CancelRequest,
-) -> Result<Option<(PartitionId, Vec<Offset>)>, CallError> {
-    let _fatal = queen_api::panic::fatal();
-    let place = || {
-        let state = data.state.read();
-        let queue = state.queue(request.tenant, &request.queue)?;
-        let id = state.partition_named(queue, &request.partition)?;
-        let row = state.partition(id)?;
-        Some((
-            data.reader.qlog().log_of(queue.route, Some(id)),
-            id,
-            row.log_start()..row.next_offset(),
-        ))
-    };
-    let Some((log, id, retained)) = place() else { return Ok(None) };
-    let offsets = data.reader.find(log, id, tx_hash(&request.transaction_id), retained);
-    let (mut offsets, state) = (offsets.map_err(|error| data.damaged(&error))?, data.state.read());
-    offsets.retain(|it| {
-        state.is_cancelled(id, *it) || state.hidden_in(id, *it..Offset(it.0 + 1)).next().is_none()
-    });
-    Ok((!offsets.is_empty()).then_some((id, offsets)))
 }
 
 /// The partitions that still have something to purge, and the trims of those that could be measured.

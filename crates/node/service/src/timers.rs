@@ -131,7 +131,7 @@ pub(crate) fn prepare(
     Ok(())
 }
 
-fn check_key_length(queue: &str, key_bytes: usize) -> Result<(), Refusal> {
+pub(crate) fn check_key_length(queue: &str, key_bytes: usize) -> Result<(), Refusal> {
     let (bytes, max) = (queue.len() + key_bytes, TIMER_NAMES_BYTES_MAX);
     if bytes > max { Err(Refusal::NameTooLong { bytes, max }) } else { Ok(()) }
 }

@@ -86,6 +86,7 @@ impl<N: Node> Service<N> {
         let (mut transaction, handed, admission) =
             self.prepare_transaction(tenant, pushes, room, sealing).await?;
         self.check_topics(tenant, &transaction.parts, &timers)?;
+        self.complete_jobs(&mut transaction.parts)?;
         (transaction.acks, transaction.positions) = (acks, positions);
         (transaction.kv, transaction.timers, transaction.request) = (kv, timers, request);
         (transaction.idempotency, transaction.step) = (idempotency, step);

@@ -175,6 +175,12 @@ impl<N: Node> Service<N> {
         let Prepared { mut parts, places } =
             self.prepare(tenant, Pushes::Items(&messages.collect::<Vec<_>>()))?;
         parts.iter_mut().flat_map(|part| &mut part.items).for_each(|item| item.leader = None);
+        let messages = items.iter().filter(|item| item.kind == Kind::Message);
+        for (item, (part, _)) in messages.zip(&places) {
+            if let Some(part) = parts.get_mut(*part as usize) {
+                part.traits = part.traits.with(item.traits());
+            }
+        }
         let mut step = ImportStep {
             tenant,
             export,
@@ -267,7 +273,11 @@ fn timer_of(queue: &str, item: &Item, metadata: MessageMetadata) -> Result<Timer
         only_transaction_id: None,
         op: TimerOp { queue: queue.to_owned(), key, action },
         at: item.due(),
-        options: TimerOptions { schedule, headers: metadata.headers },
+        options: TimerOptions {
+            schedule,
+            headers: metadata.headers,
+            job: (item.enqueued || item.conflates).then(|| item.traits()),
+        },
     })
 }
 

@@ -27,6 +27,10 @@ pub enum Watched {
     Name(QueueId, Arc<str>),
     /// A message in any partition of this queue.
     Queue(QueueId),
+    /// Anything that can end a job of this partition.
+    Jobs(PartitionId),
+    /// The end of a timer of this queue.
+    Timers(QueueId),
 }
 
 #[derive(Default)]
@@ -86,6 +90,14 @@ impl Arrivals {
             return;
         }
         let table = self.table.lock();
+        // Those two come last in the order of the table.
+        if let Some(((Watched::Jobs(_) | Watched::Timers(_), _), _)) =
+            table.waiters.last_key_value()
+        {
+            for watched in entry.effects.iter().filter_map(jobs_changed_by) {
+                table.wake(&watched);
+            }
+        }
         for effect in &entry.effects {
             match effect {
                 Effect::Append(append) => {
@@ -140,6 +152,22 @@ impl Arrivals {
         let table = self.table.lock();
         self.stopped.store(true, Ordering::SeqCst);
         table.wake_all();
+    }
+}
+
+fn jobs_changed_by(effect: &Effect) -> Option<Watched> {
+    match effect {
+        Effect::Append(append) => Some(Watched::Jobs(append.id)),
+        Effect::CursorSet(set) => Some(Watched::Jobs(set.id)),
+        Effect::Watermark(mark) => Some(Watched::Jobs(mark.id)),
+        Effect::Delivery(DeliveryEffect::Extension(ExtensionEffect::Cancelled { id, .. })) => {
+            Some(Watched::Jobs(*id))
+        }
+        Effect::TimerSet(timer) => Some(Watched::Timers(queue_id(timer.tenant, &timer.queue))),
+        Effect::TimerDelete { tenant, queue, .. } => {
+            Some(Watched::Timers(queue_id(*tenant, queue)))
+        }
+        _ => None,
     }
 }
 

@@ -25,7 +25,7 @@ pub fn cursor_status(views: &Views, name: &CursorName) -> Option<CursorStatus> {
     let part = name.job.map_or_else(|| parts.shown(), |job| parts.holding(job));
     let CursorPart { log, progress, .. } = part;
     let first = part.first();
-    let conflates = group.conflates();
+    let conflates = group.conflates_in(at.row);
     status.unordered = (!parts.is_ordered()).then(|| parts.open_jobs());
     if let Some(jobs) = status.unordered.as_mut().filter(|it| it.stop == Some(Stop::Failing)) {
         jobs.makes_trials = parts.is_unordered && parts.intake().makes_trials(queue);
@@ -84,7 +84,7 @@ pub(crate) fn attempts(views: &Views, at: At<'_>, group: &Group, offset: Offset)
     attempts.worker = cursor.holder().cloned();
     attempts.started = cursor.lease().map(|lease| lease.acquired);
     // A conflating group counts at the start of the span that its newest delivery stands for.
-    let (counted, from) = if group.conflates() {
+    let (counted, from) = if group.conflates_in(at.row) {
         (log.blocker(&progress, true), at.row.log_start())
     } else {
         (Some(log.first(cursor.wanted())), offset)

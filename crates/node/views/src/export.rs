@@ -381,7 +381,7 @@ impl Page<'_> {
     ) -> Result<(), CallError> {
         let (offset, text) =
             (message.offset, |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned());
-        let (only_for, superseded, mut settled_by) = {
+        let (only_for, superseded, conflates, mut settled_by) = {
             let state = self.views.state.read();
             let addressed = state
                 .progress()
@@ -391,6 +391,7 @@ impl Page<'_> {
             (
                 addressed.map(|(_, group)| group.to_string()),
                 state.progress().is_superseded_copy(source.id, offset),
+                state.partition(source.id).is_some_and(|row| row.traits.conflates),
                 groups::settled_by(&state, source, offset),
             )
         };
@@ -412,6 +413,7 @@ impl Page<'_> {
             matched_by: exceptions.groups_at(offset),
             only_for,
             superseded,
+            conflates,
             ..Item::default()
         };
         (source.at.next, self.counts.0) = (offset.0 + 1, self.counts.0.saturating_add(1));

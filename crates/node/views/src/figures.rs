@@ -128,9 +128,9 @@ pub(super) fn subscriptions_hash(queue: &Queue) -> u64 {
 }
 
 /// Whether the backlog of a group without a cursor depends only on where it starts.
-fn has_only_a_start(At { state, id, .. }: At<'_>, group: &Group) -> bool {
+fn has_only_a_start(At { state, id, row, .. }: At<'_>, group: &Group) -> bool {
     group.filter().is_none()
-        && !group.conflates()
+        && !group.conflates_in(row)
         && &*group.name != QUEUE_MODE
         && state.progress().ahead(id, group.number).is_none()
         && state.progress().spans(id, group.number).is_none()

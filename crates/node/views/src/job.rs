@@ -1,6 +1,6 @@
 //! Finds a job by its ID, a bounded amount in each step.
 //!
-//! There is no index: a step scans the hashes that the logs keep for deduplication. A queue's
+//! Messages have no index: a step scans the hashes that the logs keep for deduplication. A queue's
 //! timers come before its partitions, so a timer that fires meanwhile is found as a message.
 //!
 //! Only what the caller may read counts as work. Otherwise the end of a step would disclose the
@@ -16,11 +16,11 @@ use std::ops::{Bound, ControlFlow, Range};
 
 use queen_api::{CallError, JobCursor, JobEvent, JobMatch, JobPage, JobQuery, JobStamp};
 use queen_lookup::frames_of;
-use queen_ops::job::KIND_HEADER;
 use queen_qlog::{FoundHash, SeqRange};
 use queen_record::frame::FrameReader;
 use queen_record::hash::tx_hash;
 use queen_record::headers::HeaderBlock;
+use queen_record::headers::KIND_HEADER;
 use queen_record::ids::{EntryIndex, LogId, Micros, Offset, PartitionId, TxHash, Uuid};
 
 use crate::backlog::only_name;
@@ -443,7 +443,11 @@ impl<'a> Step<'a> {
     }
 }
 
-fn stamp(message_id: Option<Uuid>, headers: HeaderBlock<'_>, producer: Option<&str>) -> JobStamp {
+pub(crate) fn stamp(
+    message_id: Option<Uuid>,
+    headers: HeaderBlock<'_>,
+    producer: Option<&str>,
+) -> JobStamp {
     let kind = headers.get(KIND_HEADER).map(str::to_owned);
     JobStamp { message_id, kind, producer: producer.map(str::to_owned) }
 }

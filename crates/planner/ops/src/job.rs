@@ -16,8 +16,6 @@ pub use queen_state::internal::NoteKind;
 
 /// The KV namespace of results. A key is `GROUP/MESSAGE_ID`.
 pub const RESULTS_NAMESPACE: &str = "queen-results";
-/// The header that names a job's kind.
-pub const KIND_HEADER: &str = "kind";
 
 const RESULT_MARK: &[u8] = b"\0QJR";
 

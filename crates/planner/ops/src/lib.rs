@@ -4,6 +4,7 @@
 #![forbid(unsafe_code)]
 
 pub mod consume;
+pub mod enqueue;
 pub mod job;
 pub mod kafka;
 pub mod kv;

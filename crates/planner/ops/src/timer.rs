@@ -56,7 +56,7 @@ pub struct TimerChange {
     pub op: TimerOp,
     /// When the timer is due, in place of the delay. The cycle sets it for a timer with a schedule.
     pub at: Option<Micros>,
-    /// What is stored with the timer.
+    /// What is stored with the timer. A cancel has `job` if a newer job replaces the timer.
     pub options: TimerOptions,
     /// A delayed timer is due at most this long after the creation of the one that it replaces.
     pub max_wait_us: Option<i64>,

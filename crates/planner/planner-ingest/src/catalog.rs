@@ -153,16 +153,6 @@ impl Catalog<'_> {
         Ok((id, options))
     }
 
-    /// Whether a queue has the options with which its first use has created it, under any default
-    /// preset.
-    pub fn has_first_options(&self, tenant: Tenant, name: &str) -> bool {
-        let Some(options) = self.overlay.options(self.state, tenant, name) else { return false };
-        let mut first = QueueOptions::implicit(name).with_preset(options.preset);
-        first.cleanup.consumed_retention_seconds = options.cleanup.consumed_retention_seconds;
-        (first.encryption_enabled, first.timeline) = (options.encryption_enabled, options.timeline);
-        *options == first
-    }
-
     /// Removes a queue; whether it existed.
     pub fn delete_queue(&mut self, draft: &mut Draft<'_>, tenant: Tenant, name: &str) -> bool {
         if self.overlay.queue(self.state, tenant, name).is_none() {

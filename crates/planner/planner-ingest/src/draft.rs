@@ -138,7 +138,7 @@ impl<'a> Draft<'a> {
     }
 
     /// Notes that this entry has only some of the parts of a push.
-    pub(crate) fn note_partial_push(&mut self) {
+    pub fn note_partial_push(&mut self) {
         self.has_partial_push = true;
     }
 

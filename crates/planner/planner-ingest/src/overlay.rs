@@ -11,6 +11,7 @@ use hashbrown::HashMap;
 use hashbrown::hash_map::Entry;
 use queen_model::{GroupUpsert, Preset, QueueOptions, SubscriptionMode};
 use queen_ops::kafka;
+use queen_record::hash::KindHash;
 use queen_record::ids::{Micros, Offset, PartitionId, QueueId, Tenant, TxHash, Uuid};
 use queen_state::{GroupFilter, State};
 
@@ -97,6 +98,15 @@ pub struct Original {
     pub id: Uuid,
 }
 
+/// A stored message with a given ID. It is the original only of a job that has the same kind.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Namesake {
+    /// The message.
+    pub original: Original,
+    /// Its kind.
+    pub kind: KindHash,
+}
+
 /// Whether the leader can encrypt.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum KeyStatus {
@@ -137,7 +147,9 @@ pub struct Overlay {
     letters_gone: Table<Uuid, u64>,
     /// Copies for all groups that are appended in flight, by their original.
     copies: Table<(PartitionId, Offset), Tagged<Original>>,
-    hashes: Table<(PartitionId, TxHash), Original>,
+    hashes: Table<(PartitionId, TxHash), Namesake>,
+    /// The messages that a later one has displaced from `hashes`, oldest first.
+    shadowed: Table<(PartitionId, TxHash), VecDeque<Namesake>>,
     /// In the order of their plans, with the time of each: one hash may have been appended by several plans.
     appended: VecDeque<Appended>,
     pub(crate) caps: crate::caps::Caps,
@@ -477,20 +489,33 @@ impl Overlay {
 
     /// The message in flight, or just applied, that has this hash.
     pub fn original(&self, id: PartitionId, hash: TxHash) -> Option<Original> {
-        self.hashes.get(&(id, hash)).copied()
+        self.hashes.get(&(id, hash)).map(|it| it.original)
     }
 
-    /// Notes the hashes of an append of this plan. What was appended before under one of them is outside the window, or
-    /// this would be its duplicate: from now on the later one is the original.
+    /// All such messages, newest first.
+    pub(crate) fn namesakes(
+        &self,
+        id: PartitionId,
+        hash: TxHash,
+    ) -> impl Iterator<Item = Namesake> {
+        let newest = self.hashes.get(&(id, hash));
+        let older = newest.and_then(|_| self.shadowed.get(&(id, hash)));
+        newest.into_iter().chain(older.into_iter().flatten().rev()).copied()
+    }
+
+    /// Notes the hashes of an append of this plan. For a plain push, the latest message with a hash
+    /// is the original.
     pub fn put_hashes(
         &mut self,
         plan: u64,
         id: PartitionId,
-        hashes: impl Iterator<Item = (TxHash, Original)>,
+        hashes: impl Iterator<Item = (TxHash, Namesake)>,
     ) {
-        for (hash, original) in hashes {
-            self.hashes.insert((id, hash), original);
-            self.appended.push_back((plan, id, hash, original.created));
+        for (hash, message) in hashes {
+            if let Some(earlier) = self.hashes.insert((id, hash), message) {
+                self.shadowed.entry((id, hash)).or_default().push_back(earlier);
+            }
+            self.appended.push_back((plan, id, hash, message.original.created));
         }
     }
 
@@ -533,10 +558,16 @@ impl Overlay {
             && let Some((plan, id, hash, created)) = self.appended.pop_front()
         {
             stored(plan, id, hash, created);
-            if let Entry::Occupied(latest) = self.hashes.entry((id, hash))
-                && latest.get().created == created
+            // The messages of one hash retire in their order, so the latest is the last.
+            if !self.shadowed.is_empty()
+                && let Entry::Occupied(mut earlier) = self.shadowed.entry((id, hash))
             {
-                latest.remove();
+                earlier.get_mut().pop_front();
+                if earlier.get().is_empty() {
+                    earlier.remove();
+                }
+            } else {
+                self.hashes.remove(&(id, hash));
             }
         }
         if self.hashes.capacity() > 16_384 && self.hashes.len() < self.hashes.capacity() / 8 {

@@ -4,15 +4,21 @@
 //! is made here in one place and one order, so of racing pushes of one transactionId exactly one is stored.
 
 mod caps;
+mod ids;
+mod jobs;
 
 use std::borrow::Cow;
 
 use bytes::Bytes;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
+use queen_model::PartitionTraits;
 use queen_model::{Append, AppendPayload, Effect, PartitionCreate, Refusal};
+use queen_ops::enqueue::JobTerms;
+use queen_ops::enqueue::TimerVerdict;
 use queen_record::frame;
-use queen_record::hash::{checksum, tx_hash};
+use queen_record::hash::KindHash;
+use queen_record::hash::tx_hash;
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant, TxHash, UUID_TEXT_LEN, Uuid};
 use queen_state::{Queue, State};
 use smallvec::SmallVec;
@@ -23,7 +29,12 @@ use crate::draft::{Draft, Route};
 use crate::filter::{Band, DuplicateFilter};
 use crate::limits::{Limits, check_names};
 use crate::origin::Origin;
+use crate::overlay::Namesake;
 use crate::overlay::{Original, Overlay, QueueView, Tip};
+
+pub use ids::{IdOrder, is_stored_as, tick_max, tick_of};
+use ids::{created_min, reissued, tick_at};
+pub use jobs::Namesakes;
 
 /// Bytes that a message costs in the logs beside its frame: two copies of its hash and a share of heads.
 const MESSAGE_OVERHEAD: usize = 48;
@@ -53,6 +64,10 @@ pub struct PushPart {
     pub packed: Option<Bytes>,
     /// Who made the ids.
     pub ids: IdsOf,
+    /// For each item up to the last job, its terms if it is one.
+    pub jobs: Vec<Option<JobTerms>>,
+    /// The traits that its partition gets with these messages.
+    pub traits: PartitionTraits,
 }
 
 /// Who made the ids of messages. Those of a partition ascend with its offsets, within each millisecond, unless callers made some.
@@ -68,6 +83,40 @@ pub enum IdsOf {
 }
 
 impl PushPart {
+    /// The terms of an item that is a job.
+    #[inline]
+    pub fn job(&self, at: usize) -> Option<&JobTerms> {
+        self.jobs.get(at)?.as_ref()
+    }
+
+    /// The bytes of an item's frame.
+    #[inline]
+    fn frame_bytes(&self, at: usize) -> &[u8] {
+        let end_of = |at: usize| self.items.get(at).map_or(0, |item| item.end as usize);
+        self.frames.get(at.checked_sub(1).map_or(0, end_of)..end_of(at)).unwrap_or_default()
+    }
+
+    /// The frame of an item.
+    pub fn frame(&self, at: usize) -> Option<frame::Frame<'_>> {
+        frame::FrameReader::new(self.frame_bytes(at)).next()?.ok()
+    }
+
+    /// The kind of an item. A plain push can have one too.
+    #[inline]
+    fn kind(&self, at: usize) -> KindHash {
+        if let Some(job) = self.job(at) {
+            return job.kind;
+        }
+        let has_headers = self
+            .frame_bytes(at)
+            .get(frame::FLAGS_AT)
+            .is_some_and(|it| it & frame::FLAG_HEADERS != 0);
+        if !has_headers {
+            return KindHash::NONE;
+        }
+        self.frame(at).map_or(KindHash::NONE, |it| KindHash::in_headers(it.headers))
+    }
+
     /// About how many bytes it takes in the logs.
     pub fn bytes(&self) -> usize {
         self.frames.len() + self.items.len() * MESSAGE_OVERHEAD + APPEND_OVERHEAD
@@ -101,18 +150,25 @@ pub enum PushVerdict {
     },
     /// Not stored: this is the original.
     Duplicate(Original),
+    /// A job that is a timer, or that repeats one.
+    Timer(TimerVerdict),
 }
 
 /// What the log knows about hashes that may have been stored before.
 #[derive(Clone, Debug, Default)]
 pub struct PushFacts {
-    found: HashMap<TxHash, Vec<Original>, FixedState>,
+    found: HashMap<TxHash, Vec<Namesake>, FixedState>,
 }
 
 impl PushFacts {
-    /// Notes every message found under a hash; empty when there is none.
-    pub fn put(&mut self, hash: TxHash, found: Vec<Original>) {
+    /// Notes the messages found under a hash, oldest first; empty when there is none.
+    pub fn put(&mut self, hash: TxHash, found: Vec<Namesake>) {
         self.found.insert(hash, found);
+    }
+
+    /// Whether the log has not been asked.
+    pub fn is_empty(&self) -> bool {
+        self.found.is_empty()
     }
 
     /// Adds what was found later.
@@ -128,6 +184,8 @@ pub struct HashQuestion {
     pub hash: TxHash,
     /// The runs of entries in which it may stand.
     pub bands: Vec<Band>,
+    /// If set, no message is needed that is older than the newest of this kind.
+    pub until_kind: Option<KindHash>,
 }
 
 /// The plan of one part.
@@ -150,72 +208,6 @@ pub enum PushJudged {
     NeedLog(PartitionId, Vec<HashQuestion>),
     /// Refused.
     Refused(Refusal),
-}
-
-/// Recently planned ids, so that a partition's ids ascend with its offsets.
-///
-/// Ids are minted where a request arrives and may be planned in another order. Only an id that is not above the last
-/// one of its partition is minted again, and one that is too far ahead: whoever leads next only knows when the last message
-/// was created, and goes on above every id that it may have.
-pub struct IdOrder {
-    /// The highest tick of the partitions whose number has this remainder. Sharing a slot only makes a new id more likely.
-    last: Vec<u64>,
-    /// No partition had an id above this at the start.
-    floor: u64,
-}
-
-const SLOTS: u64 = 65_536;
-/// How far the time in an id that a node made may be ahead of its message's, ms: clocks of nodes differ.
-const AHEAD_MAX_MS: u64 = 1_000;
-const SUB_BITS: u32 = 12;
-
-/// The first tick of a millisecond.
-fn tick_at(time: Micros) -> u64 {
-    u64::try_from(time.0.div_euclid(MILLI_US)).unwrap_or(0) << SUB_BITS
-}
-
-/// The highest tick that an id of a node has on a message created then.
-#[must_use]
-pub fn tick_max(created: Micros) -> u64 {
-    tick_at(created) + ((AHEAD_MAX_MS + 1) << SUB_BITS) - 1
-}
-
-/// The earliest time of a message whose id has this tick.
-fn created_min(tick: u64) -> Micros {
-    let millis = (tick >> SUB_BITS).saturating_sub(AHEAD_MAX_MS);
-    Micros(i64::try_from(millis).unwrap_or(0).saturating_mul(MILLI_US))
-}
-
-impl IdOrder {
-    /// After a start, or a change of the leader: no message was created after `last`.
-    pub fn new(last: Micros) -> Self {
-        Self { last: Vec::new(), floor: tick_max(last) }
-    }
-
-    fn last(&self, partition: PartitionId) -> u64 {
-        self.last.get(slot_of(partition)).copied().unwrap_or(self.floor)
-    }
-
-    fn note(&mut self, partition: PartitionId, tick: u64) {
-        let slot = slot_of(partition);
-        if self.last.len() <= slot {
-            self.last.resize(slot + 1, self.floor);
-        }
-        if let Some(last) = self.last.get_mut(slot) {
-            *last = tick.max(*last);
-        }
-    }
-}
-
-fn slot_of(partition: PartitionId) -> usize {
-    usize::try_from(partition.0 % SLOTS).unwrap_or(0)
-}
-
-/// The ordered part of a `UUIDv7`: milliseconds and the twelve bits after the version.
-#[must_use]
-pub fn tick_of(id: Uuid) -> u64 {
-    let high = u64::from_le_bytes(id.0.first_chunk().copied().unwrap_or_default()).swap_bytes();
-    (high >> 16 << SUB_BITS) | (high & 0xfff)
 }
 
 /// The queue and the partition of a part, as far as they exist.
@@ -285,7 +277,7 @@ impl PushContext<'_> {
         self.filter.warm_for_probe(known.filter_map(|(id, hash)| id.zip(hash)));
     }
 
-    /// Decides which items of a part are stored already; changes nothing.
+    /// Decides which items of a part are stored already; changes nothing. It does not judge jobs.
     pub fn judge(&self, now: Micros, part: &PushPart, facts: &PushFacts) -> PushJudged {
         self.judge_in(self.known_place(part), now, part, facts)
     }
@@ -343,6 +335,9 @@ impl PushContext<'_> {
             PerMessage::new()
         } else {
             let (queue, id) = self.place(draft, part, queue, partition);
+            if part.traits != PartitionTraits::default() {
+                self.add_traits(draft, &queue, id, part.traits);
+            }
             self.append(draft, part, &queue, id, &survivors)
         };
         verdicts(part, stored, &survivors, &written)
@@ -385,7 +380,7 @@ impl PushContext<'_> {
                 let ahead = part.items.iter().skip(at).take(FILTER_AHEAD);
                 self.filter.warm(id, ahead.map(|item| item.hash));
             }
-            if item.leader.is_some() {
+            if item.leader.is_some() || part.job(at).is_some() || repeats_none(part, item) {
                 continue;
             }
             let counts = |original: &Original| {
@@ -396,13 +391,13 @@ impl PushContext<'_> {
             let mut original = self.overlay.original(id, item.hash).filter(counts);
             if let Some(found) = facts.found.get(&item.hash) {
                 // What the log holds is older than what is in flight: the lowest offset in the window counts.
-                let first = found.iter().copied().find(counts);
+                let first = found.iter().map(|it| it.original).find(counts);
                 original = first.or(original);
             } else if original.is_none() {
                 self.filter.probe(id, item.hash, &mut bands);
                 if !bands.is_empty() {
                     let bands = std::mem::take(&mut bands);
-                    questions.push(HashQuestion { hash: item.hash, bands });
+                    questions.push(HashQuestion { hash: item.hash, bands, until_kind: None });
                 }
             }
             if original.is_some() && stored.is_empty() {
@@ -508,7 +503,15 @@ impl PushContext<'_> {
         {
             self.order.note(id, tick_of(last.id));
         }
-        self.overlay.put_hashes(self.plan, id, hashes.iter().copied().zip(written.iter().copied()));
+        let named = |(original, at): (&Original, &usize)| Namesake {
+            original: *original,
+            kind: part.kind(*at),
+        };
+        self.overlay.put_hashes(
+            self.plan,
+            id,
+            hashes.iter().copied().zip(written.iter().zip(survivors).map(named)),
+        );
         let last_offset = tip.last_offset + i64::try_from(items.len()).unwrap_or(0);
         self.overlay.put_tip(self.plan, id, Tip { last_offset, last_created: created });
         let bytes = match &payload {
@@ -559,13 +562,13 @@ impl PushContext<'_> {
         let mut tick = last;
         for at in survivors {
             let Some(mut item) = part.items.get(*at).copied() else { continue };
-            let start = at.checked_sub(1).and_then(|before| part.items.get(before));
-            let start = start.map_or(0, |item| item.end as usize);
             let frame_at = frames.len();
-            frames.extend_from_slice(part.frames.get(start..item.end as usize).unwrap_or_default());
+            frames.extend_from_slice(part.frame_bytes(*at));
             if part.ids == IdsOf::Node && !(tick + 1..=most).contains(&tick_of(item.id)) {
                 let tick = tick_at(draft.now()).max(tick + 1);
-                reissue(&mut frames, frame_at, &mut item, tick);
+                let id = reissued(item.id, tick);
+                let id = part.job(*at).and_then(|job| job.call).map_or(id, |call| call.mark(id));
+                reissue(&mut frames, frame_at, &mut item, id);
             }
             tick = tick_of(item.id);
             item.end = u32::try_from(frames.len()).unwrap_or(u32::MAX);
@@ -577,20 +580,14 @@ impl PushContext<'_> {
     }
 }
 
-/// The id that replaces `id` at another tick. Its random bits are derived from `id`, so that its sender can recognize it.
-fn reissued(id: Uuid, tick: u64) -> Uuid {
-    Uuid::v7(tick >> 12, u16::try_from(tick & 0xfff).unwrap_or(0), checksum(&id.0))
-}
-
-/// Whether `stored` is the id of a message that was pushed with the id `sent`.
-#[must_use]
-pub fn is_stored_as(sent: Uuid, stored: Uuid) -> bool {
-    stored == sent || stored == reissued(sent, tick_of(stored))
+/// Whether an item is the message of a timer that is never dropped.
+fn repeats_none(part: &PushPart, item: &PushPartItem) -> bool {
+    part.ids == IdsOf::Earlier && Origin::of(item.id, item.hash) == Origin::Accepted
 }
 
 /// Gives the item a new id, and its frame with it.
-fn reissue(frames: &mut [u8], frame_at: usize, item: &mut PushPartItem, tick: u64) {
-    item.id = reissued(item.id, tick);
+fn reissue(frames: &mut [u8], frame_at: usize, item: &mut PushPartItem, id: Uuid) {
+    item.id = id;
     let patched = frame::patch_id(frames, frame_at, item.id);
     debug_assert!(patched, "a frame holds its id");
     if item.own_text {
@@ -620,7 +617,7 @@ fn verdicts(
                     let created = written.first().map_or(Micros(0), |first| first.created);
                     PushVerdict::Duplicate(Original { offset: *offset, created, id: *id })
                 }
-                Some(PushVerdict::Duplicate(original)) => PushVerdict::Duplicate(*original),
+                Some(verdict) => verdict.clone(),
                 None => unreachable!("a leader stands before its followers"),
             }
         } else if let Some(original) = stored.get(at).copied().flatten() {

@@ -7,16 +7,21 @@ use bytes::Bytes;
 use queen_model::{Effect, ExtensionEffect, TimerEffect, TimerOptions, TimerSchedule, TimerSet};
 use queen_ops::timer::{TimerAction, TimerChange, TimerOp, TimerResult};
 use queen_record::hash::tx_hash;
+use queen_record::headers::KIND_HEADER;
 use queen_record::ids::{Micros, Tenant, Uuid};
 use queen_state::{State, StoredTimer};
 
 use crate::draft::{Draft, Route};
 use crate::origin::Origin;
 
+/// Starts the key of the timer that makes an extra run.
+const RUN_PREFIX: &str = "run:";
+
 /// What is known of a timer that is pending.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pending {
-    id: Uuid,
+    /// The ID of its next message.
+    pub id: Uuid,
     created: Micros,
     /// The transactionId of its next message.
     pub transaction_id: String,
@@ -24,8 +29,32 @@ pub struct Pending {
     pub due: Micros,
     /// Its schedule, if it is recurring.
     pub schedule: Option<TimerSchedule>,
+    /// Set if it has the header `kind`.
+    pub job: Option<Box<PendingJob>>,
     /// The message of a recurring timer whose setting is not applied yet. Otherwise the state has it.
     unapplied: Option<Box<Content>>,
+}
+
+/// What identifies the job of a timer, besides its ID.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PendingJob {
+    /// Partition name.
+    pub partition: String,
+    /// The name of its kind.
+    pub kind: String,
+    /// The subject of the token that has set it.
+    pub producer: Option<String>,
+}
+
+impl PendingJob {
+    fn of(options: &TimerOptions, partition: &str, producer: Option<&str>) -> Option<Box<Self>> {
+        let kind = options.headers.block().get(KIND_HEADER)?.to_owned();
+        Some(Box::new(Self {
+            partition: partition.to_owned(),
+            kind,
+            producer: producer.map(str::to_owned),
+        }))
+    }
 }
 
 /// What an extra run copies from its recurring timer.
@@ -77,9 +106,15 @@ impl TimerOverlay {
             created: timer.view.created,
             transaction_id: timer.view.transaction_id.to_owned(),
             due: timer.view.due,
+            job: PendingJob::of(&timer.options, timer.view.partition, timer.view.producer_sub),
             schedule: timer.options.schedule,
             unapplied: None,
         })
+    }
+
+    /// Whether no plan in flight changes a timer.
+    pub fn is_empty(&self) -> bool {
+        self.rows.is_empty()
     }
 
     fn put(&mut self, plan: u64, place: (Tenant, &str, &str), row: Option<Pending>) {
@@ -145,7 +180,9 @@ pub fn apply(
                     .filter(|it| schedule.is_some() && it.schedule.is_some() && it.due == due);
                 let mut id = same.map_or_else(|| draft.mint(), |same| same.id);
                 if schedule.is_none() {
-                    id = Origin::id_of_timer(id, &key, &transaction_id);
+                    // Two extra runs with one ID are one run.
+                    let is_job = options.job.is_some() && !key.starts_with(RUN_PREFIX);
+                    id = Origin::id_of_timer(id, &key, &transaction_id, is_job);
                 }
                 let created = before.as_ref().map_or(now, |before| before.created);
                 let unapplied = schedule.is_some().then(|| {
@@ -164,11 +201,12 @@ pub fn apply(
                     transaction_id: transaction_id.clone(),
                     due,
                     schedule,
+                    job: PendingJob::of(&options, &partition, producer_sub.as_deref()),
                     unapplied,
                 };
                 overlay.put(plan, (tenant, &queue, &key), Some(pending));
                 let bytes = 200 + queue.len() + key.len() + payload.len() + transaction_id.len();
-                let extra = options.first_field().map(|_| {
+                let extra = (!options.is_empty()).then(|| {
                     (
                         bytes - payload.len() + options.bytes(),
                         change((tenant, &queue, &key), TimerEffect::Options(options)),
@@ -243,7 +281,7 @@ fn run(
         transaction_id: transaction_id.clone(),
         producer_sub: content.producer_sub,
     };
-    let key = format!("run:{}", Uuid(tx_hash(&format!("{key}\0{transaction_id}")).0));
+    let key = format!("{RUN_PREFIX}{}", Uuid(tx_hash(&format!("{key}\0{transaction_id}")).0));
     debug_assert_eq!(key.len(), TimerAction::RUN_KEY_BYTES);
     let mut copy = TimerChange::from(TimerOp { queue: queue.to_owned(), key, action });
     copy.options = TimerOptions { schedule: None, ..content.options };

@@ -35,9 +35,16 @@ pub struct RetentionTerms {
 }
 
 impl RetentionTerms {
-    /// What was used last before this is disused at `now`.
-    pub fn cleanup_before(&self, now: Micros) -> Option<Micros> {
-        self.cleanup_s.map(|seconds| now.plus_seconds(-seconds))
+    /// A partition that was last used before this time is disused at `now`. That of a unique job's
+    /// name goes with its hashes, because most names are never used again.
+    pub fn cleanup_before(
+        &self,
+        row: &Partition,
+        options: &QueueOptions,
+        now: Micros,
+    ) -> Option<Micros> {
+        let window_s = row.traits.conflates.then(|| window_s(options, self.hash_window_min_s));
+        window_s.or(self.cleanup_s).map(|seconds| now.plus_seconds(-seconds))
     }
 }
 
@@ -75,6 +82,19 @@ impl Cutoffs {
     #[must_use]
     pub fn unless_suspended(self, state: &State, queue: &Queue) -> Self {
         Self { any: self.any.filter(|_| !state.is_expiry_suspended(queue)), ..self }
+    }
+
+    /// The same for one partition. The finished jobs of a unique name go with their hashes, unless
+    /// the queue's own options say how long such jobs are kept.
+    #[must_use]
+    pub fn in_partition(self, row: &Partition, options: &QueueOptions) -> Self {
+        let is_chosen = || {
+            options.own_completed_retention().is_some() || !options.retention_sink_hold.is_empty()
+        };
+        if !row.traits.conflates || is_chosen() {
+            return self;
+        }
+        Self { completed: self.completed.max(Some(self.rows)), ..self }
     }
 
     /// The same as timestamps, which differ for messages from a time when a clock was doubted.
@@ -272,7 +292,8 @@ impl<'a> RetentionContext<'a> {
         let (queue, row, options) = self.live(id)?;
         let cutoffs = Cutoffs::of(&options, draft.now(), self.terms)
             .unless_suspended(self.state, queue)
-            .to_timestamps(self.state);
+            .to_timestamps(self.state)
+            .in_partition(row, &options);
         let is_held = || UnreadHold::of(self.state, (queue, id), &options, draft.now()).is_some();
         let cutoffs = Cutoffs { completed: cutoffs.completed.filter(|_| !is_held()), ..cutoffs };
         let start = row.log_start();
@@ -361,8 +382,9 @@ impl<'a> RetentionContext<'a> {
     }
 
     fn remove(&mut self, draft: &mut Draft<'_>, id: PartitionId) -> Result<Judged, Dropped> {
-        let (queue, row, _) = self.live(id)?;
-        let cutoff = self.terms.cleanup_before(draft.now()).ok_or(Dropped::NotDue)?;
+        let (queue, row, options) = self.live(id)?;
+        let cutoff =
+            self.terms.cleanup_before(row, &options, draft.now()).ok_or(Dropped::NotDue)?;
         if !is_disused(self.state, (queue, id), row, self.state.timestamp_at(cutoff)) {
             return Err(Dropped::NotDue);
         }

@@ -34,6 +34,8 @@ pub enum Keep {
     Without(Vec<Range<Offset>>),
     /// The hashes and IDs, as a [stripped](queen_record::stripped) record. Needs cluster version 9.
     Ids,
+    /// The same with the kinds of jobs. Needs cluster version 15.
+    IdsAndKinds,
     /// Nothing.
     Nothing,
 }
@@ -255,7 +257,8 @@ impl Shared {
                     let Some(entry) = QidxRecord::of(at, &record) else { continue };
                     let changed = match keep(&entry) {
                         Keep::Nothing => continue,
-                        Keep::Ids => record.stripped(),
+                        Keep::Ids => record.stripped(false),
+                        Keep::IdsAndKinds => record.stripped(true),
                         Keep::Without(removed) if removed.is_empty() => None,
                         Keep::Without(removed) => {
                             let count: u64 =

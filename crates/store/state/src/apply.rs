@@ -224,6 +224,9 @@ impl State {
                 self.removals.mark_purged(changes, *id);
             }
             Extension::ReadByOffset { id } => self.partitions.mark_read_by_offset(changes, *id)?,
+            Extension::Traits { id, traits } => {
+                self.partitions.change(changes, *id)?.traits = *traits;
+            }
             Extension::ClockDoubt { now, step_us, lead_us } => {
                 self.apply_doubt(*now, *step_us, *lead_us)?;
             }

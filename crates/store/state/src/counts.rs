@@ -45,6 +45,11 @@ impl Group {
         self.subscription.as_ref().is_some_and(|stored| stored.conflation)
     }
 
+    /// The same for one partition, which may conflate for every group.
+    pub fn conflates_in(&self, row: &Partition) -> bool {
+        row.traits.conflates || self.conflates()
+    }
+
     /// The time at which a `new` or timestamp subscription starts.
     pub fn start_time(&self) -> Option<Micros> {
         let stored = self.subscription.as_ref().filter(|_| &*self.name != QUEUE_MODE)?;

@@ -85,6 +85,9 @@ pub(crate) fn describe(effect: &ExtensionEffect) -> Vec<Field> {
         ExtensionEffect::Purged { id } | ExtensionEffect::ReadByOffset { id } => {
             vec![("partition", number(id.0))]
         }
+        ExtensionEffect::Traits { id, traits } => {
+            vec![("partition", number(id.0)), ("traits", text(format_args!("{traits:?}")))]
+        }
         ExtensionEffect::ClockDoubt { step_us, lead_us, .. } => {
             vec![("stepUs", number(*step_us)), ("leadUs", number(*lead_us))]
         }

@@ -96,7 +96,7 @@ impl State {
             selection,
             start: row.log_start(),
             // The matches of a filter leave them out already.
-            skips_superseded: selection.is_none() && known.is_some_and(crate::Group::conflates),
+            skips_superseded: selection.is_none() && known.is_some_and(|it| it.conflates_in(row)),
             settled: ahead.map_or(&[], |ahead| &ahead.settled),
             spans: None,
             end: NO_END,
@@ -323,7 +323,7 @@ impl State {
         let is_old_replay = self
             .progress
             .addressee(id, original)
-            .is_some_and(|to| !group_of(to).is_some_and(crate::Group::conflates));
+            .is_some_and(|to| !group_of(to).is_some_and(|it| it.conflates_in(row)));
         // No group has an empty name.
         is_old_replay
             || self.progress.is_superseded_copy(id, original)

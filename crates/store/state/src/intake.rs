@@ -90,7 +90,13 @@ impl Progress<'_> {
             || self.expired_leases(first, now) > excused_expiries
     }
 
-    /// The same, but also while it runs again after its first expiry.
+    /// Whether a span waits for a worker that knows its job's kind. It then counts as overtaken, so
+    /// that the jobs of other kinds can start.
+    pub fn awaits_handler(&self, log_start: Offset) -> bool {
+        self.lease.is_none() && self.failure(log_start).is_some_and(|it| it.lacks_handler)
+    }
+
+    /// The same as [`Progress::is_failing`], but also while it runs again after its first expiry.
     fn has_failed(&self, log_start: Offset, now: Micros) -> bool {
         self.is_failing(log_start, now) || self.expired_leases(self.wanted.max(log_start), now) > 0
     }

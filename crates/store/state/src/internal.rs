@@ -11,6 +11,7 @@
 
 mod backups;
 mod cluster;
+mod ended_timers;
 mod idempotency;
 mod imports;
 mod job_notes;
@@ -31,12 +32,15 @@ use crate::{KvView, State};
 pub use backups::{ForeignBackupTable, HistoryIdTable, VerifiedBackupTable};
 pub(crate) use cluster::{ClockDoubtTable, ClockStepTable, Doubt, Steps};
 pub use cluster::{LinkedClusterTable, TruncationTable};
+pub use ended_timers::{EndedTimer, EndedTimerKey, EndedTimerTable};
 pub use idempotency::{
     CancelledTimer, CancelledTimerKey, CancelledTimerTable, IdempotencyTable, OutcomeKey,
     StoredOutcome,
 };
 pub use imports::{ImportKey, ImportPositionTable, ImportTerms, ImportTermsTable};
-pub use job_notes::{JobNoteTable, NoteKey, NoteKind, StoredNote};
+pub use job_notes::{
+    JobNoteTable, LetterCheckpointTable, LetterKey, NoteKey, NoteKind, StoredNote,
+};
 pub use limits::{ChunkKey, KeyDelayKey, KeyDelayTable, LimitChunkTable, LimitKey, LimitTable};
 pub use queues::{
     Consumption, ConsumptionTable, DeletedEncryptedTable, DeletedJobQueueTable, PartialReadTable,

@@ -2,10 +2,17 @@
 
 use queen_record::ids::Micros;
 
+use crate::internal::LetterKey;
 use crate::internal::NoteKey;
 use crate::{DeliveryStatus, State};
 
 impl State {
+    /// Whether a dead letter exists, so that its checkpoint is still needed.
+    pub fn has_letter(&self, key: LetterKey) -> bool {
+        self.partition(key.partition).is_some()
+            && self.letter_entry(key.partition, key.id).is_some()
+    }
+
     /// Whether the group of a note has yet to finish its job. A note can outlive that by a moment.
     pub fn is_note_needed(&self, key: NoteKey) -> bool {
         let status = || {

@@ -74,7 +74,13 @@ impl Row {
 
 /// A row in the order of keys.
 #[derive(Clone, Debug)]
-struct ByKey(Row);
+pub(crate) struct ByKey(Row);
+
+impl ByKey {
+    pub(crate) fn view(&self) -> KvView<'_> {
+        KvView { row: &self.0 }
+    }
+}
 
 impl std::borrow::Borrow<[u8]> for ByKey {
     fn borrow(&self) -> &[u8] {
@@ -228,7 +234,7 @@ pub(crate) struct KvTable {
 }
 
 impl KvTable {
-    fn number(&self, tenant: Tenant, namespace: &str) -> Option<u32> {
+    pub(crate) fn number(&self, tenant: Tenant, namespace: &str) -> Option<u32> {
         self.names.get(&tenant)?.get(namespace).copied()
     }
 
@@ -475,6 +481,11 @@ impl<'a> KvView<'a> {
     /// The version.
     pub fn version(&self) -> u64 {
         self.row.head().version
+    }
+
+    /// The number of its namespace, and the row in the order of keys.
+    pub(crate) fn place(self) -> (u32, ByKey) {
+        (self.row.head().space, ByKey(self.row.clone()))
     }
 
     pub(crate) fn to_row(self) -> Row {

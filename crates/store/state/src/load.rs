@@ -55,7 +55,7 @@ impl State {
             Keyspace::DeadLetters => self.load_dead_letter(key, value),
             Keyspace::Kv => self.kv.load(&rows::kv_from_row(key, value)?).map_err(RowError),
             Keyspace::Timers => {
-                self.timers.load(&rows::timer_from_row(key, value)?).map_err(RowError)
+                self.load_timer(&rows::timer_from_row(key, value)?).map_err(RowError)
             }
             Keyspace::Queries => {
                 self.streams.load_query(&rows::kv_from_row(key, value)?).map_err(RowError)

@@ -159,6 +159,7 @@ impl State {
         self.queue_by_number(row.queue).is_some_and(|queue| {
             queue.options.unordered_spread
                 && spread_prefix(self.partition_name(row)).is_some()
+                && !row.traits.conflates
                 && !queue.group(group).is_some_and(Group::conflates)
         })
     }

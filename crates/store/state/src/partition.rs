@@ -7,6 +7,7 @@ use std::num::NonZeroU32;
 
 use compact_str::CompactString;
 use queen_model::PartitionCreate;
+use queen_model::PartitionTraits;
 use queen_record::ids::{Micros, Offset, Uuid};
 
 use crate::cursor::{Cursor, GroupNumber};
@@ -33,6 +34,8 @@ pub struct Marks {
 pub struct Partition {
     /// Its queue.
     pub queue: QueueNumber,
+    /// What an enqueue has made of it.
+    pub traits: PartitionTraits,
     pub(crate) name: CompactString,
     /// Its UUID.
     pub uuid: Uuid,
@@ -59,6 +62,7 @@ impl Partition {
     pub fn new(queue: QueueNumber, create: &PartitionCreate) -> Self {
         Self {
             queue,
+            traits: PartitionTraits::default(),
             name: create.partition.as_str().into(),
             uuid: create.uuid,
             last_offset: -1,

@@ -6,6 +6,7 @@
 use std::num::NonZeroU32;
 
 use bytes::Bytes;
+use queen_model::PartitionTraits;
 use queen_model::{
     DlqInsert, KvPut, Lease, Released, dead_letter_from_bytes, dead_letter_to_bytes,
 };
@@ -281,7 +282,8 @@ pub(crate) fn partition_row(partition: &Partition) -> Vec<u8> {
     row.put_signed(partition.last_created.0);
     row.put_signed(partition.retained_bytes);
     put_marks(partition.marks.as_deref(), &mut row);
-    row.push(u8::from(partition.cursor.is_some()));
+    // The lowest bit says whether a cursor follows. The others have the traits.
+    row.push(u8::from(partition.cursor.is_some()) | partition.traits.to_byte() << 1);
     if let Some(cursor) = &partition.cursor {
         put_cursor(cursor, &mut row);
     }
@@ -295,6 +297,7 @@ pub(crate) fn partition_from_row(row: &[u8]) -> Result<Partition, RowError> {
     let name = take.text()?;
     let mut partition = Partition {
         queue,
+        traits: PartitionTraits::default(),
         name: name.into(),
         uuid,
         last_offset: take.signed()?,
@@ -306,7 +309,11 @@ pub(crate) fn partition_from_row(row: &[u8]) -> Result<Partition, RowError> {
         other_cursors: Box::default(),
     };
     partition.marks = take_marks(&mut take)?.map(Box::new);
-    if take.byte()? != 0 {
+    let flags = take.byte()?;
+    partition.traits = PartitionTraits::from_byte(flags >> 1).ok_or_else(|| {
+        RowError("the traits of a partition are newer than this build".to_owned())
+    })?;
+    if flags & 1 != 0 {
         partition.cursor = Some(take_cursor(&mut take)?);
     }
     take.end()?;

@@ -176,8 +176,9 @@ impl<'s> GroupLog<'s> {
         });
         let mut intake = Intake::new(breaker, spans.clone().count(), group);
         for (end, span) in spans {
-            if intake.counts(*end) {
-                let is_failing = self.progress(Some(span), -1).is_failing(self.start, now);
+            let progress = self.progress(Some(span), -1);
+            if intake.counts(*end) && !progress.awaits_handler(self.start) {
+                let is_failing = progress.is_failing(self.start, now);
                 intake.add(is_failing, span.live_lease(now).is_some());
             }
         }

@@ -72,7 +72,8 @@ impl State {
         let skipped = |reason| (DeliveryStatus::Skipped, Some(reason));
         let (position, cursor) = (offset.0.cast_signed(), self.cursor(id, group.number));
         let log = self.partition(id).map(|row| self.group_log(&group.name, (id, row)));
-        let is_superseded = group.conflates() && self.progress.is_superseded_copy(id, offset);
+        let is_superseded = self.progress.is_superseded_copy(id, offset)
+            && log.is_some_and(|log| group.conflates_in(log.row));
         let is_addressed = self.progress.addressee(id, offset).is_some_and(|to| *to != *group.name);
         let skip = log.and_then(|log| log.skip(offset)).map(|(_, skip)| skip);
         let is_settled = position <= done

@@ -14,6 +14,7 @@ use crate::letters::StoredLetter;
 use crate::partitions::Partitions;
 use crate::rows::{self, Scalars};
 use crate::streams::Streams;
+use crate::timers::TimerIds;
 use crate::transactions::Transactions;
 use crate::{Catalog, GroupProgress, Keyspace, Removals};
 
@@ -41,6 +42,7 @@ pub struct State {
     pub(crate) transactions: Transactions,
     pub(crate) kv: KvTable,
     pub(crate) timers: KvTable,
+    pub(crate) timer_ids: TimerIds,
     pub(crate) streams: Streams,
     pub(crate) ephemeral: EphemeralTable,
     pub(crate) flags: Flags,
@@ -81,6 +83,7 @@ impl State {
             transactions: Transactions::default(),
             kv: KvTable::default(),
             timers: KvTable::default(),
+            timer_ids: TimerIds::default(),
             streams: Streams::default(),
             ephemeral: EphemeralTable::new(),
             flags: Flags::default(),

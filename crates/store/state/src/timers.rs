@@ -19,6 +19,10 @@ use crate::cut::RowKey;
 use crate::kv::{Keyed, KvView, Row};
 use crate::tables::State;
 
+mod ids;
+
+pub(crate) use ids::TimerIds;
+
 const ENCRYPTED: u8 = 1;
 const RAW: u8 = 2;
 const PRODUCER: u8 = 4;
@@ -116,7 +120,7 @@ fn row_of(
     timer: &TimerView<'_>,
     options: &TimerOptions,
 ) -> Result<KvPut, String> {
-    let (producer, has_options) = (timer.producer_sub, options.first_field().is_some());
+    let (producer, has_options) = (timer.producer_sub, !options.is_empty());
     let flags = [
         (timer.encrypted, ENCRYPTED),
         (timer.is_raw, RAW),
@@ -277,13 +281,23 @@ impl State {
         self.timers.check("timers")?;
         let stored: u64 = self.timers.tenants().map(|it| self.timers.totals(it).rows).sum();
         let scheduled = self.stored_timers_due(Micros(i64::MAX)).count() as u64;
-        crate::check::same("timers that decode and have a due time", &scheduled, &stored)
+        crate::check::same("timers that decode and have a due time", &scheduled, &stored)?;
+        self.check_timer_ids()
     }
 
-    fn put_timer(&mut self, row: &KvPut) -> Result<(), String> {
-        let (number, row, name) = self.timers.made(row)?;
-        self.changes.touch(&RowKey::Keyed(Keyed::Timers, name), &self.timers);
+    fn put_timer(&mut self, put: &KvPut) -> Result<(), String> {
+        let (number, row, name) = self.timers.made(put)?;
+        self.changes.touch(&RowKey::Keyed(Keyed::Timers, name.clone()), &self.timers);
+        self.timers.view(&name).inspect(|old| self.timer_ids.remove(*old));
         self.timers.put(number, row);
+        self.timers.view(&name).inspect(|new| self.timer_ids.add(*new));
+        Ok(())
+    }
+
+    /// Puts a row of the checkpoint.
+    pub(crate) fn load_timer(&mut self, put: &KvPut) -> Result<(), String> {
+        self.timers.load(put)?;
+        self.timers.get(put.tenant, &put.namespace, &put.key).inspect(|it| self.timer_ids.add(*it));
         Ok(())
     }
 
@@ -296,6 +310,7 @@ impl State {
         let name = self.timers.name(tenant, queue, key);
         let name = name.ok_or_else(|| format!("timer {key} of queue {queue} does not exist"))?;
         self.changes.touch(&RowKey::Keyed(Keyed::Timers, name.clone()), &self.timers);
+        self.timers.view(&name).inspect(|old| self.timer_ids.remove(*old));
         self.timers.remove(&name);
         Ok(())
     }

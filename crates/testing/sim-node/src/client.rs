@@ -388,6 +388,7 @@ impl Client {
                         payload: item.payload.clone(),
                     });
                 }
+                Some(PushVerdict::Timer(_)) => return Err("a push has set a timer".to_owned()),
                 Some(PushVerdict::Duplicate(original)) => {
                     self.duplicates += 1;
                     let first = part

@@ -45,9 +45,12 @@ impl ReadFilter for Reachable {
 }
 
 /// A lookup also matches schedules, the keys of timers, Celery tasks and removed messages.
-fn has_id(job: &JobMatch, id: &str) -> bool {
+fn has_name(job: &JobMatch, JobName { id, kind, .. }: &JobName) -> bool {
+    if kind.is_some() && *kind != job.stamp.kind {
+        return false;
+    }
     match &job.timer {
-        Some(timer) => !timer.is_recurring && timer.transaction_id == id,
+        Some(timer) => !timer.is_recurring && timer.transaction_id == *id,
         None => {
             job.transaction_id.is_none() && (job.status.is_some() || !job.dead_letters.is_empty())
         }
@@ -97,7 +100,7 @@ impl Scoped<'_> {
             Resolution::Missing => return Ok(Resolution::Missing),
             Resolution::Ambiguous(names) => return Ok(Resolution::Ambiguous(names)),
         };
-        let JobName { tenant, queue, id, .. } = name;
+        let JobName { tenant, queue, id, kind, .. } = name;
         let mut timers = 0;
         // The timers go first, so that one which fires meanwhile is found as a message.
         if !job.timer_keys.is_empty() {
@@ -106,7 +109,8 @@ impl Scoped<'_> {
             let results = self.api.state.change_timers(tenant, ops, request, deadline).await?;
             timers = results.iter().filter(|result| **result != TimerResult::Absent).count();
         }
-        let request = CancelRequest::new(tenant, queue, job.partition.clone(), id);
+        let request =
+            CancelRequest { kind, ..CancelRequest::new(tenant, queue, job.partition.clone(), id) };
         let messages = self.api.tenants.cancel(request, deadline).await?;
         if timers == 0 && messages.is_none() {
             return Ok(Resolution::Missing);
@@ -160,11 +164,12 @@ impl Scoped<'_> {
         }))
     }
 
-    async fn jobs_with_id(self, name: &JobName) -> Result<Vec<JobMatch>, Error> {
+    /// The partitions that can have a job. `None` if there are none.
+    pub(super) fn scope_of(self, name: &JobName) -> Result<Option<Partitions>, Error> {
         let scope = match (&name.key, &name.partition) {
             (Some(key), _) => {
                 let Some(limits) = self.limits_of(name.tenant, &name.queue) else {
-                    return Ok(Vec::new());
+                    return Ok(None);
                 };
                 Partitions::of_key(key, limits.separator.as_deref())
                     .map_err(|text| CallError::from(Refusal::BadRequest(text.to_owned())))?
@@ -172,19 +177,25 @@ impl Scoped<'_> {
             (None, Some(partition)) => Partitions::One(partition.clone()),
             (None, None) => Partitions::All,
         };
+        Ok(Some(scope))
+    }
+
+    async fn jobs_with_id(self, name: &JobName) -> Result<Vec<JobMatch>, Error> {
+        let Some(scope) = self.scope_of(name)? else { return Ok(Vec::new()) };
         let mut query = JobQuery {
             tenant: name.tenant,
             transaction_id: name.id.clone(),
             queue: Some(name.queue.clone()),
             scope,
             group: name.group.clone(),
+            ignores_limits: true,
             filter: self.grants.map(|it| Arc::new(Reachable(it.clone())) as Arc<dyn ReadFilter>),
             ..JobQuery::default()
         };
         let mut found = Vec::new();
         loop {
             let page = self.api.lookup.find_job(query.clone()).await?;
-            found.extend(page.jobs.into_iter().filter(|job| has_id(job, &name.id)));
+            found.extend(page.jobs.into_iter().filter(|job| has_name(job, name)));
             query.cursor = page.next;
             if query.cursor.is_none() {
                 return Ok(found);

@@ -99,7 +99,12 @@ impl Scoped<'_> {
         })
     }
 
-    fn check_timer_key(self, action: Action, queue: &str, key: &str) -> Result<(), Forbidden> {
+    pub(super) fn check_timer_key(
+        self,
+        action: Action,
+        queue: &str,
+        key: &str,
+    ) -> Result<(), Forbidden> {
         if self.allows(action, Resource::timer_key(queue, key)) {
             return Ok(());
         }

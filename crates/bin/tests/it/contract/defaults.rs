@@ -25,7 +25,7 @@ impl Rig {
         self.client.post("/api/v1/ack", &ack_of(message, fields))[0].take()
     }
 
-    fn totals(&mut self, queue: &str) -> Value {
+    pub(super) fn totals(&mut self, queue: &str) -> Value {
         self.client.get(&format!("/api/v1/resources/queues/{queue}"))["totals"].take()
     }
 

@@ -1,7 +1,13 @@
 //! What the libraries' kinds of job need: their queues, jobs by ID, checkpoints, results, repairs
 //! and timers.
 
+mod calls;
+mod identity;
 mod losses;
+mod reads;
+mod repeats;
+mod unique;
+mod unknown_kinds;
 
 use serde_json::{Value, json};
 

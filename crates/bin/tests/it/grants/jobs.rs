@@ -135,3 +135,56 @@ fn a_checkpoint_needs_consume_and_a_repair_needs_produce() {
     granted("manage,produce queue=q").ok(&repair);
     assert_eq!(admin.pop("q", "p")["producerSub"], "d1");
 }
+
+#[test]
+fn an_enqueue_needs_produce_on_the_partition_that_the_broker_names() {
+    let node = start(&[]);
+    let granted = |grants| Caller::granted(node.address(), grants);
+    let acme = granted("produce queue=q partition=acme/*");
+    for mut job in [
+        json!({}),
+        json!({"partition": "p"}),
+        json!({"unique": "u"}),
+        json!({"delayMs": 3_600_000}),
+        json!({"debounce": "d", "delayMs": 3_600_000}),
+        json!({"schedule": "s", "cron": "@yearly"}),
+    ] {
+        (job["queue"], job["kind"], job["payload"]) = (json!("q"), json!("bill"), json!(1));
+        for key in ["acme", "globex"] {
+            job["key"] = json!(key);
+            let operation = json!({"type": "enqueue", "jobs": [job]});
+            for request in [
+                format!("POST /api/v1/jobs/enqueue {}", json!({"jobs": [job]})),
+                format!("POST /api/v1/transaction {}", json!({"operations": [operation]})),
+            ] {
+                assert_eq!(
+                    acme.send(&request).0,
+                    if key == "acme" { 200 } else { 403 },
+                    "{request}"
+                );
+                granted("consume queue=q; read queue=q").refused(&request);
+            }
+        }
+    }
+}
+
+#[test]
+fn a_read_of_a_job_needs_its_partition_and_a_result_needs_the_group_s_keys() {
+    let node = start(&[]);
+    let job =
+        json!({"queue": "q", "kind": "bill", "key": "acme", "transactionId": "7", "payload": 1});
+    let admin = Caller::admin(node.address());
+    let partition = admin.ok(&format!("POST /api/v1/jobs/enqueue {}", json!({"jobs": [job]})))["jobs"][0]["partition"].take();
+    let read = |grants, result: bool| {
+        let job = json!({"queue": "q", "partition": partition, "transactionId": "7", "consumerGroup": "g", "result": result});
+        let request = format!("POST /api/v1/jobs/read {}", json!({"jobs": [job]}));
+        let entry = Caller::granted(node.address(), grants).ok(&request)["jobs"][0].take();
+        json!([entry["status"], entry["state"]])
+    };
+    assert_eq!(read("read queue=q partition=acme/*", false), json!([200, "waiting"]));
+    assert_eq!(read("read queue=q partition=globex/*", false), json!([403, null]));
+    assert_eq!(read("produce queue=q", false), json!([403, null]));
+    assert_eq!(read("read queue=q", true), json!([403, null]));
+    assert_eq!(read("produce queue=q; read kv=queen-results key=h/*", true), json!([403, null]));
+    assert_eq!(read("produce queue=q; read kv=queen-results key=g/*", true), json!([200, null]));
+}

@@ -35,6 +35,7 @@ routes! {
         FilterParameters,
         ("max" = Option<i64>, Query, description = "Maximum number of dead letters to replay. Default and maximum: 10000"),
         ("failedGroupOnly" = Option<bool>, Query, description = "Deliver each copy only to the group in which it failed. Default: true with the `recommended` preset or `compaction`, otherwise false"),
+        ("fresh" = Option<bool>, Query, description = "Start each job without its [checkpoint](job-kinds.md#progress-and-checkpoints)"),
         ("dryRun" = Option<bool>, Query, description = "Count the matches without replaying them"),
     ),
     responses(
@@ -59,7 +60,9 @@ async fn replay(call: &Call<'_>) -> Handled {
     let scope = scope_of(call, &filter, Purpose::Change)?;
     let dry_run = filter.queue.clone().filter(|_| is_dry_run && scope.fields().1.is_some());
     let dry_run = dry_run.map(|queue| Selection::new(call.tenant, queue, scope.clone()));
-    let request = BulkReplayRequest::new(BulkReplay { filter, is_group_only, is_dry_run }, scope);
+    let is_fresh = call.query.boolean("fresh")?.unwrap_or(false);
+    let request =
+        BulkReplayRequest::new(BulkReplay { filter, is_group_only, is_fresh, is_dry_run }, scope);
     let done = call.api()?.replay_dead_letters(request, call.deadline()).await?;
     if let Some(queue) = call.query.text("queue")?
         && call.api()?.retry_policy(call.tenant, &queue).is_none()

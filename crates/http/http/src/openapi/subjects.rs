@@ -34,7 +34,7 @@ pub(super) const SUBJECTS: &[Subject] = &[
     Subject {
         tag: "jobs",
         title: "Jobs",
-        description: "Prepare a queue for jobs, find or cancel a job by its ID, and ask about running jobs.",
+        description: "Enqueue jobs, read their states and results, and cancel them.",
         transcript: include_str!("examples/jobs.txt"),
     },
     Subject {

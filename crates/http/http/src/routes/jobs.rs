@@ -1,4 +1,4 @@
-//! `/api/v1/jobs/…`: the routes behind the libraries' kinds of job.
+//! `/api/v1/jobs/…`: prepares queues for jobs, finds and cancels a job by its ID, and tells workers about theirs.
 
 use std::borrow::Cow;
 
@@ -39,9 +39,8 @@ routes! {
 
 /// Prepare a queue for jobs.
 ///
-/// Creates the queue with the [preset `jobs`](presets.md#jobs), and returns the separator of its customer keys. A queue that only a waiting
-/// worker has created gets the preset too, and so does one that a push has created again after such a queue was deleted. Any other queue
-/// stays as it is.
+/// Does to a queue what its first [enqueue](#enqueue-jobs) would, and returns the separator of its customer keys. Call it before you
+/// push unordered messages to a queue that you have not configured.
 ///
 /// It needs `produce` on `partition`, which is one that the caller is about to push to.
 #[utoipa::path(
@@ -81,6 +80,7 @@ pub(crate) struct PrepareJobsResponse {
     params(
         ("queue" = String, Query, description = "Queue name"),
         ("transactionId" = String, Query, description = "The job's ID"),
+        ("kind" = Option<String>, Query, description = "Only the jobs of this kind"),
         ("key" = Option<String>, Query, description = "Only the partitions of this [customer key](keys.md#scopes)"),
         ("partition" = Option<String>, Query, description = "Only the partition with this name"),
         ("consumerGroup" = Option<String>, Query, description = "Leave out the replays that only other groups receive"),
@@ -96,6 +96,7 @@ async fn resolve(call: &Call<'_>) -> Handled {
     let name = JobNameRequest {
         queue: owned("queue")?.unwrap_or_default(),
         transaction_id: owned("transactionId")?.unwrap_or_default(),
+        kind: owned("kind")?,
         key: owned("key")?,
         partition: owned("partition")?,
     };
@@ -133,6 +134,7 @@ pub(crate) struct ResolvedJobResponse<'a> {
 /// Cancel a job by its ID.
 ///
 /// Removes the job's pending timers, and [cancels its messages](removing.md#cancel-a-message). A recurring timer does not match.
+/// The waiting jobs that a unique job has replaced are cancelled with it.
 ///
 /// It needs `manage` on the job's partition, or `produce` if the token's subject has pushed the job.
 #[utoipa::path(
@@ -162,14 +164,16 @@ async fn cancel(call: &Call<'_>, body: &[u8]) -> Handled {
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[serde(expecting = "an object with \"queue\" and \"transactionId\"")]
 pub(crate) struct JobNameRequest {
-    queue: String,
-    transaction_id: String,
-    key: Option<String>,
-    partition: Option<String>,
+    pub(super) queue: String,
+    pub(super) transaction_id: String,
+    /// Only the jobs of this kind.
+    pub(super) kind: Option<String>,
+    pub(super) key: Option<String>,
+    pub(super) partition: Option<String>,
 }
 
 impl JobNameRequest {
-    fn checked(self, call: &Call<'_>) -> Result<JobName, ApiError> {
+    pub(super) fn checked(self, call: &Call<'_>) -> Result<JobName, ApiError> {
         if self.key.is_some() && self.partition.is_some() {
             return Err(ApiError::bad_request("give only one of key and partition"));
         }
@@ -179,6 +183,7 @@ impl JobNameRequest {
             group: None,
             queue: filled("queue", self.queue)?,
             id: filled("transactionId", self.transaction_id)?,
+            kind: self.kind.map(|kind| filled("kind", kind)).transpose()?,
             key: self.key.map(|key| filled("key", key)).transpose()?,
             partition: self.partition.map(|name| filled("partition", name)).transpose()?,
         })
@@ -199,18 +204,18 @@ pub(crate) struct CancelledJobResponse {
     held_by: Vec<String>,
 }
 
-fn filled(name: &str, text: String) -> Result<String, ApiError> {
+pub(super) fn filled(name: &str, text: String) -> Result<String, ApiError> {
     if text.is_empty() {
         return Err(ApiError::bad_request(format!("{name} must not be empty")));
     }
     Ok(text)
 }
 
-fn caller<'a>(call: &Call<'a>) -> JobCaller<'a> {
+pub(super) fn caller<'a>(call: &Call<'a>) -> JobCaller<'a> {
     JobCaller { subject: call.sub, is_producer_only: call.is_producer_only }
 }
 
-fn one<T>(found: Resolution<T>) -> Result<T, ApiError> {
+pub(super) fn one<T>(found: Resolution<T>) -> Result<T, ApiError> {
     match found {
         Resolution::One(job) => Ok(job),
         Resolution::Missing => Err(ApiError::coded(

@@ -17,6 +17,7 @@ use queen_http_core::kafka::HiddenPartition;
 use queen_http_core::read::{self, List, Object};
 use queen_http_core::shared::{ITEMS_MAX, wide};
 use queen_http_core::{fields, routes};
+use queen_model::Refusal;
 use queen_model::RefusalKind;
 use queen_record::frame::FrameReader;
 use utoipa::ToSchema;
@@ -138,12 +139,7 @@ fn answer<'a>(
     let queues = named.clone().map(|(queue, _)| queue);
     call.options.stats.queues.pushed(call.tenant, queues, QueueCount::PushRequests);
     // Queen MQ's clients take every item of a 201 for stored.
-    let capped = answers.iter().find_map(|answer| match &answer.status {
-        PushStatus::Refused(refusal) if refusal.kind().is_cap() => Some(refusal),
-        _ => None,
-    });
-    let capped =
-        capped.filter(|_| call.headers.get(ITEM_ERRORS).is_none_or(|value| value != "true"));
+    let capped = cap_for_status(call, answers);
     let mut json = Json::with_capacity(if counts { 0 } else { answers.len() * ELEMENT_BYTES + 2 });
     if let Some(refusal) = capped {
         json.raw("{")
@@ -163,6 +159,27 @@ fn answer<'a>(
     }
     json.raw("}");
     error::json_in(StatusCode::TOO_MANY_REQUESTS, room, json)
+}
+
+/// The first refusal by a cap, unless the client checks the status of each item.
+pub(super) fn cap_for_status<'a>(
+    call: &Call<'_>,
+    answers: &'a [PushAnswer],
+) -> Option<&'a Refusal> {
+    let capped = answers.iter().find_map(|answer| match &answer.status {
+        PushStatus::Refused(refusal) if refusal.kind().is_cap() => Some(refusal),
+        _ => None,
+    });
+    capped.filter(|_| call.headers.get(ITEM_ERRORS).is_none_or(|value| value != "true"))
+}
+
+/// Writes the `status` of a refused item, and the fields that say why.
+pub(super) fn write_refusal<'j>(json: &'j mut Json, refusal: &Refusal) -> &'j mut Json {
+    json.string("error").field("error").string(&refusal.to_string());
+    if let RefusalKind::BacklogFull { room: Some(room), .. } = refusal.kind() {
+        json.field("room").u64(room);
+    }
+    json.field("code").string(refusal.code())
 }
 
 /// Bytes of the answer to these messages at most.
@@ -200,13 +217,8 @@ fn render<'a>(
         match &answer.status {
             PushStatus::Queued(offset) => json.raw(r#""queued","offset":"#).u64(offset.0),
             PushStatus::Duplicate(offset) => json.raw(r#""duplicate","offset":"#).u64(offset.0),
-            PushStatus::Refused(refusal) => {
-                json.string("error").field("error").string(&refusal.to_string());
-                if let RefusalKind::BacklogFull { room: Some(room), .. } = refusal.kind() {
-                    json.field("room").u64(room);
-                }
-                json.field("code").string(refusal.code())
-            }
+            PushStatus::Timer(_) => unreachable!("only a job becomes a timer"),
+            PushStatus::Refused(refusal) => write_refusal(json, refusal),
         };
         json.raw("}");
     }

@@ -155,6 +155,9 @@ pub(crate) struct OperationResult {
     error: Option<String>,
     dlq: Option<bool>,
     op_index: Option<u64>,
+    partition: Option<String>,
+    status: Option<String>,
+    offset: Option<u64>,
     #[serde(flatten)]
     kv: Option<KvOperationResult<'static>>,
     #[serde(flatten)]
@@ -214,6 +217,7 @@ pub(crate) enum TransactionOperation<'a> {
     Ack(Acknowledgment<'a>),
     Push(PushOperation<'a>),
     Link(LinkOperation<'a>),
+    Enqueue(super::enqueue::EnqueueRequest<'a>),
 }
 
 /// Copies a stored message to a queue.

@@ -5,7 +5,7 @@ mod body;
 mod cursors;
 pub(crate) mod framed;
 mod job;
-mod key;
+pub(super) mod key;
 mod prepare;
 
 use bytes::Bytes;
@@ -56,6 +56,7 @@ routes! {
 /// - An entry in `positions` sets the next offset that a group reads, or clears its position with `null`, and releases the group's
 ///   lease on that partition. Its `metadata` is limited to 4,096 bytes.
 /// - A `link` [copies a stored message](transactions.md#links) with its IDs and headers. A duplicate link is skipped, and the rest commits.
+/// - An `enqueue` has the `jobs` of [that route](api/jobs.md#enqueue-jobs), and a result for each. A duplicate job is skipped, and the rest commits.
 /// - `kv` and `timers` take the same operations as the [KV](api/kv.md) and [timer](api/timers.md) routes, and their results include the same fields.
 ///   A transaction can write each KV key and timer once, and has up to `QUEEN_KV_MAX_OPS_PER_CALL` (256) KV operations.
 /// - `job` stores the [progress or the checkpoint](job-kinds.md#progress-and-checkpoints) of a running job, and needs no other
@@ -165,6 +166,11 @@ impl Results {
 
     fn push(&mut self, item: Option<&NewMessage<'_>>, answer: Option<&PushAnswer>) {
         let (Some(item), Some(answer)) = (item, answer) else { return };
+        if item.job.is_some() {
+            super::enqueue::write_result(self.element("enqueue"), item, answer);
+            self.json.raw("}");
+            return;
+        }
         self.pushed(
             if item.link.is_some() { "link" } else { "push" },
             item.queue,

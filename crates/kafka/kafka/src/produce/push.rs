@@ -86,6 +86,8 @@ async fn push(call: &Call<'_>, accepted: &[Accepted]) -> Vec<Outcome> {
                 Ok(signed(offset.0))
             }
             PushStatus::Refused(refusal) => Err(CallError::from(refusal.clone()).into()),
+            // Only a job becomes a timer.
+            PushStatus::Timer(_) => Err(Code::UnknownServerError.into()),
         }
     };
     accepted.iter().map(outcome).collect()

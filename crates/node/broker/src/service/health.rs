@@ -8,6 +8,16 @@ use super::Broker;
 use crate::cluster;
 
 impl Broker {
+    /// The cluster version that requests may use.
+    pub(super) fn cluster_version(&self) -> u32 {
+        let lifecycle = &self.shared.node.lifecycle;
+        let is_clustered = lifecycle.cluster.get().is_some();
+        // A single node stores its rise with its next entry, and uses the new version for that.
+        let rises = !(is_clustered || lifecycle.is_standby() || lifecycle.awaits_floor());
+        let state = self.shared.data.state.read();
+        if rises { state.reads() } else { state.catalogue() }
+    }
+
     pub(super) fn own_health(&self) -> Health {
         let _fatal = queen_api::panic::fatal();
         let failed = self.shared.node.lifecycle.failed.lock().clone();
@@ -18,12 +28,7 @@ impl Broker {
         let standing = cluster::standing(&self.shared, applied);
         let lifecycle = &self.shared.node.lifecycle;
         let is_clustered = lifecycle.cluster.get().is_some();
-        // A single node stores its rise with its next entry, and uses the new version for that.
-        let rises = !(is_clustered || lifecycle.is_standby() || lifecycle.awaits_floor());
-        let catalogue = {
-            let state = self.shared.data.state.read();
-            if rises { state.reads() } else { state.catalogue() }
-        };
+        let catalogue = self.cluster_version();
         Health {
             role: if failed.is_some() { "stopped" } else { standing.role },
             term: standing.term,

@@ -6,6 +6,7 @@ mod cluster;
 mod dead_letters;
 mod delivery;
 mod groups;
+mod jobs;
 mod lookup;
 mod messages;
 mod monitoring;

@@ -394,7 +394,7 @@ pub(crate) fn statuses(answers: &[PushAnswer]) -> Vec<(bool, u64)> {
         .map(|answer| match &answer.status {
             PushStatus::Queued(offset) => (true, offset.0),
             PushStatus::Duplicate(offset) => (false, offset.0),
-            PushStatus::Refused(refusal) => panic!("{refusal}"),
+            other => panic!("{other:?}"),
         })
         .collect()
 }

@@ -11,6 +11,7 @@ use queen_api::PopTarget;
 use queen_cycle_core::Round;
 use queen_lookup::{ClaimRead, ClaimRoom, Reader, Weight};
 use queen_model::{Append, AppendPayload, Effect};
+use queen_model::{DeliveryEffect, ExtensionEffect};
 use queen_planner::consume::{ClaimRequest, EngineGroup};
 use queen_planner_ingest::consume::Claim;
 use queen_planner_ingest::overlay::QueueView;
@@ -267,6 +268,12 @@ fn waited_for(round: &mut Round<'_>) -> BTreeMap<QueueNumber, Waited> {
             let row = Partition::new(queue.number, create);
             round.engine.note_created(round.plan, create.id, row);
             created.insert(create.id, queue.number);
+        }
+        // The delivery rule sees only the traits that are applied.
+        if let Effect::Delivery(DeliveryEffect::Extension(ExtensionEffect::Traits { id, .. })) =
+            effect
+        {
+            round.engine.withhold(round.plan, *id);
         }
     }
     let mut queues: BTreeMap<QueueNumber, Waited> = BTreeMap::new();

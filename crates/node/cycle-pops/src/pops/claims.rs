@@ -382,7 +382,10 @@ impl Pops {
             let taken = round.engine.grant(state, group, token, &claim, &delivered, terms);
             if let Taken::Granted(grant) = taken {
                 granted.sealed |= sealed;
-                granted.conflates |= matches!(claim.from, ClaimFrom::Newest { .. });
+                if let ClaimFrom::Newest { .. } = claim.from {
+                    granted.has_newest = true;
+                    granted.conflates |= conflates(round, group, &pop.request);
+                }
                 if grant.passed_over > 0
                     && let Some(row) = state.partition(claim.partition)
                 {

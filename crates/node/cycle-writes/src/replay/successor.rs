@@ -52,7 +52,7 @@ pub(super) fn of_group(
     id: PartitionId,
     original: Offset,
 ) -> Successor {
-    let Some(row) = round.state.partition(id).filter(|_| group.conflates()) else {
+    let Some(row) = round.state.partition(id).filter(|row| group.conflates_in(row)) else {
         return Successor::None;
     };
     match round.state.successor(group, id, row, original) {

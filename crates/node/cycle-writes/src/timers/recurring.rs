@@ -92,6 +92,12 @@ pub(super) fn resolve(
     Ok(())
 }
 
+/// Refuses a schedule that [`resolve`] would refuse.
+pub(crate) fn check_schedule(round: &Round<'_>, schedule: &TimerSchedule) -> Result<(), Refusal> {
+    let next = parse(schedule).and_then(|it| it.next_after(calendar(round).trusted));
+    next.map(drop).map_err(|error| Refusal::BadRequest(error.to_string()))
+}
+
 /// Moves a timer whose occurrence this draft pushes to the next one (R1, R2).
 pub(super) fn advance(
     round: &mut Round<'_>,

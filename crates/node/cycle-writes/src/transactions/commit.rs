@@ -76,10 +76,14 @@ pub(super) fn carry_out_transaction(
     );
     let mut parts = Vec::with_capacity(pending.parts.len());
     for (at, (part, _)) in (0_u32..).zip(&pending.parts) {
-        let stored = duplicates.get(at as usize).map_or_else(|| copies.stored(at), Vec::as_slice);
-        let (mut context, draft) = round.ingest();
-        #[expect(clippy::disallowed_methods, reason = "`pushes::judge` has checked it")]
-        let verdicts = context.carry_out(draft, part, stored);
+        let verdicts = if let Some(judged) = duplicates.get(at as usize) {
+            judged.carry_out(round, participants.timers, part)
+        } else {
+            let (mut context, draft) = round.ingest();
+            #[expect(clippy::disallowed_methods, reason = "`pushes::judge` has checked it")]
+            let verdicts = context.carry_out(draft, part, copies.stored(at));
+            verdicts
+        };
         if let Some(id) = pending.adds_to() {
             participants.open_transactions.add_uncommitted(round, id, part, &verdicts);
         }
@@ -92,14 +96,7 @@ pub(super) fn carry_out_transaction(
     for position in positions {
         set_position(round, participants.job_notes, pending.prepared.tenant, position);
     }
-    replay::move_letters(
-        round,
-        participants.marked_copies,
-        participants.scans,
-        copies,
-        &parts,
-        &pending.parts,
-    );
+    replay::move_letters(round, participants, copies, &parts, &pending.parts);
     let timers = std::mem::take(&mut pending.prepared.timers);
     let timers = participants.timers.carry_out(round, tenant, timers);
     TransactionOutcome::Committed { acks: done, parts, kv, timers, cycle }
@@ -107,7 +104,7 @@ pub(super) fn carry_out_transaction(
 
 fn set_position(
     round: &mut Round<'_>,
-    job_notes: &JobNotes,
+    job_notes: &mut JobNotes,
     tenant: Tenant,
     position: PositionSet,
 ) {

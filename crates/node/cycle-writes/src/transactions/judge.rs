@@ -30,8 +30,7 @@ pub(super) fn judge_transaction(
     pending: &mut PendingTransaction,
 ) -> Judged {
     let state = round.state;
-    let prepared = &pending.prepared;
-    let tenant = prepared.tenant;
+    let (prepared, tenant) = (&pending.prepared, pending.prepared.tenant);
     let in_flight = participants.copies_in_flight();
     if let Err(outcome) = replay::judge_letters(
         round,
@@ -59,8 +58,7 @@ pub(super) fn judge_transaction(
         Ok(acks) => acks,
         Err(rollback) => return Judged::Ends(TransactionOutcome::RolledBack(rollback)),
     };
-    let mut lookups = Vec::new();
-    let mut steps = Vec::new();
+    let (mut lookups, mut steps) = (Vec::new(), Vec::new());
     match round.engine.judge_transaction(state, round.now, &acks) {
         BundleVerdict::Holds(found) => {
             steps = found;
@@ -82,14 +80,12 @@ pub(super) fn judge_transaction(
             return Judged::Ends(TransactionOutcome::RolledBack(rollback));
         }
         BundleVerdict::TooLarge(refusal) => {
-            let rollback = of_refusal(&refusal);
-            return Judged::Ends(TransactionOutcome::RolledBack(rollback));
+            return Judged::Ends(TransactionOutcome::RolledBack(of_refusal(&refusal)));
         }
         BundleVerdict::NeedLog(questions) => {
             for (at, question) in questions {
                 let Some((ack, _)) = acks.get(at) else { continue };
-                let partition = ack.call.partition;
-                let of = Known::of(state, partition);
+                let of = Known::of(state, ack.call.partition);
                 lookups.push(Lookup::Ack { ack: (ticket, at), of, question });
             }
         }
@@ -108,7 +104,12 @@ pub(super) fn judge_transaction(
         passes
     };
 
-    let pushes = pushes::judge(round, ticket, pending, passes, &mut lookups, &mut duplicates);
+    // A job may enqueue its own next run.
+    let has_jobs = pending.parts.iter().any(|(part, _)| !part.jobs.is_empty());
+    let own =
+        if has_jobs { with_checkpoint(round, &pending.prepared, passes()) } else { Passes::new() };
+    let judge = pushes::Judge { ticket, pending, timers: participants.timers, own: &own };
+    let pushes = judge.judge(round, passes, &mut lookups, &mut duplicates);
     if let Err(rejection) = pushes.and_then(|()| {
         judge_positions(round, pending).map_err(|it| TransactionOutcome::RolledBack(it).into())
     }) && !are_acks_open
@@ -133,6 +134,18 @@ pub(super) fn judge_transaction(
         Room::Lacking => Judged::NoRoom,
         Room::NeedLog(reads) => Judged::NeedLog(reads),
     }
+}
+
+/// Adds the job whose checkpoint the transaction stores.
+fn with_checkpoint(
+    round: &mut Round<'_>,
+    prepared: &PreparedTransaction,
+    mut passes: Passes,
+) -> Passes {
+    let checkpoint =
+        prepared.checkpoint().map(|job| job_notes::pass_of(round, prepared.tenant, job));
+    passes.extend(checkpoint.into_iter().flatten());
+    passes
 }
 
 /// Checks the open transaction that it belongs to, and the lease of the job whose note it stores.

@@ -11,12 +11,14 @@ use queen_model::{Refusal, RefusalKind};
 use queen_planner::consume::Passes;
 use queen_planner_ingest::caps::Earlier;
 use queen_planner_ingest::overlay::Original;
-use queen_planner_ingest::push::{PushContext, PushJudged, PushPart};
+use queen_planner_ingest::push::{PushContext, PushPart};
 use queen_record::hash::queue_id;
 
 use super::{Duplicates, PendingTransaction};
+use crate::jobs::{JudgedPart, Undecided};
+use crate::streams;
+use crate::timers::Timers;
 use crate::transaction_outcome::{TransactionOutcome, of_refusal};
-use crate::{streams, timers};
 
 /// Why a transaction is rolled back.
 pub(super) struct Rejection {
@@ -41,27 +43,115 @@ impl Rejection {
     }
 }
 
-/// `passes` returns the offsets that its acks pass. They are measured only if a cap would refuse it.
-pub(super) fn judge(
-    round: &mut Round<'_>,
-    ticket: u64,
-    pending: &PendingTransaction,
-    passes: impl FnOnce() -> Passes,
-    lookups: &mut Vec<Lookup>,
-    duplicates: &mut Duplicates,
-) -> Result<(), Rejection> {
-    let first = judge_after(round, ticket, pending, Earlier::default(), lookups, duplicates);
-    if first.as_ref().err().and_then(Rejection::cap).is_none() {
-        return first;
+/// Judges the pushes and the jobs of one transaction.
+#[derive(Clone, Copy)]
+pub(super) struct Judge<'a> {
+    pub(super) ticket: u64,
+    pub(super) pending: &'a PendingTransaction,
+    pub(super) timers: &'a Timers,
+    /// The messages that it finishes, or stores a checkpoint for. Only needed if it has jobs.
+    pub(super) own: &'a Passes,
+}
+
+impl Judge<'_> {
+    /// `passes` returns the offsets that its acks pass. They are measured only if a cap would refuse it.
+    pub(super) fn judge(
+        &self,
+        round: &mut Round<'_>,
+        passes: impl FnOnce() -> Passes,
+        lookups: &mut Vec<Lookup>,
+        duplicates: &mut Duplicates,
+    ) -> Result<(), Rejection> {
+        let first = self.judge_after(round, Earlier::default(), lookups, duplicates);
+        if first.as_ref().err().and_then(Rejection::cap).is_none() {
+            return first;
+        }
+        let (freed, passed) =
+            round.engine.relief_by((round.state, round.overlay.caps()), &passes());
+        if passed == 0 {
+            return first;
+        }
+        let pushed: usize = self.pending.parts.iter().map(|(part, _)| part.items.len()).sum();
+        let earlier = round.overlay.caps().after_acks(round.state, freed, pushed as u64 <= passed);
+        duplicates.clear();
+        self.judge_after(round, earlier, lookups, duplicates)
     }
-    let (freed, passed) = round.engine.relief_by((round.state, round.overlay.caps()), &passes());
-    if passed == 0 {
-        return first;
+
+    fn judge_after(
+        &self,
+        round: &mut Round<'_>,
+        mut earlier: Earlier,
+        lookups: &mut Vec<Lookup>,
+        duplicates: &mut Duplicates,
+    ) -> Result<(), Rejection> {
+        let Self { ticket, pending, timers, own } = *self;
+        let refused = |refusal: Refusal| {
+            Rejection::from(TransactionOutcome::RolledBack(of_refusal(&refusal)))
+        };
+        let pushed: usize = pending.parts.iter().map(|(part, _)| part.bytes()).sum();
+        let kept = streams::bytes_of(pending.prepared.cycle.as_ref());
+        let bytes = pushed + kept + crate::timers::bytes_of(&pending.prepared.timers);
+        let max = round.limits.planning.command_bytes_max;
+        if bytes > max {
+            return Err(refused(Refusal::TooLarge { bytes, max }));
+        }
+        let now = round.now;
+        let mut capped = Ok(());
+        if !pending.prepared.copies.is_empty() {
+            // A replay restores a backlog, so only the quota applies.
+            let (mut earlier, mut parts) = (Earlier::ignoring_backlogs(), pending.parts.iter());
+            let mut context = round.push_context();
+            let fits = parts.try_for_each(|(part, _)| context.check_caps(part, &[], &mut earlier));
+            return fits.map_err(refused);
+        }
+        for (at, (part, facts)) in pending.parts.iter().enumerate() {
+            let is_link = |item| {
+                u32::try_from(at)
+                    .is_ok_and(|at| pending.prepared.links.binary_search(&(at, item)).is_ok())
+            };
+            let context = round.push_context();
+            let judged = if pending.prepared.links.is_empty() {
+                context.judge(now, part, facts)
+            } else {
+                links::judge(&context, now, part, facts, is_link)
+            };
+            let mut judged = JudgedPart::of(judged);
+            if !part.jobs.is_empty() {
+                judged = judged.and_then(|it| it.with_jobs(round, timers, (part, facts), own));
+            }
+            let judged = match judged {
+                Ok(judged) => judged,
+                Err(Undecided::Refused(refusal)) => return Err(refused(refusal)),
+                Err(Undecided::NeedLog(partition, questions)) => {
+                    let route = queue_id(part.tenant, &part.queue);
+                    let (push, of) = ((ticket, at), Known::of_hashes(round.state, partition));
+                    lookups.push(Lookup::Originals { push, of, route, questions });
+                    continue;
+                }
+            };
+            capped = capped.and_then(|()| {
+                let fits = round.push_context().check_caps(part, &judged.stored, &mut earlier);
+                fits.map_err(|refusal| Rejection { full_part: Some(at), ..refused(refusal) })
+            });
+            // A duplicate link or job is left out, and the rest commits.
+            let may_repeat = |item: u32| {
+                pending.adds_to().is_some() || is_link(item) || part.job(item as usize).is_some()
+            };
+            let mut repeated =
+                (0..).zip(&judged.stored).filter_map(|(item, it)| it.filter(|_| !may_repeat(item)));
+            if let Some(original) = repeated.next() {
+                return Err(duplicate(part, original).into());
+            }
+            duplicates.push(judged);
+        }
+        // A duplicate is reported first, because it shows that the transaction has committed before.
+        if !lookups.is_empty() {
+            return Ok(());
+        }
+        capped.and_then(|()| {
+            check_new_partitions(&mut round.push_context(), pending, &mut earlier).map_err(refused)
+        })
     }
-    let pushed: usize = pending.parts.iter().map(|(part, _)| part.items.len()).sum();
-    let earlier = round.overlay.caps().after_acks(round.state, freed, pushed as u64 <= passed);
-    duplicates.clear();
-    judge_after(round, ticket, pending, earlier, lookups, duplicates)
 }
 
 /// Counts the messages that a transaction had for the full key, queue or tenant.
@@ -85,73 +175,6 @@ pub(super) fn count_refusal(
     for (part, _) in pending.parts.iter().filter(|(part, _)| shares_cap(part)) {
         round.tallies.refused(part, kind, round.now);
     }
-}
-
-fn judge_after(
-    round: &mut Round<'_>,
-    ticket: u64,
-    pending: &PendingTransaction,
-    mut earlier: Earlier,
-    lookups: &mut Vec<Lookup>,
-    duplicates: &mut Duplicates,
-) -> Result<(), Rejection> {
-    let refused =
-        |refusal: Refusal| Rejection::from(TransactionOutcome::RolledBack(of_refusal(&refusal)));
-    let pushed: usize = pending.parts.iter().map(|(part, _)| part.bytes()).sum();
-    let kept = streams::bytes_of(pending.prepared.cycle.as_ref());
-    let bytes = pushed + kept + timers::bytes_of(&pending.prepared.timers);
-    let max = round.limits.planning.command_bytes_max;
-    if bytes > max {
-        return Err(refused(Refusal::TooLarge { bytes, max }));
-    }
-    let now = round.now;
-    let mut context = round.push_context();
-    let mut capped = Ok(());
-    if !pending.prepared.copies.is_empty() {
-        // A replay restores a backlog, so only the quota applies.
-        let (mut earlier, mut parts) = (Earlier::ignoring_backlogs(), pending.parts.iter());
-        let fits = parts.try_for_each(|(part, _)| context.check_caps(part, &[], &mut earlier));
-        return fits.map_err(refused);
-    }
-    for (at, (part, facts)) in pending.parts.iter().enumerate() {
-        let is_link = |item| {
-            u32::try_from(at)
-                .is_ok_and(|at| pending.prepared.links.binary_search(&(at, item)).is_ok())
-        };
-        let judged = if pending.prepared.links.is_empty() {
-            context.judge(now, part, facts)
-        } else {
-            links::judge(&context, now, part, facts, is_link)
-        };
-        let stored = match judged {
-            PushJudged::Decided(stored) => stored,
-            PushJudged::Refused(refusal) => return Err(refused(refusal)),
-            PushJudged::NeedLog(partition, questions) => {
-                let route = queue_id(part.tenant, &part.queue);
-                let (push, of) = ((ticket, at), Known::of_hashes(context.state, partition));
-                lookups.push(Lookup::Originals { push, of, route, questions });
-                continue;
-            }
-        };
-        capped = capped.and_then(|()| {
-            let fits = context.check_caps(part, &stored, &mut earlier);
-            fits.map_err(|refusal| Rejection { full_part: Some(at), ..refused(refusal) })
-        });
-        if pending.adds_to().is_some() {
-            duplicates.push(stored);
-            continue;
-        }
-        let mut repeated = (0..).zip(&stored).filter(|(item, it)| it.is_some() && !is_link(*item));
-        if let Some((_, Some(original))) = repeated.next() {
-            return Err(duplicate(part, *original).into());
-        }
-        duplicates.extend((!pending.prepared.links.is_empty()).then_some(stored));
-    }
-    // A duplicate is reported first, because it shows that the transaction has committed before.
-    if !lookups.is_empty() {
-        return Ok(());
-    }
-    capped.and_then(|()| check_new_partitions(&mut context, pending, &mut earlier).map_err(refused))
 }
 
 /// A position creates its partition.

@@ -96,6 +96,8 @@ impl Sender<'_> {
             frames,
             packed: None,
             ids: IdsOf::Caller,
+            jobs: Vec::new(),
+            traits: queen_model::PartitionTraits::default(),
         }
     }
 
@@ -207,6 +209,7 @@ fn verdicts(verdicts: &[PushVerdict]) -> String {
     let show = |verdict: &PushVerdict| match verdict {
         PushVerdict::Queued { offset, .. } => format!("offset {offset}"),
         PushVerdict::Duplicate(original) => format!("duplicate of offset {}", original.offset),
+        PushVerdict::Timer(_) => "timer".to_owned(),
     };
     verdicts.iter().map(show).collect::<Vec<_>>().join(", ")
 }

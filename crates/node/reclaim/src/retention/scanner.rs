@@ -153,6 +153,7 @@ impl Scanner {
                     .1
             }
         };
+        let cutoffs = cutoffs.in_partition(row, &queue.options);
         let known = self.known.get(&id).filter(|(at, _)| *at == row.hashes_start());
         let row_made = known.map(|(_, made)| *made);
         visit(state, (queue, id, row), (&cutoffs, terms, now), row_made)

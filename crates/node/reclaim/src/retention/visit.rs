@@ -68,7 +68,7 @@ pub(super) fn visit(
             payloads,
         }));
     }
-    let cutoff = state.timestamp_at(terms.cleanup_before(now)?);
+    let cutoff = state.timestamp_at(terms.cleanup_before(row, &queue.options, now)?);
     is_disused(state, (queue, id), row, cutoff).then_some(Visit::Disused(id))
 }
 

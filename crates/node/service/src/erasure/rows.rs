@@ -10,6 +10,7 @@ use queen_record::ids::{PartitionId, Tenant, Uuid};
 use queen_state::internal::{
     CancelledTimerTable, ErasureTable, InternalTable, JobNoteTable, ListedTable, RowChange,
 };
+use queen_state::internal::{EndedTimerTable, LetterCheckpointTable};
 use queen_state::{KvView, State};
 use tokio::task::yield_now;
 
@@ -61,6 +62,7 @@ pub(super) async fn remove(
     }
     traces::remove(service, scope).await?;
     remove_job_values(service, scope).await?;
+    remove_ended_timers(service, scope).await?;
     remove_names(service, scope, erasure.keeps_limits).await?;
     // A deleted queue of this name may still have rows.
     (!service.data.state.read().has_garbage()).then_some(())?;
@@ -85,6 +87,18 @@ async fn remove_cancelled_timers(service: &Service<impl Node>, scope: Scope<'_>)
     Some(())
 }
 
+async fn remove_ended_timers(
+    service: &Service<impl Node>,
+    (tenant, queue, partitions): Scope<'_>,
+) -> Option<()> {
+    remove_rows(service, (INTERNAL_TENANT, EndedTimerTable::NAMESPACE), |_, row| {
+        EndedTimerTable::decode(row.value()).is_some_and(|timer| {
+            (timer.tenant, timer.queue) == (tenant, queue) && partitions.covers(timer.partition)
+        })
+    })
+    .await
+}
+
 /// Removes the results of the scope's jobs, and their progress and checkpoints. Call it when the
 /// partitions are gone, so that no worker can commit another.
 async fn remove_job_values(
@@ -98,6 +112,10 @@ async fn remove_job_values(
     .await?;
     remove_rows(service, (INTERNAL_TENANT, JobNoteTable::NAMESPACE), |state, row| {
         JobNoteTable::decode_key(row.key()).is_some_and(|key| !state.is_note_needed(key))
+    })
+    .await?;
+    remove_rows(service, (INTERNAL_TENANT, LetterCheckpointTable::NAMESPACE), |state, row| {
+        LetterCheckpointTable::decode_key(row.key()).is_some_and(|key| !state.has_letter(key))
     })
     .await
 }

@@ -103,7 +103,11 @@ pub(super) fn candidates(
         Some(DeliveryStatus::Dropped) => passed(PassReason::Dropped)?,
         Some(DeliveryStatus::Unknown) => passed(PassReason::Unknown)?,
         // A message that fails a filter is skipped wherever the group's cursor is, and so is a superseded copy.
-        Some(_) if queue.groups().any(|group| group.filter().is_some() || group.conflates()) => {
+        Some(_)
+            if queue
+                .groups()
+                .any(|group| group.filter().is_some() || group.conflates_in(at.row)) =>
+        {
             (first, last)
         }
         Some(_) => {

@@ -98,12 +98,13 @@ impl FilterExceptions {
         let (queue, filtered) = {
             let state = views.state.read();
             let Some(queue) = queue_of(&state, id) else { return Ok(exceptions) };
+            let conflates = state.partition(id).is_some_and(|row| row.traits.conflates);
             let with_pending = queue.groups().filter_map(|group| {
                 let filter = GroupFilter::clone(group.filter()?);
                 let done = source.at.done.get(&*group.name)?;
                 let pending = (done + 1).cast_unsigned().max(record.base.0)..end;
                 (!pending.is_empty())
-                    .then(|| (group.name.clone(), group.conflates(), filter, pending))
+                    .then(|| (group.name.clone(), conflates || group.conflates(), filter, pending))
             });
             (queue.name.clone(), with_pending.collect::<Vec<_>>())
         };

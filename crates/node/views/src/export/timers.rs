@@ -54,6 +54,8 @@ impl Page<'_> {
             partition: timer.partition,
             transaction_id: prefix.map_or(&*timer.transaction_id, |it| it.0).to_owned(),
             timer_key: Some(timer.key),
+            enqueued: timer.options.job.is_some(),
+            conflates: timer.options.job.is_some_and(|traits| traits.conflates),
             deliver_at: schedule.is_none().then(|| queen_transfer::time(timer.due)),
             cron: schedule.as_ref().map(|it| it.cron.clone()),
             timezone: schedule.map(|it| it.timezone),

@@ -229,7 +229,7 @@ impl Step<'_> {
                 let ahead = part.log.count(first..offset);
                 // A lease outlives the cancellation of its messages.
                 let is_all_cancelled = part.live_lease(now).is_some_and(|it| it.batch_end < first);
-                let failed = part.log.blocker(&part.progress, group.conflates());
+                let failed = part.log.blocker(&part.progress, group.conflates_in(at.row));
                 let blocker = match reason {
                     _ if is_all_cancelled => {
                         at.state.cancelled_in(at.id, part.progress.wanted..first).next()

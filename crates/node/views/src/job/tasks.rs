@@ -8,6 +8,7 @@ use std::ops::{Bound, Range};
 
 use queen_api::{CallError, JobQuery};
 use queen_lookup::frames_of;
+use queen_model::celery_task_of;
 use queen_record::frame::FrameReader;
 use queen_record::ids::{Micros, Offset, Uuid};
 use queen_state::{LetterEntry, Queue};
@@ -28,21 +29,15 @@ const LETTERS_PER_READ: usize = 16;
 /// By position: the full ID, and the message's time if it is still stored.
 type Publications = BTreeMap<i64, (String, Option<Micros>)>;
 
-/// The task's ID in one of the transport's IDs.
-pub(super) fn task_of(id: &str) -> Option<&str> {
-    let (task, unique) = id.rsplit_once(':')?;
-    (unique.len() == 32 && unique.bytes().all(|byte| byte.is_ascii_hexdigit())).then_some(task)
-}
-
 /// Whether a lookup must read the records of a queue.
 pub(super) fn may_name_task(query: &JobQuery, queue: &Queue) -> bool {
     (&*queue.name == CELERY || queue.group(CELERY).is_some())
-        && task_of(&query.transaction_id).is_none()
+        && celery_task_of(&query.transaction_id).is_none()
 }
 
 impl Step<'_> {
     fn is_of_task(&self, id: &str) -> bool {
-        task_of(id) == Some(&self.query.transaction_id)
+        celery_task_of(id) == Some(&self.query.transaction_id)
     }
 
     /// Reads from the end of a range until the step is full. Returns the first offset examined.

@@ -3,10 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
+use queen_api::JobQuery;
 use queen_api::{CallError, DuplicateOf, JobMatch, JobTimer};
 use queen_model::{QueueOptions, RefusalKind};
 use queen_record::hash::tx_hash;
 use queen_record::ids::{Micros, Offset};
+use queen_state::State;
 use queen_state::StoredTimer;
 
 use super::{MATCH_COST, Partition, ROWS_PER_HOLD, STEP, Step};
@@ -15,6 +17,9 @@ use crate::walk::Target;
 /// The hashes that the timers of one step are compared with.
 const COMPARED_MAX: u64 = 4 * STEP;
 
+/// With more timers of one name, a lookup pages through all timers of the queue instead.
+const INDEXED_MAX: usize = 1024;
+
 fn timer_match(queue: &str, stored: &StoredTimer<'_>, shows_key: bool) -> (JobMatch, JobTimer) {
     let view = &stored.view;
     let timer = JobTimer {
@@ -22,6 +27,7 @@ fn timer_match(queue: &str, stored: &StoredTimer<'_>, shows_key: bool) -> (JobMa
         transaction_id: view.transaction_id.to_owned(),
         due: view.due,
         is_recurring: stored.options.schedule.is_some(),
+        is_accepted: stored.options.job.is_some(),
         ..JobTimer::default()
     };
     let job = JobMatch {
@@ -34,7 +40,7 @@ fn timer_match(queue: &str, stored: &StoredTimer<'_>, shows_key: bool) -> (JobMa
     (job, timer)
 }
 
-impl Step<'_> {
+impl<'a> Step<'a> {
     /// The selected timers that have the ID as their key.
     pub(super) fn timers_with_key(&self, queues: &BTreeSet<String>) -> Vec<(JobMatch, JobTimer)> {
         let key = &self.query.transaction_id;
@@ -58,8 +64,7 @@ impl Step<'_> {
         let mut found = Vec::new();
         let rest = 'scan: loop {
             let state = self.views.state.read();
-            let mut timers =
-                state.stored_timers_from(self.query.tenant, queue, Bound::Included(&from));
+            let mut timers = self.timers_from(&state, queue, &from);
             for timer in timers.by_ref().take(ROWS_PER_HOLD) {
                 let view = &timer.view;
                 if !self.may_read(queue, view.partition, None) {
@@ -71,13 +76,16 @@ impl Step<'_> {
                     break 'scan Some(view.key.to_owned());
                 }
                 self.work += 1;
-                if self.has_id(&timer) && self.query.scope.covers(view.partition) {
+                if timer.names().any(|name| name == self.query.transaction_id)
+                    && self.query.scope.covers(view.partition)
+                {
                     self.work += MATCH_COST;
                     found.push(timer_match(queue, &timer, shows_key));
                 }
             }
-            let Some(next) = timers.next() else { break None };
-            next.view.key.clone_into(&mut from);
+            let Some(next) = timers.next().map(|it| it.view.key.to_owned()) else { break None };
+            drop(timers);
+            from = next;
         };
         if !found.is_empty() {
             self.add_timers(queue, found)?;
@@ -85,13 +93,25 @@ impl Step<'_> {
         Ok(rest)
     }
 
-    /// A recurring timer is also found by its `txn`, without the time of the occurrence.
-    fn has_id(&self, timer: &StoredTimer<'_>) -> bool {
-        let id = timer.view.transaction_id;
-        id == self.query.transaction_id
-            || super::tasks::task_of(id) == Some(&self.query.transaction_id)
-            || timer.options.schedule.is_some()
-                && id.rsplit_once('@').is_some_and(|(txn, _)| txn == self.query.transaction_id)
+    /// The timers from a key on that can match, in the order of their keys.
+    fn timers_from<'s>(
+        &self,
+        state: &'s State,
+        queue: &str,
+        from: &str,
+    ) -> Box<dyn Iterator<Item = StoredTimer<'s>> + 's>
+    where
+        'a: 's,
+    {
+        let JobQuery { tenant, transaction_id, scope, .. } = self.query;
+        let named = state.timers_named(*tenant, queue, transaction_id, scope.fields().0);
+        let mut named: Vec<_> = named.take(INDEXED_MAX + 1).collect();
+        if named.len() > INDEXED_MAX {
+            return Box::new(state.stored_timers_from(*tenant, queue, Bound::Included(from)));
+        }
+        named.retain(|timer| timer.view.key >= from);
+        named.sort_by_key(|timer| timer.view.key);
+        Box::new(named.into_iter())
     }
 
     pub(super) fn add_timers(
@@ -125,7 +145,7 @@ impl Step<'_> {
                 self.with(id, |at| (self.partition(&Target::of(at.queue), at), at.row.last_created))
             });
             job.partition_uuid = partition.as_ref().and_then(|(it, _)| it.blank.partition_uuid);
-            if window_s > 0 {
+            if window_s > 0 && !timer.is_accepted {
                 let fires = timer.due.max(now);
                 let since = Micros(fires.0.saturating_sub(i64::from(window_s) * 1_000_000));
                 let since = self.views.state.read().timestamp_at(since);

@@ -180,7 +180,7 @@ impl Pop<'_> {
                 let mut progress = part.progress();
                 progress.since = None;
                 let is_one_read = !(known.is_limited
-                    || request.conflates
+                    || view.is_conflating_pop
                     || terms.window_us > 0
                     || view.is_interrupted()
                     || view.is_unordered())
@@ -190,7 +190,7 @@ impl Pop<'_> {
                 Some(Readable { from, end, probe_us: (!is_one_read).then_some(0), is_due: false })
             }
             _ if known.is_waiting => None,
-            Next::Deliver { end, is_due } if request.conflates => {
+            Next::Deliver { end, is_due } if view.is_conflating_pop => {
                 let found = known.finding.newest_below.filter(|(_, until)| request.now < *until);
                 let newest = log.newest(first..found.map_or(end, |(below, _)| end.min(below)));
                 let last = newest.unwrap_or(first);
@@ -222,7 +222,7 @@ impl Pop<'_> {
     /// As much of what is readable as the pop asks for.
     pub(super) fn batch(&self, view: &View<'_>, part: &Part, readable: &Readable) -> Batch {
         let (request, first, log) = (&self.request, part.wanted(), view.log(part));
-        let (messages, offsets) = if readable.probe_us.is_some() || request.conflates {
+        let (messages, offsets) = if readable.probe_us.is_some() || view.is_conflating_pop {
             (1, None)
         } else if part.isolation(view.state, view.key.0, &view.group) != Isolation::None {
             (1, log.selection().map(|_| vec![first]))
@@ -238,7 +238,7 @@ impl Pop<'_> {
         };
         let opens_window = request.queue.window_us > 0 && first >= part.window_end();
         let window_end = opens_window.then_some(view.row.next_offset());
-        let has_size = readable.is_due && !opens_window && !request.conflates;
+        let has_size = readable.is_due && !opens_window && !view.is_conflating_pop;
         Batch {
             messages: u32::try_from(messages).unwrap_or(u32::MAX),
             offsets,
@@ -303,6 +303,8 @@ impl Pop<'_> {
 #[derive(Default)]
 pub(super) struct FreeSpans {
     retries: Ends,
+    /// Those whose kind no worker has known so far.
+    unknown: Ends,
     /// Those that were given back.
     others: Ends,
 }
@@ -310,19 +312,26 @@ pub(super) struct FreeSpans {
 impl FreeSpans {
     pub(super) fn of(
         parts: &CursorParts,
+        log_start: Offset,
         now: Micros,
         is_waiting: impl Fn(Offset) -> bool,
     ) -> Self {
         let mut free = Self::default();
         for span in parts.spans().filter(|span| !span.is_taken() && !is_waiting(span.end)) {
-            let is_retry = span.progress().is_retry(now);
-            if is_retry { &mut free.retries } else { &mut free.others }.push(span.end);
+            let progress = span.progress();
+            if progress.awaits_handler(log_start) {
+                free.unknown.push(span.end);
+            } else if progress.is_retry(now) {
+                free.retries.push(span.end);
+            } else {
+                free.others.push(span.end);
+            }
         }
         free
     }
 
     pub(super) fn all(&self) -> impl Iterator<Item = Offset> {
-        self.retries.iter().chain(&self.others).copied()
+        self.retries.iter().chain(&self.unknown).chain(&self.others).copied()
     }
 
     pub(super) fn has_returned(&self) -> bool {
@@ -332,6 +341,11 @@ impl FreeSpans {
     /// The retries that may run, oldest first. `parked` ascends.
     pub(super) fn retries(&self, parked: &[Offset]) -> impl Iterator<Item = Offset> {
         self.retries.iter().copied().filter(|end| parked.binary_search(end).is_err())
+    }
+
+    /// The same for the jobs of unknown kinds.
+    pub(super) fn unknown(&self, parked: &[Offset]) -> impl Iterator<Item = Offset> {
+        self.unknown.iter().copied().filter(|end| parked.binary_search(end).is_err())
     }
 
     /// The parts with a new job that `stop` allows: jobs that were given back, and then the head.

@@ -333,6 +333,13 @@ impl Throttles {
         }
     }
 
+    /// A worker has started only so many of a lease's messages. The others use no rate and no time.
+    pub(super) fn refund(&mut self, (partition, group, end): PartKey, started: u64) {
+        if let Some((scheduler, now)) = self.scheduler_mut(group) {
+            scheduler.refund((partition, end), u32::try_from(started).unwrap_or(u32::MAX), now);
+        }
+    }
+
     /// The claim of a part has become the span that ends at `end`.
     pub(super) fn move_claim(&mut self, key: PartKey, end: Offset) {
         if let Some((scheduler, _)) = self.scheduler_mut(key.1) {

@@ -105,7 +105,7 @@ pub(crate) struct View<'s> {
     pub(super) row: &'s Partition,
     /// The oldest retained offset.
     pub(super) start: Offset,
-    /// Set by a pop that conflates, whose subscription may not be applied yet.
+    /// Set by a pop that takes only the newest message. Its subscription may not be applied yet.
     pub(super) is_conflating_pop: bool,
     pub(super) group: Arc<str>,
     /// The messages that plans in flight cancel.
@@ -161,6 +161,7 @@ impl<'s> View<'s> {
 
     pub(super) fn conflates(&self) -> bool {
         self.is_conflating_pop
+            || self.row.traits.conflates
             || self.queue().and_then(|it| it.group(&self.group)).is_some_and(Group::conflates)
     }
 

@@ -39,6 +39,8 @@ fn part_at(ahead_ms: u64, items: &[(u16, Option<&str>)]) -> PushPart {
         frames: Bytes::from(frames),
         packed: None,
         ids: IdsOf::Node,
+        jobs: Vec::new(),
+        traits: queen_model::PartitionTraits::default(),
     }
 }
 

@@ -33,7 +33,15 @@ impl State {
 
     /// No cancellation is kept below this offset.
     fn cancellations_start(&self, row: &Partition) -> Offset {
-        if self.features().has(Feature::LeasedCancels) { row.txns_start() } else { row.log_start() }
+        let features = self.features();
+        if features.has(Feature::Jobs) {
+            // A cancelled job is no duplicate, for as long as deduplication knows its ID.
+            row.hashes_start()
+        } else if features.has(Feature::LeasedCancels) {
+            row.txns_start()
+        } else {
+            row.log_start()
+        }
     }
 
     pub(super) fn cancel(

@@ -93,11 +93,7 @@ impl InternalTable for CancelledTimerTable {
 
     fn encode(timer: &CancelledTimer<'_>) -> Vec<u8> {
         let mut bytes = timer.tenant.0.0.to_vec();
-        for text in [timer.queue, timer.partition, timer.transaction_id] {
-            // A command is far below 4 GiB.
-            bytes.extend(u32::try_from(text.len()).unwrap_or(u32::MAX).to_le_bytes());
-            bytes.extend(text.as_bytes());
-        }
+        put_texts(&mut bytes, &[timer.queue, timer.partition, timer.transaction_id]);
         bytes
     }
 
@@ -114,7 +110,15 @@ impl InternalTable for CancelledTimerTable {
     }
 }
 
-fn split_text(bytes: &[u8]) -> Option<(&str, &[u8])> {
+pub(super) fn put_texts(bytes: &mut Vec<u8>, texts: &[&str]) {
+    for text in texts {
+        // A command is far below 4 GiB.
+        bytes.extend(u32::try_from(text.len()).unwrap_or(u32::MAX).to_le_bytes());
+        bytes.extend(text.as_bytes());
+    }
+}
+
+pub(super) fn split_text(bytes: &[u8]) -> Option<(&str, &[u8])> {
     let (len, rest) = bytes.split_first_chunk()?;
     let (text, rest) = rest.split_at_checked(u32::from_le_bytes(*len) as usize)?;
     Some((str::from_utf8(text).ok()?, rest))

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use queen_record::ids::Uuid;
 use queen_record::ids::{Offset, PartitionId};
 
 use super::{InternalTable, ListedTable, Prefix};
@@ -88,5 +89,46 @@ impl JobNoteTable {
     /// The notes of one partition.
     pub fn of_partition(partition: PartitionId) -> Prefix<Self> {
         Prefix::new(format!("{}/", partition.0))
+    }
+}
+
+/// A dead letter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LetterKey {
+    /// Its partition.
+    pub partition: PartitionId,
+    /// Its ID.
+    pub id: Uuid,
+}
+
+/// The checkpoints of jobs that have become dead letters. The rows need cluster version 15.
+///
+/// A key is `PARTITION/ID`. A value is that of [`JobNoteTable`], or empty if there was no room to
+/// keep the checkpoint.
+#[derive(Clone, Copy, Debug)]
+pub struct LetterCheckpointTable;
+
+impl InternalTable for LetterCheckpointTable {
+    const NAMESPACE: &'static str = "letter checkpoints";
+    type Key<'a> = LetterKey;
+    type Value<'a> = Option<StoredNote<'a>>;
+
+    fn encode_key(key: LetterKey) -> Cow<'static, str> {
+        format!("{}/{}", key.partition.0, key.id).into()
+    }
+
+    fn encode(note: &Option<StoredNote<'_>>) -> Vec<u8> {
+        note.as_ref().map(JobNoteTable::encode).unwrap_or_default()
+    }
+
+    fn decode(bytes: &[u8]) -> Option<Option<StoredNote<'_>>> {
+        Some(JobNoteTable::decode(bytes))
+    }
+}
+
+impl ListedTable for LetterCheckpointTable {
+    fn decode_key(text: &str) -> Option<LetterKey> {
+        let (partition, id) = text.split_once('/')?;
+        Some(LetterKey { partition: PartitionId(partition.parse().ok()?), id: Uuid::parse(id)? })
     }
 }

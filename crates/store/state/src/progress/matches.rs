@@ -151,7 +151,7 @@ impl GroupProgress {
         known: &Group,
         removals: &Removals,
     ) {
-        let (id, group, conflates) = (result.id, known.number, known.conflates());
+        let (id, group, conflates) = (result.id, known.number, known.conflates_in(row));
         let all =
             result.offsets.start.max(row.log_start())..result.offsets.end.min(row.next_offset());
         if all.is_empty() {

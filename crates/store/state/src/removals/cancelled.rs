@@ -1,8 +1,8 @@
 //! Cancelled messages. Each is a gap, so every reader skips it. This records why, for its status and for the holder of its lease.
 //!
 //! Each has a row in the `cursors` table under `partition u64 | 0 u32 | offset u64 | 8`. The value
-//! lists the numbers of the groups that had settled it. The row is removed with the payload, which
-//! outlasts a purge while a lease covers it.
+//! lists the numbers of the groups that had settled it. The row is removed with the message's hash.
+//! Below cluster version 15 it was removed with the payload.
 
 use std::num::NonZeroU32;
 use std::ops::Range;
@@ -39,7 +39,7 @@ pub(crate) fn from_row(key: &[u8], row: &[u8]) -> Result<Row, RowError> {
 
 impl Removals {
     /// The cancelled messages in a range, ascending. They include those that a purge or retention
-    /// has removed from under a lease.
+    /// has removed, until their hashes go.
     pub fn cancellations_in(
         &self,
         id: PartitionId,
@@ -55,7 +55,7 @@ impl Removals {
     }
 
     /// If a message was cancelled, the groups that had settled it before.
-    pub(crate) fn settled_by(&self, id: PartitionId, offset: Offset) -> Option<&[GroupNumber]> {
+    pub fn settled_by(&self, id: PartitionId, offset: Offset) -> Option<&[GroupNumber]> {
         self.cancelled.get(&(id, offset)).map(|groups| &**groups)
     }
 

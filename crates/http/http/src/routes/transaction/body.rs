@@ -24,6 +24,7 @@ use utoipa::ToSchema;
 use super::Slot;
 use super::job::TransactionJob;
 use crate::routes::ack;
+use crate::routes::enqueue::EnqueuedJob;
 use crate::routes::schemas::TransactionOperation;
 
 const POSITIONS_MAX: usize = 16_384;
@@ -49,6 +50,8 @@ pub(crate) struct Shape<'a> {
     pub(crate) items: Vec<NewMessage<'a>>,
     /// The items that are links, by position.
     pub(crate) links: Vec<(usize, &'a LinkSource<'a>)>,
+    /// The jobs, by position. Their items are empty until they are placed.
+    pub(crate) jobs: Vec<(usize, &'a EnqueuedJob<'a>)>,
     pub(crate) positions: Vec<PositionSet>,
     /// What each result of `operations` belongs to.
     pub(crate) order: Vec<Slot>,
@@ -65,6 +68,7 @@ impl<'a> Bundle<'a> {
         let operations = array::<Leading<Operation<'a>>>("operations", top.operations)?;
         let is_too_long = |operation: &Operation<'_>| {
             operation.items.as_ref().is_some_and(|items| items.is_too_long)
+                || operation.jobs.as_ref().is_some_and(|jobs| jobs.is_too_long)
         };
         let parts = operations.items.iter().map(|one| one.ack_count() + one.item_count());
         if operations.is_too_long
@@ -115,7 +119,7 @@ impl<'a> Bundle<'a> {
         let mut ack_ids = Vec::with_capacity(ack_count);
         let mut items = Vec::with_capacity(item_count);
         let mut order = Vec::with_capacity(ack_count + item_count);
-        let (shared_lease, mut links) = (self.shared_lease(), Vec::new());
+        let (shared_lease, mut links, mut jobs) = (self.shared_lease(), Vec::new(), Vec::new());
         for operation in &self.operations {
             match operation.kind {
                 Kind::Ack => {
@@ -141,6 +145,15 @@ impl<'a> Bundle<'a> {
                     links.push((items.len(), source));
                     items.push(item);
                 }
+                Kind::Enqueue => {
+                    let given = operation.jobs.as_ref().filter(|_| operation.has_only_jobs());
+                    for job in &given.ok_or("an enqueue must have jobs, and no other field")?.items
+                    {
+                        order.push(Slot::Push(items.len()));
+                        jobs.push((items.len(), job));
+                        items.push(NewMessage::default());
+                    }
+                }
                 Kind::Push => {
                     if operation.delay.is_some() {
                         queen_http_core::warning::warn(
@@ -158,7 +171,7 @@ impl<'a> Bundle<'a> {
         if order.is_empty() && positions.is_empty() && !others {
             return Err("the transaction is empty: add at least one operation".to_owned());
         }
-        Ok(Shape { acks, ack_ids, items, links, positions, order })
+        Ok(Shape { acks, ack_ids, items, links, jobs, positions, order })
     }
 
     /// The one lease id that the whole body names, if it is one.
@@ -258,6 +271,7 @@ enum Kind {
     Ack,
     Push,
     Link,
+    Enqueue,
 }
 
 #[derive(Debug, Default)]
@@ -277,13 +291,14 @@ struct Operation<'a> {
     backs_off: Option<bool>,
     waited_us: Option<u32>,
     items: Option<Leading<Item<'a>>>,
+    jobs: Option<Box<List<EnqueuedJob<'a>, ITEMS_MAX>>>,
     from: Option<Box<Object<LinkSource<'a>>>>,
     /// On the heap, so that the other operations are small.
     inline: Option<Box<item::PushRequestItem<'a>>>,
 }
 
 impl<'de> Fields<'de> for Operation<'de> {
-    const NAME: &'static str = "an operation of type \"ack\", \"push\" or \"link\"";
+    const NAME: &'static str = "an operation of type \"ack\", \"push\", \"enqueue\" or \"link\"";
     const LIST_MAX: usize = ITEMS_MAX;
 
     fn field<A: MapAccess<'de>>(&mut self, name: &str, map: &mut A) -> Result<(), A::Error> {
@@ -294,9 +309,10 @@ impl<'de> Fields<'de> for Operation<'de> {
                     "ack" => Kind::Ack,
                     "push" => Kind::Push,
                     "link" => Kind::Link,
+                    "enqueue" => Kind::Enqueue,
                     other => {
                         return Err(Error::custom(format_args!(
-                            "unknown operation type {other:?}: use \"ack\", \"push\" or \"link\""
+                            "unknown operation type {other:?}: use \"ack\", \"push\", \"enqueue\" or \"link\""
                         )));
                     }
                 };
@@ -317,6 +333,9 @@ impl<'de> Fields<'de> for Operation<'de> {
             "withBackoff" => self.backs_off = map.next_value()?,
             "waitedMicros" => self.waited_us = map.next_value()?,
             "items" => self.items = map.next_value()?,
+            "jobs" if !self.has_kind || self.kind == Kind::Enqueue => {
+                self.jobs = map.next_value()?;
+            }
             "from" if !self.has_kind || self.kind == Kind::Link => self.from = map.next_value()?,
             _ if Report::reads(name) => self.report.field(name, map)?,
             _ => self.inline.get_or_insert_default().field(name, map)?,
@@ -328,6 +347,7 @@ impl<'de> Fields<'de> for Operation<'de> {
         match (self.kind, &self.items) {
             (Kind::Ack, _) => self.transaction_id.is_some(),
             (Kind::Link, _) => self.link().is_some(),
+            (Kind::Enqueue, _) => self.jobs.is_some(),
             (Kind::Push, Some(items)) => items.items.last().is_none_or(Item::is_whole),
             (Kind::Push, None) => self.inline.as_ref().is_some_and(|item| item.is_whole()),
         }
@@ -365,6 +385,14 @@ impl Operation<'_> {
         self.lease.as_ref().map(|lease| &*lease.0)
     }
 
+    /// A field beside `jobs`, such as a delay, would have no effect on them.
+    fn has_only_jobs(&self) -> bool {
+        self.inline.is_none()
+            && self.items.is_none()
+            && self.transaction_id.is_none()
+            && self.delay.is_none()
+    }
+
     fn ack_count(&self) -> usize {
         usize::from(self.kind == Kind::Ack)
     }
@@ -372,6 +400,7 @@ impl Operation<'_> {
     fn item_count(&self) -> usize {
         match (self.kind, &self.items) {
             (Kind::Ack, _) => 0,
+            (Kind::Enqueue, _) => self.jobs.as_ref().map_or(0, |jobs| jobs.items.len()),
             (Kind::Push, Some(items)) => items.items.len(),
             (Kind::Push, None) | (Kind::Link, _) => 1,
         }

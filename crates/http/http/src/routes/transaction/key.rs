@@ -13,25 +13,36 @@ use sha2::{Digest, Sha256};
 
 const KEY_BYTES_MAX: usize = 256;
 
-/// Reads the field. An empty key is refused, because it is probably an unset variable.
+/// Reads the field.
 pub(super) fn read(raw: Option<&RawValue>) -> Result<Option<Text<'_>>, ApiError> {
     let Some(raw) = raw else { return Ok(None) };
-    match serde_json::from_str::<Option<Text<'_>>>(raw.get()) {
-        Ok(key) if key.as_ref().is_none_or(|key| (1..=KEY_BYTES_MAX).contains(&key.0.len())) => {
-            Ok(key)
-        }
-        _ => Err(ApiError::bad_request(format!(
-            "idempotencyKey must be a string of 1 to {KEY_BYTES_MAX} bytes"
-        ))),
-    }
+    let key = serde_json::from_str::<Option<Text<'_>>>(raw.get()).map_err(|_| invalid())?;
+    key.as_ref().map(|key| check(&key.0)).transpose()?;
+    Ok(key)
+}
+
+/// An empty key is refused, because it is probably an unset variable.
+pub(in crate::routes) fn check(key: &str) -> Result<(), ApiError> {
+    if (1..=KEY_BYTES_MAX).contains(&key.len()) { Ok(()) } else { Err(invalid()) }
+}
+
+fn invalid() -> ApiError {
+    ApiError::bad_request(format!("idempotencyKey must be a string of 1 to {KEY_BYTES_MAX} bytes"))
 }
 
 /// A token with grants has keys of its own, so that it can neither read nor use up those of another caller.
-pub(super) fn of_request(call: &Call<'_>, key: &str, body: &[u8]) -> IdempotencyKey {
+pub(in crate::routes) fn owner(call: &Call<'_>) -> [u8; 16] {
     let grants = call.grants.map(|grants| grants.identity()).unwrap_or_default();
     let subject = call.grants.and(call.sub).unwrap_or_default();
-    let owner = digest(&[&call.tenant.0.0, subject.as_bytes(), grants.as_bytes()]);
-    IdempotencyKey::new(owner, digest(&[key.as_bytes()]), offload(body.len(), || digest(&[body])))
+    digest(&[&call.tenant.0.0, subject.as_bytes(), grants.as_bytes()])
+}
+
+pub(super) fn of_request(call: &Call<'_>, key: &str, body: &[u8]) -> IdempotencyKey {
+    IdempotencyKey::new(
+        owner(call),
+        digest(&[key.as_bytes()]),
+        offload(body.len(), || digest(&[body])),
+    )
 }
 
 /// The `transactionId` of the response. With a key, every repetition has the same one.

@@ -28,6 +28,7 @@ use queen_record::ids::Uuid;
 use super::body::{Bundle, Shape};
 use super::{ELEMENT_BYTES, Results, Riders, Slot, framed, key, key_refused, rolled_back};
 use crate::binary::{BinaryTransaction, GroupReader};
+use crate::routes::enqueue::{self, Origin, Placed};
 use crate::routes::next;
 use crate::routes::step::Prepared;
 
@@ -41,6 +42,7 @@ pub(crate) struct Buffers<'a> {
     binary: Option<BinaryTransaction>,
     bundle: Option<Bundle<'a>>,
     links: Vec<(usize, Link)>,
+    jobs: Vec<Placed<'a>>,
     items: Vec<NewMessage<'a>>,
 }
 
@@ -96,7 +98,7 @@ pub(crate) async fn prepare<'a>(
         Some(groups) => framed::shape(bundle, groups, has_riders)?,
         None => bundle.shape(has_riders),
     };
-    let Shape { acks, ack_ids, mut items, links, positions, order } = match shape {
+    let Shape { acks, ack_ids, mut items, links, jobs, positions, order } = match shape {
         Ok(shape) => shape,
         Err(error) => return invalid(error),
     };
@@ -108,13 +110,24 @@ pub(crate) async fn prepare<'a>(
     buffers.links = resolve(call, &links)?;
     queen_http_core::headers::check_items(call.header_limits, &items)?;
     link::attach(&mut items, &buffers.links);
+    if !jobs.is_empty() {
+        let origin = Origin::Transaction(idempotency_key.map_or(call.request.id, |_| id));
+        let given: Vec<_> = jobs.iter().map(|(_, job)| *job).collect();
+        buffers.jobs = Box::pin(enqueue::place(call, &given, origin)).await?;
+        for ((at, _), job) in jobs.iter().zip(&buffers.jobs) {
+            if let Some(item) = items.get_mut(*at) {
+                *item = job.message(None);
+            }
+        }
+    }
     for item in &mut items {
         item.producer_sub = call.sub;
     }
 
     let wants_counts = binary.is_some_and(|binary| binary.wants_counts);
     let mut bytes = kv::ops_json_max(&keys.ops, limits.value_bytes_max.min(USUAL_VALUE))
-        + timers_json_max(&timers);
+        + timers_json_max(&timers)
+        + items.iter().filter(|it| it.job.is_some()).map(enqueue::result_json_max).sum::<u64>();
     bytes += if wants_counts {
         json_len(&[], std::iter::empty(), positions.len())
     } else {

@@ -30,7 +30,8 @@ impl Lookup for Broker {
         };
         let page = step(query.clone()).await?;
         // The step has explained the waits with the last copy of the limits.
-        let is_outdated = self.shared.renew_limits_of(query.tenant, &page.jobs).await?;
+        let is_outdated =
+            !query.ignores_limits && self.shared.renew_limits_of(query.tenant, &page.jobs).await?;
         if is_outdated { step(query).await } else { Ok(page) }
     }
 

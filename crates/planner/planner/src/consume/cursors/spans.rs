@@ -200,6 +200,9 @@ impl CursorParts {
             if !intake.counts(span.end) {
                 break;
             }
+            if span.progress().awaits_handler(view.start) && !span.is_taken() {
+                continue;
+            }
             let (is_failing, is_taken) = (span.is_failing(view, now), span.is_taken());
             intake.add(is_failing, is_taken);
             if is_taken && !is_failing && span.is_trial() {

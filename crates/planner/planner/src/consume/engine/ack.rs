@@ -172,6 +172,9 @@ impl Engine {
             result.timed += if is_settled { passed } else { passed + advanced.completed + 1 };
             let lease_us = (now.0 - lease.acquired.0 - i64::from(waited_us)).max(0);
             result.lease_us = lease_us;
+            if settlement.lacks_handler() {
+                self.throttles.refund(key, passed + advanced.completed);
+            }
             self.throttles.release(key, Ended::After { lease_us });
             if is_trial && advanced.completed == 0 {
                 self.readiness.pause_trials((key.0, key.1), lease_us, now);

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use queen_planner_ingest::consume::{Claim, ClaimFrom};
 use queen_planner_ingest::overlay::Overlay;
+use queen_record::hash::checksum;
 use queen_record::ids::{Offset, PartitionId};
 use queen_state::{NO_END, Next, State, Stop};
 
@@ -111,6 +112,7 @@ impl Engine {
         if view.row.next_offset() != first
             || overlay.is_partition_gone(key.0)
             || request.conflates
+            || view.row.traits.conflates
             || self.log.is_withheld(key.0)
             || !self.throttles.allows_overtaking(key.1)
         {
@@ -204,7 +206,7 @@ impl Engine {
         pop: &Pop<'_>,
     ) -> Option<Claim> {
         let mut view = self.view(state, head(key)).filter(|_| !overlay.is_partition_gone(key.0))?;
-        view.is_conflating_pop = pop.request.conflates;
+        view.is_conflating_pop = pop.request.conflates || view.row.traits.conflates;
         let claim = if self.load_converted(&view, pop.start.at, pop.request.now)?.uses_spans(&view)
         {
             self.claim_among_parts(&mut view, pop)
@@ -221,8 +223,9 @@ impl Engine {
     fn claim_among_parts(&mut self, view: &mut View<'_>, pop: &Pop<'_>) -> Option<Claim> {
         let (key @ (id, group), now) = (cursor_key(view.key), pop.request.now);
         let parts = self.cursors.of(key).filter(|parts| pop.request.may_take(parts))?;
-        let free =
-            FreeSpans::of(parts, now, |end| self.readiness.is_waiting((id, group, end), now));
+        let free = FreeSpans::of(parts, view.start, now, |end| {
+            self.readiness.is_waiting((id, group, end), now)
+        });
         self.close_settled(view, free.all());
         let parts = self.cursors.of(key)?;
         let (intake, parked) = (parts.intake(view, now), parts.parked(view, now));
@@ -244,7 +247,12 @@ impl Engine {
         let retry = Pop { messages_max: pop.jobs_max(&intake), ..*pop };
         let start = Pop { is_trial, ..retry };
         let fresh = free.fresh(stop.filter(|_| !is_trial)).map(|end| (end, &start));
-        for (end, pop) in free.retries(&parked).map(|end| (end, &retry)).chain(fresh) {
+        // Jobs of unknown kinds go first in half of the pops, so that neither they nor new jobs starve.
+        let goes_first = checksum(&pop.request.token.to_le_bytes()).is_multiple_of(2);
+        let unknown =
+            |is_due: bool| free.unknown(&parked).filter(move |_| is_due).map(|end| (end, &retry));
+        let retries = free.retries(&parked).map(|end| (end, &retry)).chain(unknown(goes_first));
+        for (end, pop) in retries.chain(fresh).chain(unknown(!goes_first)) {
             view.key.2 = end;
             if let Some(readable) = self.examine(view, pop) {
                 return self.reserve(view, pop, &readable);

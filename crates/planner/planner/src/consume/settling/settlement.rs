@@ -235,6 +235,11 @@ impl Settlement {
         settlement
     }
 
+    /// Whether the call returns a job because its worker does not know the kind.
+    pub(crate) fn lacks_handler(&self) -> bool {
+        self.deferral == Some(false)
+    }
+
     /// The first offset that the cursor has not passed afterwards.
     pub(crate) fn next_offset(&self) -> Offset {
         Offset((self.decided.decision.committed + 1).cast_unsigned())

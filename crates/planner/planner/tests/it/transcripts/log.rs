@@ -6,9 +6,11 @@ use bytes::Bytes;
 use queen_model::{Append, AppendPayload};
 use queen_planner::consume::{AckFacts, AckQuestion, DeadMessage, Delivered};
 use queen_planner_ingest::consume::{Claim, ClaimFrom};
+use queen_planner_ingest::overlay::Namesake;
 use queen_planner_ingest::overlay::Original;
 use queen_planner_ingest::push::{HashQuestion, PushFacts};
 use queen_record::frame::FrameReader;
+use queen_record::hash::KindHash;
 use queen_record::ids::{EntryIndex, Micros, Offset, PartitionId, TxHash, Uuid};
 
 struct Message {
@@ -112,7 +114,8 @@ impl Log {
                     id: *id,
                 })
                 .collect();
-            facts.put(question.hash, found.clone());
+            let namesake = |&original| Namesake { original, kind: KindHash::NONE };
+            facts.put(question.hash, found.iter().map(namesake).collect());
             told.push((question.hash, found));
         }
         (facts, told)

@@ -76,7 +76,7 @@ impl World {
     }
 
     pub(crate) fn tell_questions(&mut self, questions: &[HashQuestion], says: &mut Says) {
-        for HashQuestion { hash, bands } in questions.iter().take(TOLD_MAX) {
+        for HashQuestion { hash, bands, .. } in questions.iter().take(TOLD_MAX) {
             let bands: Vec<String> = bands
                 .iter()
                 .map(|band| format!("{}..{}", entry_number(band.from.0), entry_number(band.to.0)))
@@ -127,6 +127,7 @@ impl World {
                     let id = self.names.of('m', original.id);
                     format!("{shown}: duplicate of {id} at offset {}", original.offset)
                 }
+                PushVerdict::Timer(_) => unreachable!("the round sets the timers of jobs"),
             });
         }
         if verdicts.len() > TOLD_MAX {
@@ -165,6 +166,8 @@ impl World {
             frames: Bytes::from(frames),
             packed: None,
             ids,
+            jobs: Vec::new(),
+            traits: queen_model::PartitionTraits::default(),
         };
         Prepared { part, shown }
     }

@@ -84,6 +84,14 @@ impl Scheduler {
         }
     }
 
+    /// Counts a leased part as if it had delivered only so many messages.
+    pub(in super::super) fn refund(&mut self, part: PartId, started: u32, now: Micros) {
+        let Some(taken) = self.taken.get_mut(&part) else { return };
+        taken.advance = std::mem::take(&mut taken.messages);
+        let started = started.min(taken.advance);
+        self.delivered(part, started, now);
+    }
+
     /// A part is no longer in flight. Returns whether it was.
     pub(in super::super) fn release(&mut self, part: PartId, ended: Ended, now: Micros) -> bool {
         self.delivered(part, 0, now);

@@ -1,0 +1,37 @@
+//! Enqueues jobs of a kind, and reads their states.
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use queen_record::ids::Tenant;
+
+use crate::{CallError, JobQueue, JobRead, JobStatus, NewMessage, PushAnswer, RequestId};
+
+/// Enqueues jobs of a kind, and reads their states.
+#[async_trait]
+pub trait Jobs: Send + Sync {
+    /// What an enqueue needs to know about a queue, from memory only.
+    ///
+    /// # Errors
+    /// The cluster cannot store jobs yet.
+    fn job_queue(&self, tenant: Tenant, queue: &str) -> Result<JobQueue, CallError>;
+
+    /// Stores messages that each have [`NewMessage::job`]. Returns one answer for each, in order.
+    /// Only the leader takes them.
+    async fn enqueue(
+        &self,
+        tenant: Tenant,
+        jobs: &[NewMessage<'_>],
+        request: RequestId,
+        deadline: Duration,
+    ) -> Result<Vec<PushAnswer>, CallError>;
+
+    /// One answer for each job, which is `None` if nothing is known of it. It waits up to `wait`
+    /// while all are found and none has ended.
+    async fn read_jobs(
+        &self,
+        tenant: Tenant,
+        jobs: Vec<JobRead>,
+        wait: Duration,
+    ) -> Result<Vec<Option<JobStatus>>, CallError>;
+}

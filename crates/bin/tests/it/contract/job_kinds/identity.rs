@@ -1,0 +1,186 @@
+//! A job is identified by its queue, kind, customer key, partition and ID.
+
+use serde_json::{Value, json};
+
+use super::super::Rig;
+use super::ack_of;
+use super::calls::{ENQUEUE, HOUR_MS, job, kinds, with};
+use crate::client::rows;
+use crate::cluster::trio::eventually;
+
+#[test]
+fn two_kinds_with_one_id_both_run_and_keep_their_own_results() {
+    for place in [json!({}), json!({"partition": "orders"}), json!({"delayMs": 1})] {
+        let mut rig = Rig::new();
+        let named = |kind| with(json!({"kind": kind, "transactionId": "7"}), &place);
+        for kind in ["bill", "ship"] {
+            assert_eq!(rig.add(&named(kind))["status"], "stored", "{place}");
+        }
+        for _ in 0..2 {
+            let job = rig.take();
+            rig.complete(&job, job["headers"]["kind"].as_str().unwrap());
+        }
+        let mut rig = rig.restarted(&[]);
+        for kind in ["bill", "ship"] {
+            let read = rig.read_job(&json!({"kind": kind, "transactionId": "7", "result": true}));
+            assert_eq!(read["result"], json!({"value": kind}), "{place} {read}");
+            assert_eq!(rig.add(&named(kind))["status"], "duplicate", "{place}");
+        }
+        let found = rig.client.get("/api/v1/jobs?queue=q&transactionId=7");
+        assert_eq!(rows(&found["jobs"]).len(), 2, "{place} {found}");
+    }
+}
+
+#[test]
+fn a_cancel_finds_only_the_job_of_its_kind() {
+    for start in [json!({}), json!({"delayMs": HOUR_MS})] {
+        let mut rig = Rig::new();
+        let charge = rig.add(&with(json!({"kind": "charge", "transactionId": "7"}), &start));
+        let before = rig.state_of(&charge);
+        assert_eq!(rig.cancel_kind("remind", "7"), 404, "{start}");
+        assert_eq!(rig.state_of(&charge), before, "{start}");
+        assert_eq!(rig.cancel_kind("charge", "7"), 200, "{start}");
+        assert_eq!(rig.state_of(&charge), "cancelled", "{start}");
+    }
+}
+
+fn nightly(kind: &str) -> Value {
+    json!({"kind": kind, "schedule": "nightly", "cron": "@yearly"})
+}
+
+#[test]
+fn two_kinds_keep_a_schedule_of_one_name() {
+    let mut rig = Rig::new();
+    let keys = ["backup", "report", "backup", "report"]
+        .map(|kind| rig.add(&nightly(kind))["timerKey"].take());
+    assert_ne!(keys[0], keys[1]);
+    assert_eq!(keys[..2], keys[2..]);
+    rig.run_timers_now();
+    let runs = [rig.take(), rig.take()];
+    assert_eq!(kinds(&runs), ["backup", "report"]);
+}
+
+#[test]
+fn a_schedule_with_a_partition_replaces_the_unordered_one() {
+    let mut rig = Rig::new();
+    rig.add(&nightly("backup"));
+    rig.add(&nightly("report"));
+    rig.add(&with(nightly("backup"), &json!({"partition": "disks"})));
+    let timers = rig.timers_of_queue();
+    assert_eq!(timers.len(), 2, "{timers:?}");
+    assert_eq!(timers.iter().filter(|timer| timer["partition"] == "acme/disks").count(), 1);
+}
+
+#[test]
+fn a_delayed_job_is_a_duplicate_when_it_is_enqueued_and_never_when_it_is_due() {
+    for window in [3600, 0] {
+        let mut rig =
+            Rig::with_queue("q", &json!({"preset": "jobs", "dedupWindowSeconds": window}));
+        let delayed = |n| json!({"transactionId": "7", "delayMs": HOUR_MS, "payload": n});
+        let (first, second) = (rig.add(&delayed(1)), rig.add(&delayed(2)));
+        assert_eq!([&first["status"], &second["status"]], ["stored", "duplicate"], "{window}");
+        assert_eq!(first["messageId"], second["messageId"]);
+        assert_eq!(rig.add(&json!({"transactionId": "7"}))["status"], "duplicate", "{window}");
+        // A plain message does not take the place of a job that was accepted.
+        rig.enqueue(first["partition"].as_str().unwrap(), "7", &json!(3));
+        rig.run_timers_now();
+        eventually(|| rig.timers_of_queue().is_empty());
+        let mut payloads: Vec<_> = rig.work_off().iter().map(|job| job["data"].as_u64()).collect();
+        payloads.sort_unstable();
+        assert_eq!(payloads, [Some(1), Some(3)], "{window}");
+    }
+}
+
+#[test]
+fn a_job_enqueues_its_next_run_with_its_own_id() {
+    for next in [json!({}), json!({"delayMs": 1})] {
+        let mut rig = Rig::new();
+        let poll = |run: u64| with(json!({"transactionId": "poll", "payload": run}), &next);
+        rig.add(&poll(0));
+        for run in 0..5 {
+            let running = rig.take();
+            assert_eq!(running["data"], run);
+            let again = json!({"type": "enqueue", "jobs": [job(&poll(run + 1))]});
+            let body = json!({"operations": [ack_of(&running, "completed"), again]});
+            let done = rig.client.post("/api/v1/transaction", &body);
+            assert_eq!(done["results"][1]["status"], "stored", "{next} {done}");
+        }
+    }
+}
+
+#[test]
+fn a_cancelled_job_can_be_enqueued_again() {
+    for start in [json!({}), json!({"delayMs": HOUR_MS})] {
+        let mut rig = Rig::new();
+        rig.add(&with(json!({"transactionId": "7", "payload": 1}), &start));
+        assert_eq!(rig.cancel_kind("bill", "7"), 200);
+        assert_eq!(rig.work_off().len(), 0);
+        let mut rig = rig.restarted(&[]);
+        let again = json!({"transactionId": "7", "payload": 2});
+        assert_eq!(
+            [rig.add(&again)["status"].take(), rig.add(&again)["status"].take()],
+            ["stored", "duplicate"],
+            "{start}"
+        );
+        let ran = rig.work_off();
+        assert_eq!(ran.iter().map(|job| &job["data"]).collect::<Vec<_>>(), [2], "{start}");
+    }
+}
+
+#[test]
+fn a_duplicate_child_is_skipped_and_its_parent_completes() {
+    let mut rig = Rig::new();
+    let parent = rig.add(&json!({"kind": "parent"}));
+    let running = rig.take();
+    let child = |n: u32| json!({"kind": "child", "transactionId": n.to_string()});
+    let existing = rig.add(&child(4));
+    let plain = json!({"type": "push", "queue": "q", "partition": existing["partition"], "transactionId": "4", "payload": 1});
+    let commit =
+        |operation: Value| json!({"operations": [ack_of(&running, "completed"), operation]});
+    assert_eq!(rig.client.post("/api/v1/transaction", &commit(plain))["success"], false);
+
+    let children =
+        json!({"type": "enqueue", "jobs": (0..10).map(|n| job(&child(n))).collect::<Value>()});
+    let done = rig.client.post("/api/v1/transaction", &commit(children));
+    let duplicates = rows(&done["results"]).filter(|result| result["status"] == "duplicate");
+    assert_eq!(duplicates.map(|it| &it["transactionId"]).collect::<Vec<_>>(), ["4"], "{done}");
+    assert_eq!(rig.state_of(&parent), "completed");
+    assert_eq!(kinds(&rig.work_off()), ["child"; 10]);
+}
+
+#[test]
+fn a_queue_that_was_configured_first_runs_unordered_jobs_side_by_side() {
+    let mut rig = Rig::with_queue("q", &json!({"retryDelay": 60_000}));
+    let jobs = vec![job(&json!({})); 200];
+    rig.client.post(ENQUEUE, &json!({"jobs": jobs}));
+    // There are fewer spread partitions than jobs, so an ordered queue would stop earlier.
+    for _ in 0..200 {
+        assert_eq!(rig.pop("q", "consumerGroup=g&subscriptionMode=all&batch=1").len(), 1);
+    }
+    assert_eq!(rig.configure("q", &json!({}))["options"]["retryDelay"], 60_000);
+}
+
+#[test]
+fn an_invalid_job_refuses_the_whole_request() {
+    let mut rig = Rig::new();
+    for fields in [
+        json!({"kind": ""}),
+        json!({"priority": 1}),
+        json!({"key": "a/b"}),
+        json!({"unique": "u", "partition": "p"}),
+        json!({"debounce": "d"}),
+        json!({"maxWaitMs": 5}),
+        json!({"delayMs": -1}),
+        json!({"delayMs": 1e300}),
+        json!({"delayMs": 1, "deliverAt": "2030-01-01T00:00:00Z"}),
+        json!({"cron": "@daily"}),
+        json!({"schedule": "s", "cron": "often"}),
+        json!({"idempotencyKey": ""}),
+        json!({"unique": "u".repeat(100_000), "key": "k".repeat(100_000)}),
+    ] {
+        let body = json!({"jobs": [job(&json!({})), job(&fields)]}).to_string();
+        let (status, answer) = rig.client.send("POST", ENQUEUE, &body);
+        assert_eq!(status, 400, "{:.200} {answer}", fields.to_string());
+    }
+    assert_eq!(rig.work_off().len(), 0);
+}

@@ -1,0 +1,107 @@
+//! For each customer and name, at most one job runs and at most one waits.
+
+use serde_json::{Value, json};
+
+use super::super::Rig;
+use super::calls::{HOUR_MS, with};
+use crate::cluster::trio::eventually;
+
+const AT_ONCE: &str = "consumerGroup=g&subscriptionMode=all&partitions=50&batch=50";
+
+fn payloads(jobs: &[Value]) -> Vec<&Value> {
+    jobs.iter().map(|job| &job["data"]).collect()
+}
+
+#[test]
+fn enqueues_during_a_run_cause_one_more_with_the_newest_payload() {
+    for form in [json!({"unique": "doc"}), json!({"debounce": "doc", "delayMs": 1})] {
+        let mut rig = Rig::new();
+        let edit = |n: u32| with(json!({"payload": n}), &form);
+        let first = rig.add(&edit(0));
+        let running = rig.take();
+        let edits = [1, 2, 3, 4].map(|n| {
+            let enqueued = rig.add(&edit(n));
+            eventually(|| rig.timers_of_queue().is_empty());
+            enqueued
+        });
+        assert_eq!(rig.pop("q", AT_ONCE).len(), 0, "{form}");
+        assert_eq!(rig.state_of(&first), "running", "{form}");
+        let states = ["replaced", "replaced", "replaced", "waiting"];
+        assert_eq!(edits.each_ref().map(|it| rig.state_of(it)), states, "{form}");
+        rig.end(&running, "completed");
+        assert_eq!(payloads(&rig.work_off()), [4], "{form}");
+
+        let mut rig = rig.restarted(&[]);
+        let states = ["replaced", "replaced", "replaced", "completed"];
+        assert_eq!(edits.each_ref().map(|it| rig.state_of(it)), states, "{form}");
+        assert_eq!(rig.state_of(&first), "completed", "{form}");
+    }
+}
+
+#[test]
+fn a_name_belongs_to_one_kind_and_one_customer() {
+    let mut rig = Rig::new();
+    for fields in [
+        json!({"unique": "a"}),
+        json!({"unique": "b"}),
+        json!({"unique": "a", "kind": "ship"}),
+        json!({"unique": "a", "key": "globex"}),
+        json!({"unique": "b/c", "kind": "a"}),
+        json!({"unique": "c", "kind": "a/b"}),
+    ] {
+        rig.add(&fields);
+    }
+    assert_eq!(rig.work_off().len(), 6);
+}
+
+#[test]
+fn a_debounced_job_replaces_the_delayed_one_and_is_never_a_duplicate() {
+    let mut rig = Rig::new();
+    let edit =
+        |n: u32| json!({"debounce": "doc", "delayMs": HOUR_MS, "transactionId": "7", "payload": n});
+    for burst in 0..2 {
+        let edits = [0, 1].map(|n| rig.add(&edit(2 * burst + n)));
+        assert_eq!(edits.each_ref().map(|it| &it["status"]), ["stored"; 2]);
+        assert_eq!(edits.each_ref().map(|it| rig.state_of(it)), ["replaced", "scheduled"]);
+        rig.run_timers_now();
+        let running = rig.take();
+        assert_eq!(running["data"], 2 * burst + 1);
+        rig.end(&running, "completed");
+    }
+}
+
+#[test]
+fn the_longest_wait_does_not_shorten_a_call_s_own_delay() {
+    let mut rig = Rig::new();
+    let sooner = rig.add(&json!({"delayMs": HOUR_MS - 1000}));
+    let debounced = rig.add(&json!({"debounce": "doc", "delayMs": HOUR_MS, "maxWaitMs": 5000}));
+    assert!(debounced["deliverAt"].as_str() > sooner["deliverAt"].as_str(), "{debounced} {sooner}");
+}
+
+#[test]
+fn the_runs_of_a_schedule_do_not_overlap_and_none_is_dropped() {
+    let mut rig = Rig::new();
+    rig.add(&json!({"schedule": "nightly", "cron": "@yearly"}));
+    for runs in 1..=3 {
+        rig.run_timers_now();
+        eventually(|| rig.totals("q")["total"] == runs);
+    }
+    let running = rig.take();
+    assert_eq!(rig.pop("q", AT_ONCE).len(), 0);
+    rig.end(&running, "completed");
+    assert_eq!(rig.work_off().len(), 2);
+}
+
+#[test]
+fn a_name_whose_jobs_have_ended_leaves_no_partition() {
+    let mut rig = Rig::with_queue("q", &json!({"preset": "jobs", "dedupWindowSeconds": 1}));
+    for n in 0..20 {
+        rig.add(&json!({"unique": n.to_string()}));
+    }
+    assert_eq!(rig.work_off().len(), 20);
+    let waiting = rig.add(&json!({"unique": "waits"}));
+    eventually(|| {
+        rig.client.get("/api/v1/resources/queues/q")["partitions"].as_array().unwrap().len() == 1
+    });
+    assert_eq!(rig.state_of(&waiting), "waiting");
+}

@@ -1,0 +1,74 @@
+//! The broker's [`Jobs`].
+
+use std::time::Duration;
+
+use queen_api::subjects::Jobs;
+use queen_api::{
+    CallError, JobQueue, JobRead, JobStatus, NewMessage, PushAnswer, RequestId, async_trait,
+};
+use queen_model::{Feature, Features};
+use queen_record::ids::Tenant;
+use queen_views::JobReads;
+use tokio::time::{Instant, timeout_at};
+
+use crate::service::Broker;
+
+/// A wait looks at its jobs this often, for the rare changes that wake nobody, such as the deletion
+/// of a group.
+const RECHECK: Duration = Duration::from_secs(1);
+
+#[async_trait]
+impl Jobs for Broker {
+    fn job_queue(&self, tenant: Tenant, queue: &str) -> Result<JobQueue, CallError> {
+        let _fatal = queen_api::panic::fatal();
+        Features::of(self.cluster_version()).require(Feature::Jobs, "enqueue")?;
+        Ok(self.shared.service.job_queue(tenant, queue))
+    }
+
+    async fn enqueue(
+        &self,
+        tenant: Tenant,
+        jobs: &[NewMessage<'_>],
+        request: RequestId,
+        deadline: Duration,
+    ) -> Result<Vec<PushAnswer>, CallError> {
+        self.shared.service.enqueue(tenant, jobs, request, deadline).await
+    }
+
+    async fn read_jobs(
+        &self,
+        tenant: Tenant,
+        jobs: Vec<JobRead>,
+        wait: Duration,
+    ) -> Result<Vec<Option<JobStatus>>, CallError> {
+        let (until, mut reads) = (Instant::now() + wait, JobReads::new(tenant, jobs));
+        let mut may_wait = !wait.is_zero();
+        loop {
+            let statuses;
+            let read = self.shared.service.read(move |data| Ok((reads.read(&data.views)?, reads)));
+            (statuses, reads) = read.await?;
+            let is_open =
+                |it: &Option<JobStatus>| it.as_ref().is_some_and(|it| !it.state.has_ended());
+            if !may_wait || statuses.is_empty() || !statuses.iter().all(is_open) {
+                return Ok(statuses);
+            }
+            may_wait = self.await_news(&reads, until).await;
+        }
+    }
+}
+
+impl Broker {
+    /// Waits until one of the jobs may have ended. Returns whether there is time to wait again.
+    async fn await_news(&self, reads: &JobReads, until: Instant) -> bool {
+        let arrivals = &self.shared.arrivals;
+        let Some(waiter) = arrivals.wait_for(reads.watched()) else { return false };
+        while Instant::now() < until && !arrivals.is_stopped() {
+            if reads.has_news(&self.shared.data.views) {
+                return true;
+            }
+            // A timeout only causes the next look.
+            drop(timeout_at(until.min(Instant::now() + RECHECK), waiter.woken()).await);
+        }
+        false
+    }
+}

@@ -1,0 +1,68 @@
+//! Enqueues jobs. They are pushes whose items have terms, and only the leader prepares them.
+
+use std::time::Duration;
+
+use queen_api::{CallError, JobQueue, NewMessage, PushAnswer, Pushes, RequestId};
+use queen_cycle::{Command, awaits_jobs_preset};
+use queen_model::Refusal;
+use queen_planner_ingest::push::PushPart;
+use queen_record::ids::Tenant;
+use queen_state::internal::{LimitKey, LimitTable};
+use tokio::time::Instant;
+
+use crate::handed::{Handed, hand_over, push_answers};
+use crate::timers::check_key_length;
+use crate::{Node, Service};
+
+#[expect(clippy::missing_errors_doc, reason = "as `Api`")]
+impl<N: Node> Service<N> {
+    /// What an enqueue needs to know about a queue.
+    pub fn job_queue(&self, tenant: Tenant, name: &str) -> JobQueue {
+        let state = self.data.state.read();
+        let Some(queue) = state.queue(tenant, name) else { return JobQueue::Unprepared };
+        if state.row::<LimitTable>(LimitKey::new(queue.id, "")).is_some() {
+            JobQueue::Ready(state.key_rule(queue).separator)
+        } else if awaits_jobs_preset(&state, tenant, name, &queue.options) {
+            JobQueue::Unprepared
+        } else {
+            JobQueue::Ready(None)
+        }
+    }
+
+    /// Stores jobs.
+    pub async fn enqueue(
+        &self,
+        tenant: Tenant,
+        jobs: &[NewMessage<'_>],
+        request: RequestId,
+        deadline: Duration,
+    ) -> Result<Vec<PushAnswer>, CallError> {
+        let (batch, came) = (Pushes::Items(jobs), Instant::now());
+        if let Some(before) = request.asked_before {
+            Box::pin(self.await_safe_repeat(tenant, batch, (before, came), came + deadline))
+                .await?;
+        }
+        let Handed { mut parts, minted, places } = hand_over(self.prepare(tenant, batch)?);
+        self.check_topics(tenant, &parts, &[])?;
+        self.complete_jobs(&mut parts)?;
+        let pushed = self.call(deadline, |reply| Command::Push(parts, reply)).await?;
+        Ok(push_answers(&places, &minted, &pushed))
+    }
+
+    /// Checks the keys of the jobs' timers, and adds what depends on the node to their calls.
+    pub(crate) fn complete_jobs(&self, parts: &mut [PushPart]) -> Result<(), Refusal> {
+        for PushPart { queue, jobs, .. } in parts {
+            for job in jobs.iter_mut().flatten() {
+                if let Some(timer) = &job.timer {
+                    check_key_length(queue, timer.second_key.as_ref().unwrap_or(&timer.key).len())?;
+                }
+                // Nothing forwards a request to a single node.
+                job.call.take_if(|call| call.is_internal && !self.settings.is_member);
+                if let Some(call) = &mut job.call {
+                    call.bytes_max = self.settings.idempotency_bytes_max;
+                }
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,203 @@
+//! A job as its producer describes it, and what the planner needs to store it.
+//!
+//! [`NewJob::place`] turns the first into the second. It is the only code that names the partition
+//! and the timer of a job.
+
+mod names;
+#[cfg(test)]
+mod tests;
+
+use queen_model::{PartitionTraits, Refusal, TimerSchedule};
+use queen_record::hash::KindHash;
+use queen_record::ids::{Micros, Tenant, Uuid};
+
+pub use names::key_of_delayed;
+
+/// A debounced job waits at most this many of its delays, unless its producer says otherwise.
+const MAX_WAIT_DELAYS: i64 = 10;
+
+/// When a job may start.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum JobStart {
+    /// At once.
+    #[default]
+    Now,
+    /// After so many microseconds.
+    After(i64),
+    /// At this time.
+    At(Micros),
+    /// At each occurrence of a schedule.
+    Recurring(TimerSchedule),
+}
+
+/// The fields of a job that decide where and when it is stored.
+#[derive(Clone, Debug, Default)]
+pub struct NewJob<'a> {
+    /// Queue name.
+    pub queue: &'a str,
+    /// The name of its kind.
+    pub kind: &'a str,
+    /// Its ID, or the name of a schedule.
+    pub id: &'a str,
+    /// Its customer key.
+    pub key: Option<&'a str>,
+    /// Its ordered partition, without the customer key.
+    pub partition: Option<&'a str>,
+    /// The name under which at most one job runs and one waits.
+    pub unique: Option<&'a str>,
+    /// The name under which it replaces a job that is still delayed.
+    pub debounce: Option<&'a str>,
+    /// When it may start.
+    pub start: JobStart,
+    /// The longest time from the first job of a debounced burst.
+    pub max_wait_us: Option<i64>,
+}
+
+/// A job with its whole partition name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PlacedJob {
+    /// Partition name.
+    pub partition: String,
+    /// How the planner stores it.
+    pub terms: JobTerms,
+}
+
+/// What makes a pushed message a job.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct JobTerms {
+    /// The digest of its header `kind`.
+    pub kind: KindHash,
+    /// Whether an earlier job with its partition, kind and ID makes it a duplicate.
+    pub is_deduplicated: bool,
+    /// What it makes of its partition.
+    pub traits: PartitionTraits,
+    /// Set if it is stored as a timer.
+    pub timer: Option<Box<JobTimer>>,
+    /// The keys of further timers that it replaces, if they are of its kind.
+    pub replaced_keys: Vec<String>,
+    /// Set if its request can arrive again.
+    pub call: Option<JobCall>,
+}
+
+/// The timer of a delayed or recurring job.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct JobTimer {
+    /// Never [`JobStart::Now`].
+    pub start: JobStart,
+    /// See [`NewJob::max_wait_us`].
+    pub max_wait_us: Option<i64>,
+    /// Its timer key.
+    pub key: String,
+    /// Set if it replaces the timer of its kind that has either key. This one is used if the first
+    /// belongs to another kind.
+    pub second_key: Option<String>,
+}
+
+/// The timer of a job that was enqueued.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TimerVerdict {
+    /// The ID that its message will have.
+    pub id: Uuid,
+    /// When it fires.
+    pub due: Micros,
+    /// Whether it is that of an earlier job, so that nothing was stored.
+    pub is_duplicate: bool,
+    /// Whether it has [`JobTimer::second_key`].
+    pub has_second_key: bool,
+}
+
+/// One producer's call to enqueue one job. A repetition gets the result of the first attempt.
+///
+/// The message ID of a job ends with a part of the digest, so deduplication finds that attempt
+/// without any row. A row is stored only for a job that deduplication cannot find.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct JobCall {
+    /// The digest of the `idempotencyKey` and of the job's identity.
+    pub digest: Uuid,
+    /// Whose memory the row takes. See [`queen_state::internal::OutcomeKey::owner`].
+    pub owner: Tenant,
+    /// The bytes that the rows of that owner may take. The node sets this.
+    pub bytes_max: u64,
+    /// Whether the job's ID was made from the key, so that no other call uses that ID.
+    pub owns_id: bool,
+    /// Whether the producer gave no key. Only a node that forwards the request can then repeat it.
+    pub is_internal: bool,
+}
+
+impl JobCall {
+    /// A message ID with the time of `id`, by which this call recognizes its message.
+    pub fn mark(&self, mut id: Uuid) -> Uuid {
+        // The first two of these 64 bits are the variant of the UUID.
+        for (at, (byte, own)) in id.0.iter_mut().zip(self.digest.0).enumerate().skip(8) {
+            *byte = if at == 8 { 0x80 | own & 0x3f } else { own };
+        }
+        id
+    }
+}
+
+impl NewJob<'_> {
+    /// Names its partition and its timer, for a queue with this separator.
+    ///
+    /// # Errors
+    /// Its fields contradict each other, or its customer key does not suit the separator.
+    pub fn place(&self, separator: Option<&str>) -> Result<PlacedJob, Refusal> {
+        self.check()?;
+        let names = names::Names::new(self, separator)?;
+        let is_schedule = matches!(self.start, JobStart::Recurring(_));
+        let partition = names.partition();
+        let timer = (self.start != JobStart::Now).then(|| {
+            let (key, replaces) = names.timer_key(&partition);
+            let second_key = replaces.then(|| names.second_key(&key));
+            Box::new(JobTimer {
+                start: self.start.clone(),
+                max_wait_us: self.max_wait_us(),
+                key,
+                second_key,
+            })
+        });
+        let has_name = self.unique.is_some() || self.debounce.is_some();
+        let terms = JobTerms {
+            kind: KindHash::of(self.kind),
+            is_deduplicated: !(has_name || is_schedule),
+            traits: PartitionTraits { conflates: has_name && self.partition.is_none() },
+            timer,
+            replaced_keys: names.replaced_keys(&partition),
+            call: None,
+        };
+        Ok(PlacedJob { partition, terms })
+    }
+
+    /// The longest wait never shortens the job's own delay.
+    fn max_wait_us(&self) -> Option<i64> {
+        let (Some(_), &JobStart::After(delay_us)) = (self.debounce, &self.start) else {
+            return None;
+        };
+        Some(self.max_wait_us.unwrap_or(delay_us.saturating_mul(MAX_WAIT_DELAYS)).max(delay_us))
+    }
+
+    fn check(&self) -> Result<(), Refusal> {
+        let texts = [
+            ("queue", Some(self.queue)),
+            ("kind", Some(self.kind)),
+            ("the ID", Some(self.id)),
+            ("key", self.key),
+            ("partition", self.partition),
+            ("unique", self.unique),
+            ("debounce", self.debounce),
+        ];
+        if let Some((name, _)) = texts.iter().find(|(_, text)| *text == Some("")) {
+            return Err(Refusal::BadRequest(format!("{name} must not be empty")));
+        }
+        let is_delayed = matches!(self.start, JobStart::After(_) | JobStart::At(_));
+        let problem = if self.unique.is_some() && self.partition.is_some() {
+            "a job with a partition cannot be unique, because it would replace the other jobs there"
+        } else if self.debounce.is_some() && !is_delayed {
+            "debounce needs delayMs or deliverAt"
+        } else if self.max_wait_us.is_some() && self.debounce.is_none() {
+            "maxWaitMs needs debounce"
+        } else {
+            return Ok(());
+        };
+        Err(Refusal::BadRequest(problem.to_owned()))
+    }
+}

@@ -1,0 +1,144 @@
+//! The names of a job's partition and timer.
+//!
+//! The libraries of release 0.8.0 derived the same spread partitions, and the same keys for
+//! debounced and recurring jobs. Stored jobs have those names, so they must not change.
+
+use queen_model::Refusal;
+use queen_record::hash::tx_hash;
+use queen_record::ids::Uuid;
+use sha2::{Digest, Sha256};
+
+use super::{JobStart, NewJob};
+
+/// The spread partitions of one customer key, and those of the jobs without a key.
+const KEY_PARTITIONS: u32 = 64;
+const PARTITIONS: u32 = 1024;
+
+pub(super) struct Names<'a> {
+    job: &'a NewJob<'a>,
+    /// The customer key and the separator, or two empty texts.
+    prefix: [&'a str; 2],
+}
+
+impl<'a> Names<'a> {
+    pub(super) fn new(job: &'a NewJob<'a>, separator: Option<&'a str>) -> Result<Self, Refusal> {
+        let Some(key) = job.key else { return Ok(Self { job, prefix: [""; 2] }) };
+        let Some(separator) = separator else {
+            return Err(Refusal::BadRequest(format!(
+                "the job has a customer key, but the queue {:?} has no separator: run `queen queue \
+                 configure QUEUE --preset jobs`, and if the queue already has limits, also `queen \
+                 limits set QUEUE --separator / --share time`",
+                job.queue
+            )));
+        };
+        // A longer separator can also begin in the key and end behind it.
+        let ends_early = match separator.len() {
+            1 => key.contains(separator),
+            _ => [key, separator].concat().find(separator) != Some(key.len()),
+        };
+        if ends_early {
+            let text =
+                format!("invalid key {key:?}: it cannot contain {separator:?}, which ends a key");
+            return Err(Refusal::BadRequest(text));
+        }
+        Ok(Self { job, prefix: [key, separator] })
+    }
+
+    pub(super) fn partition(&self) -> String {
+        let job = self.job;
+        match (job.partition, job.unique.or(job.debounce), &job.start) {
+            (Some(name), ..) => self.with_key(&[name]),
+            (None, Some(name), _) => self.of_name("one", name),
+            (None, None, JobStart::Recurring(_)) => self.of_name("schedule", job.id),
+            (None, None, _) => self.spread(job.id),
+        }
+    }
+
+    /// The key of the job's timer, and whether the job replaces a timer with that key.
+    pub(super) fn timer_key(&self, partition: &str) -> (String, bool) {
+        let job = self.job;
+        if let JobStart::Recurring(_) = job.start {
+            let key = if job.partition.is_some() {
+                format!("{partition}/{}", job.id)
+            } else {
+                self.key_of_unordered_schedule()
+            };
+            return (key, true);
+        }
+        if let Some(name) = job.debounce {
+            let name = format!("{}:{name}", job.kind);
+            let spread = job.partition.is_none().then(|| self.spread(&name));
+            let partition = spread.as_deref().unwrap_or(partition);
+            return (format!("{partition}/debounce:{}", escaped(&name)), true);
+        }
+        if job.unique.is_some() {
+            return (key_of_unique(partition), true);
+        }
+        // The same job gets the same key, by which the planner finds a timer that is in flight.
+        (key_of_delayed(partition, job.kind, job.id), false)
+    }
+
+    pub(super) fn second_key(&self, key: &str) -> String {
+        format!("{key}:kind:{}", escaped(self.job.kind))
+    }
+
+    /// The keys of the timers that the job replaces, besides its own.
+    pub(super) fn replaced_keys(&self, partition: &str) -> Vec<String> {
+        match self.job.start {
+            JobStart::Recurring(_) if self.job.partition.is_some() => {
+                let key = self.key_of_unordered_schedule();
+                vec![self.second_key(&key), key]
+            }
+            // The delayed job would otherwise run last, with an older payload.
+            JobStart::Now if self.job.unique.is_some() => vec![key_of_unique(partition)],
+            _ => Vec::new(),
+        }
+    }
+
+    fn key_of_unordered_schedule(&self) -> String {
+        let name = self.job.id;
+        self.job.key.map_or_else(|| name.to_owned(), |_| format!("{}/{name}", self.spread(name)))
+    }
+
+    fn with_key(&self, parts: &[&str]) -> String {
+        let all = self.prefix.iter().chain(parts).copied();
+        let mut name = String::with_capacity(all.clone().map(str::len).sum());
+        name.extend(all);
+        name
+    }
+
+    /// The unordered partition of an ID, by its 32-bit FNV-1a hash.
+    fn spread(&self, id: &str) -> String {
+        let step = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
+        let hash = id.bytes().fold(0x811c_9dc5, step);
+        let count = if self.job.key.is_some() { KEY_PARTITIONS } else { PARTITIONS };
+        self.with_key(&["spread-", &((hash ^ hash >> 16) % count).to_string()])
+    }
+
+    /// The ordered partition of one name. Names can come from an application's users, so the hash
+    /// must be one for which nobody can find a collision.
+    fn of_name(&self, purpose: &str, name: &str) -> String {
+        let kind = self.job.kind;
+        let digest = Sha256::new()
+            .chain_update((kind.len() as u64).to_le_bytes())
+            .chain_update(kind)
+            .chain_update(name)
+            .finalize();
+        let hash = u128::from_le_bytes(digest.first_chunk().copied().unwrap_or_default());
+        self.with_key(&["spread-", purpose, &format!("-{hash:032x}")])
+    }
+}
+
+/// The timer key of a delayed job that is neither unique nor debounced.
+pub fn key_of_delayed(partition: &str, kind: &str, id: &str) -> String {
+    format!("{partition}/{}", Uuid(tx_hash(&format!("{}:{kind}{id}", kind.len())).0))
+}
+
+fn key_of_unique(partition: &str) -> String {
+    format!("{partition}/unique")
+}
+
+/// A token for some partitions needs keys without a slash behind the partition's name.
+fn escaped(name: &str) -> String {
+    name.replace('%', "%25").replace('/', "%2F")
+}

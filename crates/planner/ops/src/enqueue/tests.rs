@@ -1,0 +1,88 @@
+//! The names that stored jobs have, and the fields that are refused.
+
+use super::*;
+
+fn job() -> NewJob<'static> {
+    NewJob { queue: "q", kind: "mail", id: "welcome-ada", key: Some("acme"), ..NewJob::default() }
+}
+
+fn nightly() -> NewJob<'static> {
+    let schedule = TimerSchedule::new("@daily".to_owned(), "UTC".to_owned());
+    NewJob { id: "nightly", start: JobStart::Recurring(schedule), ..job() }
+}
+
+fn debounced(name: &str, delay_us: i64) -> NewJob<'_> {
+    NewJob { debounce: Some(name), start: JobStart::After(delay_us), ..job() }
+}
+
+fn placed(job: &NewJob<'_>) -> PlacedJob {
+    job.place(Some("/")).unwrap()
+}
+
+fn timer(job: &NewJob<'_>) -> JobTimer {
+    *placed(job).terms.timer.unwrap()
+}
+
+/// The expected names come from the Python library of 0.8.0.
+#[test]
+fn stored_jobs_keep_their_names() {
+    assert_eq!(placed(&job()).partition, "acme/spread-15");
+    assert_eq!(placed(&NewJob { key: None, ..job() }).partition, "spread-847");
+    assert_eq!(
+        NewJob { partition: Some("17"), ..job() }.place(Some("::")).unwrap().partition,
+        "acme::17"
+    );
+    assert_eq!(timer(&debounced("a/b%", 1)).key, "acme/spread-59/debounce:mail:a%2Fb%25");
+    assert_eq!(timer(&nightly()).key, "acme/spread-62/nightly");
+    assert_eq!(timer(&NewJob { key: None, ..nightly() }).key, "nightly");
+    assert_eq!(timer(&NewJob { partition: Some("17"), ..nightly() }).key, "acme/17/nightly");
+}
+
+#[test]
+fn each_kind_customer_and_name_has_an_ordered_partition() {
+    let unique = |kind, key, name| placed(&NewJob { kind, key, unique: Some(name), ..job() });
+    let first = unique("ab", Some("acme"), "c");
+    assert_eq!(first.partition, "acme/spread-one-bc134e432b70f66fcc6d6db34d23386d");
+    assert!(first.terms.traits.conflates && !first.terms.is_deduplicated);
+    assert_eq!(queen_model::spread_prefix(&first.partition), None);
+    for other in
+        [unique("a", Some("acme"), "bc"), unique("ab", Some("other"), "c"), unique("ab", None, "c")]
+    {
+        assert_ne!(other.partition, first.partition);
+    }
+    assert!(!placed(&nightly()).terms.traits.conflates, "no occurrence is dropped");
+    let ordered = NewJob { partition: Some("17"), ..debounced("a", 1) };
+    assert!(!placed(&ordered).terms.traits.conflates, "the partition has other jobs");
+}
+
+#[test]
+fn the_longest_wait_never_shortens_a_delay() {
+    let longest = |delay_us, max_wait_us| {
+        timer(&NewJob { max_wait_us, ..debounced("a", delay_us) }).max_wait_us
+    };
+    assert_eq!(
+        [longest(2, None), longest(2, Some(5)), longest(3600, Some(5))],
+        [20, 5, 3600].map(Some)
+    );
+}
+
+#[test]
+fn contradictions_are_refused() {
+    let cases = [
+        (NewJob { kind: "", ..job() }, Some("/"), "kind must not be empty"),
+        (
+            NewJob { unique: Some("a"), partition: Some("p"), ..job() },
+            Some("/"),
+            "cannot be unique",
+        ),
+        (NewJob { debounce: Some("a"), ..job() }, Some("/"), "debounce needs"),
+        (NewJob { max_wait_us: Some(1), ..job() }, Some("/"), "needs debounce"),
+        (NewJob { key: Some("a/b"), ..job() }, Some("/"), "cannot contain"),
+        (NewJob { key: Some("a:"), ..job() }, Some("::"), "cannot contain"),
+        (job(), None, "--preset jobs"),
+    ];
+    for (job, separator, text) in cases {
+        let error = job.place(separator).unwrap_err().to_string();
+        assert!(error.contains(text), "{error}");
+    }
+}

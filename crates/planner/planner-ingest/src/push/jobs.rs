@@ -1,0 +1,89 @@
+//! What planning a job needs of a push: the stored messages with its ID, and the traits of its partition.
+
+use queen_model::{ExtensionEffect, PartitionTraits};
+use queen_record::hash::KindHash;
+use queen_record::ids::{Micros, PartitionId, TxHash};
+use queen_state::State;
+
+use super::{HashQuestion, PushContext, PushFacts, PushPart};
+use crate::draft::{Draft, Route};
+use crate::filter::DuplicateFilter;
+use crate::overlay::Overlay;
+use crate::overlay::{Namesake, QueueView};
+
+/// Finds the messages of one partition by their IDs.
+pub struct Namesakes<'a> {
+    overlay: &'a Overlay,
+    filter: &'a DuplicateFilter,
+    facts: &'a PushFacts,
+    /// `None` if the partition does not exist.
+    pub partition: Option<PartitionId>,
+    /// The start of the deduplication window. `None` if the queue does not deduplicate.
+    pub since: Option<Micros>,
+}
+
+impl<'a> Namesakes<'a> {
+    /// For the partition of a part, in a plan with the time `now`.
+    pub fn new(
+        state: &State,
+        overlay: &'a Overlay,
+        filter: &'a DuplicateFilter,
+        now: Micros,
+        part: &PushPart,
+        facts: &'a PushFacts,
+    ) -> Self {
+        let queue = overlay.queue(state, part.tenant, &part.queue);
+        let partition = queue.and_then(|view| {
+            overlay.partition(state, part.tenant, &part.queue, &view, &part.partition)
+        });
+        // A queue that does not exist yet will have the default window, and has no message.
+        let window_us = queue.map_or(1, |queue| queue.dedup_window_us);
+        let since = (window_us > 0).then(|| state.timestamp_at(Micros(now.0 - window_us)));
+        Self { overlay, filter, facts, partition, since }
+    }
+
+    /// The newest message with this hash that is wanted. `until_kind` promises that any message of
+    /// that kind is wanted.
+    ///
+    /// # Errors
+    /// The log must answer this question first.
+    pub fn newest(
+        &self,
+        hash: TxHash,
+        until_kind: Option<KindHash>,
+        is_wanted: impl Fn(&Namesake) -> bool,
+    ) -> Result<Option<Namesake>, HashQuestion> {
+        let Some(id) = self.partition else { return Ok(None) };
+        let in_flight = self.overlay.namesakes(id, hash).find(&is_wanted);
+        if let Some(found) = self.facts.found.get(&hash) {
+            let stored = found.iter().rev().copied().find(is_wanted);
+            return Ok(in_flight.into_iter().chain(stored).max_by_key(|it| it.original.offset));
+        }
+        if in_flight.is_some() {
+            return Ok(in_flight);
+        }
+        let mut bands = Vec::new();
+        self.filter.probe(id, hash, &mut bands);
+        if bands.is_empty() { Ok(None) } else { Err(HashQuestion { hash, bands, until_kind }) }
+    }
+}
+
+impl PushContext<'_> {
+    pub(super) fn add_traits(
+        &self,
+        draft: &mut Draft<'_>,
+        queue: &QueueView,
+        id: PartitionId,
+        wanted: PartitionTraits,
+    ) {
+        let applied = self.state.partition(id).map(|row| row.traits).unwrap_or_default();
+        let traits = applied.with(wanted);
+        if traits != applied {
+            draft.add(
+                ExtensionEffect::Traits { id, traits }.into(),
+                Route::Partition(queue.route, id),
+                17,
+            );
+        }
+    }
+}
