@@ -103,6 +103,11 @@ impl Partitions {
         reaches(self, other) || reaches(other, self)
     }
 
+    /// The name of its partition, if it covers only one.
+    pub fn only(&self) -> Option<&str> {
+        if let Self::One(name) = self { Some(name) } else { None }
+    }
+
     /// The fields `partition` and `partitionPrefix`. A key has both. Without either, it covers all.
     pub fn fields(&self) -> (Option<&str>, Option<&str>) {
         match self {

@@ -71,7 +71,7 @@ impl JobReads {
         self.jobs.iter().any(|(job, place)| match *place {
             Some(Place::Timer(id)) => {
                 let mut timers =
-                    state.timers_named(self.tenant, &job.queue, &job.id, job.scope.fields().0);
+                    state.timers_named(self.tenant, &job.queue, &job.id, job.scope.only());
                 !timers.any(|timer| timer.view.id == id)
             }
             Some(Place::Message(message)) => state::of_message(&state, message, &job.group, now)

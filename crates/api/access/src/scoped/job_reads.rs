@@ -60,7 +60,7 @@ impl Scoped<'_> {
         let Some(scope) = scope else { return Ok(Resolution::Missing) };
         let JobName { queue, id, kind, .. } = name;
         let read = JobRead { queue, scope, id, kind, group, message_id, offset, wants_result };
-        if let Some(partition) = read.scope.fields().0 {
+        if let Some(partition) = read.scope.only() {
             self.check_job_read(&read, partition)?;
         }
         Ok(Resolution::One(read))

@@ -119,16 +119,16 @@ fn a_single_node_shows_its_version_before_its_first_write() {
 }
 
 #[test]
-fn only_a_new_or_unused_queue_gets_the_preset() {
+fn only_a_queue_without_messages_is_set_up_for_jobs() {
     let mut rig = Rig::new();
     rig.pop("awaited", "consumerGroup=g");
     rig.push("used", "p", 0..1);
     rig.configure("configured", &json!({"retryLimit": 7}));
     let queues = ["new", "awaited", "used", "configured", "new"];
     let separators = queues.map(|queue| rig.prepare(queue));
-    assert_eq!(json!(separators), json!(["/", "/", null, null, "/"]));
+    assert_eq!(json!(separators), json!(["/", "/", null, "/", "/"]));
     let options = |queue| rig.configure(queue, &json!({}))["options"]["unorderedSpread"] == true;
-    assert_eq!(queues.map(options), [true, true, false, false, true]);
+    assert_eq!(queues.map(options), [true, true, false, true, true]);
 }
 
 #[test]

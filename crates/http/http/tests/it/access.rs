@@ -92,8 +92,12 @@ fn documented(method: &str, path: &str) -> Level {
             Level::ReadOnly
         }
         "GET" if is_read || is(&["/api/v1/absent-queues"]) => Level::ReadOnly,
-        "POST" if is_read_by_post || is(&["/api/v1/jobs/running"]) => Level::ReadOnly,
-        "POST" if is(&["/api/v1/jobs/prepare", "/api/v1/jobs/cancel"]) => Level::WriteOnly,
+        "POST" if is_read_by_post || is(&["/api/v1/jobs/running", "/api/v1/jobs/read"]) => {
+            Level::ReadOnly
+        }
+        "POST" if is(&["/api/v1/jobs/enqueue", "/api/v1/jobs/prepare", "/api/v1/jobs/cancel"]) => {
+            Level::WriteOnly
+        }
         "POST" if is(&["/api/v1/push", "/api/v1/timers", "/api/v1/ephemeral/push"]) => {
             Level::WriteOnly
         }

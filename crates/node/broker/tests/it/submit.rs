@@ -28,6 +28,12 @@ fn commit<'a>(items: &'a [NewMessage<'a>]) -> Write<'a> {
     Write::Transaction(Box::new(Transaction::new(T, Pushes::Items(items), REQUEST)))
 }
 
+/// A round counts its entries after it has responded, so this waits for a later round that writes nothing.
+async fn applied_entries(rig: &Rig) -> u64 {
+    assert!(!rig.delete_queue("absent").await.unwrap());
+    rig.api().health().applied
+}
+
 #[tokio::test]
 async fn the_acks_and_pops_of_several_queues_share_one_entry() {
     let rig = Rig::new();
@@ -37,13 +43,13 @@ async fn the_acks_and_pops_of_several_queues_share_one_entry() {
         operations.push(ack_and_pop(queue, &rig.pop(queue, "g", 1).await));
     }
     let api = rig.api();
-    let before = api.health().applied;
+    let before = applied_entries(&rig).await;
     for submitted in api.submit(operations, DEADLINE).await {
         let written = submitted.write.unwrap().await.unwrap();
         assert!(matches!(&written, Written::Ack(all) if all[0].result.is_ok()), "{written:?}");
         assert_eq!(ids(&submitted.pop.unwrap().await.unwrap()), ["2"]);
     }
-    assert_eq!(api.health().applied, before + 1);
+    assert_eq!(applied_entries(&rig).await, before + 1);
 }
 
 #[tokio::test]

@@ -25,7 +25,7 @@ pub(super) struct Judge<'a, 'r> {
 
 impl Judge<'_, '_> {
     pub(super) fn deduplicates(&self, job: &JobTerms) -> bool {
-        job.is_deduplicated && self.namesakes.since.is_some()
+        job.is_deduplicated && (self.namesakes.since.is_some() || job.timer.is_some())
     }
 
     /// `None` for a new job. With `has_row`, a repeated call has already been ruled out.
@@ -35,12 +35,9 @@ impl Judge<'_, '_> {
         job: &JobTerms,
         has_row: bool,
     ) -> Result<Option<Fate>, HashQuestion> {
-        let Some((hash, since)) =
-            self.part.items.get(at).map(|it| it.hash).zip(self.namesakes.since)
-        else {
-            return Ok(None);
-        };
-        if let Some(call) = job.call.filter(|_| !has_row) {
+        let Some(hash) = self.part.items.get(at).map(|it| it.hash) else { return Ok(None) };
+        let since = self.namesakes.since;
+        if let Some(call) = job.call.filter(|_| !has_row && since.is_some()) {
             let is_own = |it: &Namesake| call.mark(it.original.id) == it.original.id;
             if let Some(own) = self.namesakes.newest(hash, None, is_own)? {
                 let Original { offset, id, .. } = own.original;
@@ -53,6 +50,7 @@ impl Judge<'_, '_> {
         if let Some(timer) = self.pending_timer(at) {
             return Ok(Some(Fate::Duplicate(PushVerdict::Timer(timer))));
         }
+        let Some(since) = since else { return Ok(None) };
         let has_kind = |it: &Namesake| it.kind == job.kind || it.kind == KindHash::UNKNOWN;
         let newest = self.namesakes.newest(hash, Some(job.kind), has_kind)?.map(|it| it.original);
         let original = newest.filter(|it| it.created >= since && self.counts(at, it));

@@ -49,7 +49,7 @@ fn choose_key(
         {
             (second.clone(), true)
         }
-        // Without deduplication, several delayed jobs can have one ID.
+        // A plain timer has the key, and must not be replaced.
         None if first != Holder::Nobody => {
             (format!("{}/{}", job.0.partition, round.draft.mint()), false)
         }

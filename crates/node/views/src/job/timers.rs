@@ -104,7 +104,7 @@ impl<'a> Step<'a> {
         'a: 's,
     {
         let JobQuery { tenant, transaction_id, scope, .. } = self.query;
-        let named = state.timers_named(*tenant, queue, transaction_id, scope.fields().0);
+        let named = state.timers_named(*tenant, queue, transaction_id, scope.only());
         let mut named: Vec<_> = named.take(INDEXED_MAX + 1).collect();
         if named.len() > INDEXED_MAX {
             return Box::new(state.stored_timers_from(*tenant, queue, Bound::Included(from)));

@@ -74,7 +74,7 @@ impl<'a> Search<'a> {
     }
 
     pub(super) fn run(&self) -> Result<Option<Found>, CallError> {
-        let Some(partition) = self.job.scope.fields().0 else { return Ok(self.ended_timer()) };
+        let Some(partition) = self.job.scope.only() else { return Ok(self.ended_timer()) };
         if let Some(timer) = self.timer(partition) {
             return Ok(Some(timer));
         }
@@ -124,7 +124,7 @@ impl<'a> Search<'a> {
     }
 
     fn found(&self, state: JobState, stamp: JobStamp) -> Found {
-        let partition = self.job.scope.fields().0.unwrap_or_default().to_owned();
+        let partition = self.job.scope.only().unwrap_or_default().to_owned();
         Found {
             state,
             partition,
@@ -158,7 +158,7 @@ impl<'a> Search<'a> {
     /// The latest timer that was cancelled or replaced.
     fn ended_timer(&self) -> Option<Found> {
         let (JobRead { queue, id, kind, scope, .. }, state) = (self.job, self.views.state.read());
-        let rows: Vec<_> = if let Some((partition, kind)) = scope.fields().0.zip(kind.as_deref()) {
+        let rows: Vec<_> = if let Some((partition, kind)) = scope.only().zip(kind.as_deref()) {
             Vec::from_iter(state.row::<EndedTimerTable>(EndedTimerKey::new(
                 self.tenant,
                 queue,

@@ -115,14 +115,24 @@ fn the_tables_of_jobs_keep_their_bytes() {
 #[test]
 fn the_tables_of_ended_jobs_keep_their_bytes() {
     let letter = LetterKey { partition: PartitionId(3), id: TWO };
-    let (note, place) = (StoredNote { data: b"{}", is_encrypted: true }, format!("letter checkpoints:3/{TWO}"));
+    let (note, place) =
+        (StoredNote { data: b"{}", is_encrypted: true }, format!("letter checkpoints:3/{TWO}"));
     check_listed::<LetterCheckpointTable>(letter, Some(note), &place, b"\x01{}");
     check_listed::<LetterCheckpointTable>(letter, None, &place, b"");
 
     let key = EndedTimerKey::new(Tenant(ONE), "q", "id", "p", "kind");
     let [id, rest] = [&*format!("36:{ONE}1:q2:id"), "1:p4:kind"].map(|text| Uuid(tx_hash(text).0));
-    let timer = EndedTimer { is_replaced: true, message_id: TWO, tenant: Tenant(ONE), queue: "q", partition: "p", kind: "k", producer: "" };
-    let bytes = [b"\x01", &TWO.0[..], &ONE.0, b"\x01\0\0\0q\x01\0\0\0p\x01\0\0\0k\0\0\0\0"].concat();
+    let timer = EndedTimer {
+        is_replaced: true,
+        message_id: TWO,
+        tenant: Tenant(ONE),
+        queue: "q",
+        partition: "p",
+        kind: "k",
+        producer: "",
+    };
+    let bytes =
+        [b"\x01", &TWO.0[..], &ONE.0, b"\x01\0\0\0q\x01\0\0\0p\x01\0\0\0k\0\0\0\0"].concat();
     check_listed::<EndedTimerTable>(key, timer, &format!("ended timers:{id}/{rest}"), &bytes);
 }
 

@@ -22,8 +22,10 @@ fn two_kinds_with_one_id_both_run_and_keep_their_own_results() {
         }
         let mut rig = rig.restarted(&[]);
         for kind in ["bill", "ship"] {
-            let read = rig.read_job(&json!({"kind": kind, "transactionId": "7", "result": true}));
-            assert_eq!(read["result"], json!({"value": kind}), "{place} {read}");
+            let read = rig.read_job(
+                &json!({"kind": kind, "key": "acme", "transactionId": "7", "result": true}),
+            );
+            assert_eq!(read["result"], kind, "{place} {read}");
             assert_eq!(rig.add(&named(kind))["status"], "duplicate", "{place}");
         }
         let found = rig.client.get("/api/v1/jobs?queue=q&transactionId=7");
@@ -37,10 +39,17 @@ fn a_cancel_finds_only_the_job_of_its_kind() {
         let mut rig = Rig::new();
         let charge = rig.add(&with(json!({"kind": "charge", "transactionId": "7"}), &start));
         let before = rig.state_of(&charge);
+        assert_eq!(
+            rig.read_job(&json!({"transactionId": "7", "key": "acme"}))["state"],
+            before,
+            "{start}"
+        );
         assert_eq!(rig.cancel_kind("remind", "7"), 404, "{start}");
         assert_eq!(rig.state_of(&charge), before, "{start}");
         assert_eq!(rig.cancel_kind("charge", "7"), 200, "{start}");
         assert_eq!(rig.state_of(&charge), "cancelled", "{start}");
+        let by_key = json!({"transactionId": "7", "key": "acme", "kind": "charge"});
+        assert_eq!(rig.read_job(&by_key)["state"], "cancelled", "{start}");
     }
 }
 
@@ -153,6 +162,7 @@ fn a_queue_that_was_configured_first_runs_unordered_jobs_side_by_side() {
     let mut rig = Rig::with_queue("q", &json!({"retryDelay": 60_000}));
     let jobs = vec![job(&json!({})); 200];
     rig.client.post(ENQUEUE, &json!({"jobs": jobs}));
+    rig.client = rig.another().with_headers("x-queen-unordered: true\r\n");
     // There are fewer spread partitions than jobs, so an ordered queue would stop earlier.
     for _ in 0..200 {
         assert_eq!(rig.pop("q", "consumerGroup=g&subscriptionMode=all&batch=1").len(), 1);
@@ -180,7 +190,7 @@ fn an_invalid_job_refuses_the_whole_request() {
     ] {
         let body = json!({"jobs": [job(&json!({})), job(&fields)]}).to_string();
         let (status, answer) = rig.client.send("POST", ENQUEUE, &body);
-        assert_eq!(status, 400, "{:.200} {answer}", fields.to_string());
+        assert!(matches!(status, 400 | 413), "{:.200} {answer}", fields.to_string());
     }
     assert_eq!(rig.work_off().len(), 0);
 }

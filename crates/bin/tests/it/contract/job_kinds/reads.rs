@@ -35,7 +35,7 @@ fn a_read_follows_a_job_from_its_timer_to_its_result() {
     );
     rig.complete(&running, "paid");
     let ended = &waiting.join().unwrap()["jobs"][0];
-    assert_eq!(json!([ended["state"], ended["result"]]), json!(["completed", {"value": "paid"}]));
+    assert_eq!(json!([ended["state"], ended["result"]]), json!(["completed", "paid"]));
 }
 
 #[test]
@@ -47,7 +47,7 @@ fn the_result_of_a_delayed_job_outlives_its_message() {
     let running = rig.take();
     rig.complete(&running, "paid");
     eventually(|| rig.totals("q")["total"] == 0);
-    assert_eq!(rig.read_job(&result(&enqueued))["result"], json!({"value": "paid"}));
+    assert_eq!(rig.read_job(&result(&enqueued))["result"], "paid");
 }
 
 #[test]
@@ -94,7 +94,7 @@ fn a_replayed_job_continues_from_its_checkpoint_and_gives_its_handle_the_result(
         let copy = rig.take();
         assert_eq!(rig.running(&copy)["checkpoint"], checkpoint, "{body}");
         rig.complete(&copy, "paid");
-        assert_eq!(rig.read_job(&result(&enqueued))["result"], json!({"value": "paid"}), "{body}");
+        assert_eq!(rig.read_job(&result(&enqueued))["result"], "paid", "{body}");
     }
 }
 

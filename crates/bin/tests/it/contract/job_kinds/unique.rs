@@ -94,7 +94,8 @@ fn the_runs_of_a_schedule_do_not_overlap_and_none_is_dropped() {
 
 #[test]
 fn a_name_whose_jobs_have_ended_leaves_no_partition() {
-    let mut rig = Rig::with_queue("q", &json!({"preset": "jobs", "dedupWindowSeconds": 1}));
+    let mut rig = Rig::with(&[("QUEEN_RAFT_TXN_WINDOW_MIN_S", "0"), ("RETENTION_INTERVAL", "50")]);
+    rig.configure("q", &json!({"preset": "jobs", "dedupWindowSeconds": 1}));
     for n in 0..20 {
         rig.add(&json!({"unique": n.to_string()}));
     }

@@ -27,7 +27,8 @@ fn returned_jobs_use_none_of_the_rate() {
     let mut rig = Rig::new();
     let of_kind = |kind, count| vec![job(&json!({"kind": kind})); count];
     rig.client.post(ENQUEUE, &json!({"jobs": of_kind("new", 60)}));
-    let limits = json!({"ratePerSecond": 0.000_01, "burst": 5}).to_string();
+    let limits =
+        json!({"ratePerSecond": 0.000_01, "burst": 5, "perKey": {"separator": "/"}}).to_string();
     assert_eq!(rig.client.send("PUT", "/api/v1/limits/q", &limits).0, 200);
     assert_eq!(work_as_an_old_worker(&mut rig), 0);
     rig.client.post(ENQUEUE, &json!({"jobs": of_kind("bill", 8)}));

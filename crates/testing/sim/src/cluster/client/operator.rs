@@ -335,7 +335,8 @@ impl Client {
                 limit: 100,
                 ..DeadLetterQuery::default()
             };
-            let replay = BulkReplay { filter, is_group_only: true, is_dry_run: false };
+            let replay =
+                BulkReplay { filter, is_group_only: true, is_dry_run: false, is_fresh: false };
             api.replay_dead_letters(replay.into(), CALL_MAX).await
         };
         let attempt = || async {

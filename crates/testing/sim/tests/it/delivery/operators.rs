@@ -316,8 +316,13 @@ impl World {
         let mut transaction = PreparedTransaction::new(self.tenant, prepared.parts);
         let only_for = is_group_only.then(|| (kind.name.to_owned(), (0, 0)));
         let is_repaired = is_group_only && pick % 2 == 1;
-        transaction.letters =
-            vec![ReplayedLetter { queue: QUEUE.into(), id, only_for, is_repaired }];
+        transaction.letters = vec![ReplayedLetter {
+            queue: QUEUE.into(),
+            id,
+            only_for,
+            is_repaired,
+            is_fresh: false,
+        }];
         transaction.copies = prepared.places;
         let is_superseded = model.is_superseded(key.1, offset, None, 0..usize::MAX);
         let conflates = kind.conflates && model.groups[key.0].start.is_some();

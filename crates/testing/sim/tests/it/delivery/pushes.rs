@@ -30,7 +30,7 @@ struct Push {
 fn outcome_of(mut produced: Pushed) -> Result<Outcome, String> {
     match produced.parts.remove(0) {
         Ok(verdicts) => Ok(Ok(verdicts)),
-        Err(refusal) => Ok(Err((Full::of_refusal(&refusal)?, produced.duplicates.len()))),
+        Err(refusal) => Ok(Err((Full::of_refusal(&refusal)?, produced.exempt.len()))),
     }
 }
 
