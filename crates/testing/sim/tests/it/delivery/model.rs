@@ -187,6 +187,8 @@ pub(super) struct Letter {
     pub(super) key: Key,
     pub(super) offset: usize,
     pub(super) life: u32,
+    /// The last checkpoint of its job, from which a replay continues.
+    pub(super) checkpoint: Option<u64>,
 }
 
 /// What a group gets next from a partition, limits aside.
@@ -440,8 +442,9 @@ impl Model {
         }
         let status = if keeps_letter { Status::DeadLetter } else { Status::Dropped };
         self.reader_mut(key).slots[offset].status = status;
-        let life = self.groups[key.0].life;
-        self.letters.extend(keeps_letter.then_some(Letter { key, offset, life }));
+        let (life, checkpoint) =
+            (self.groups[key.0].life, self.reader(key).slots[offset].checkpoint);
+        self.letters.extend(keeps_letter.then_some(Letter { key, offset, life, checkpoint }));
     }
 
     /// Whether no retained message before this one is open.

@@ -315,14 +315,9 @@ impl World {
         let write = self.write_of(Way::Replay, &prepared.parts);
         let mut transaction = PreparedTransaction::new(self.tenant, prepared.parts);
         let only_for = is_group_only.then(|| (kind.name.to_owned(), (0, 0)));
-        let is_repaired = is_group_only && pick % 2 == 1;
-        transaction.letters = vec![ReplayedLetter {
-            queue: QUEUE.into(),
-            id,
-            only_for,
-            is_repaired,
-            is_fresh: false,
-        }];
+        let (is_repaired, is_fresh) = (is_group_only && pick % 2 == 1, pick % 5 == 4);
+        transaction.letters =
+            vec![ReplayedLetter { queue: QUEUE.into(), id, only_for, is_repaired, is_fresh }];
         transaction.copies = prepared.places;
         let is_superseded = model.is_superseded(key.1, offset, None, 0..usize::MAX);
         let conflates = kind.conflates && model.groups[key.0].start.is_some();
@@ -375,6 +370,8 @@ impl World {
             self.model.append_all(key.1, vec![copy], write.bytes);
             let is_filtered = !self.model.groups[key.0].filters.is_empty();
             self.model.reader_mut(key).slots[end].is_own_replay = is_filtered && !is_outdated;
+            self.model.reader_mut(key).slots[end].checkpoint =
+                letter.checkpoint.filter(|_| !is_fresh);
         }
         Ok(())
     }
