@@ -5,7 +5,7 @@ use queen_record::ids::{Micros, Offset};
 use queen_state::{DeliveryStatus as Status, SkipReason};
 
 use super::check;
-use super::model::{GROUPS, Key, Letter, Next, PARTITIONS, Presence, keys};
+use super::model::{GROUPS, Key, Next, PARTITIONS, Presence, keys};
 use super::world::{QUEUE, World};
 
 /// The node's times are a few rounds after the step's.
@@ -130,7 +130,11 @@ impl World {
             _ if !model.receives(key, offset) => (Status::Skipped, None),
             Status::Pending if is_leased => (Status::Processing, None),
             Status::Pending => (Status::Pending, None),
-            _ if model.letters.contains(&Letter { key, offset, life }) => {
+            _ if model
+                .letters
+                .iter()
+                .any(|it| (it.key, it.offset, it.life) == (key, offset, life)) =>
+            {
                 (Status::DeadLetter, None)
             }
             status => (status, slot.skipped),

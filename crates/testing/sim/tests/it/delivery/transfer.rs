@@ -181,7 +181,7 @@ impl World {
             // A dead letter must not make queue mode a consumer, so it belongs to a deleted group.
             let is_orphan = key.0 == 0 && self.model.groups[0].start.is_none();
             let life = if is_orphan { u32::MAX } else { 0 };
-            filed.push(Letter { key, offset: at, life });
+            filed.push(Letter { key, offset: at, life, checkpoint: None });
             let place = (name.clone(), Some((0, u32::try_from(at).unwrap())));
             step.letters.push((
                 letter_of(self.tenant, line),
