@@ -1,6 +1,6 @@
 from queen_client import Client, Job, JobKind, Retry
 
-bill_order = JobKind("order.bill", int, queue="orders")  # The payload is the order's number.
+bill_order = JobKind("order.bill", int, queue="orders", group="billing")  # The payload is the order's number.
 
 def bill(number: int, job: Job) -> None:
     if job.attempt == 1:
@@ -10,5 +10,5 @@ def bill(number: int, job: Job) -> None:
 
 with Client.from_env() as client:
     client.enqueue(bill_order, 1)
-    worker = client.worker_for("billing", [bill_order.handle(bill)], concurrency=8)
+    worker = client.worker_for([bill_order.handle(bill)], concurrency=8)
     worker.run()  # SIGTERM kills this. A service uses the runner, or calls stop() on that signal.

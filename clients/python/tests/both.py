@@ -61,6 +61,9 @@ class ThreadedClient(Threaded):
     async def enqueue(self, *arguments, **options):
         return Threaded(await in_thread(self.inner.enqueue, *arguments, **options))
 
+    async def commit(self, *arguments, **options):
+        return [Threaded(it) for it in await in_thread(self.inner.commit, *arguments, **options)]
+
     def job(self, *arguments, **options):
         return Threaded(self.inner.job(*arguments, **options))
 
@@ -74,9 +77,10 @@ class PlainHandlerClient(AsyncClient):
     def batch_worker(self, queue, group, handler, **options):
         return super().batch_worker(queue, group, awaiting(handler), **options)
 
-    def worker_for(self, group, handlers, *, without_kind=None, **options):
+    def worker_for(self, *arguments, without_kind=None, **options):
+        *group, handlers = arguments
         handlers = [KindHandler(kind, awaiting(function)) for kind, function in handlers]
-        return super().worker_for(group, handlers, without_kind=without_kind and awaiting(without_kind), **options)
+        return super().worker_for(*group, handlers, without_kind=without_kind and awaiting(without_kind), **options)
 
 
 def awaiting(handler):

@@ -15,6 +15,8 @@ from functools import partial
 from pathlib import Path
 
 import queen_client as queen
+from queen_client._key_order import KeyOrder
+from queen_client._pushes import Pushes
 
 IS_ASYNC, OPTIONS = sys.argv[1] == "async", json.loads(sys.argv[2])
 QUEUE, GROUP, NAMESPACE = OPTIONS["queue"], OPTIONS.get("group", "workers"), "scenarios"
@@ -32,7 +34,9 @@ TYPES = {
 }
 CAUSES = {"time_limit": "timeLimit", "lease_lost": "leaseLost"}
 OUTPUT = threading.Lock()
-pushed, locks, threads = {}, [], ThreadPoolExecutor(512)
+pushed, handles, locks, threads = {}, {}, [], ThreadPoolExecutor(512)
+# Has `on_placed` while a thread makes a call whose order matters.
+caller = threading.local()
 
 
 def emit(event, **fields):
@@ -57,6 +61,33 @@ async def use(method, *arguments, **options):
     if IS_ASYNC:
         return await method(*arguments, **options)
     return await asyncio.wrap_future(threads.submit(method, *arguments, **options))
+
+
+async def use_in_order(is_placed, method, *arguments, **options):
+    """Threads have no order, so this sets `is_placed` once the call has its place in the client."""
+
+    def in_thread(on_placed):
+        caller.on_placed = on_placed
+        try:
+            return method(*arguments, **options)
+        finally:
+            del caller.on_placed
+
+    if IS_ASYNC:
+        is_placed.set()
+        return await method(*arguments, **options)
+    return await use(in_thread, partial(asyncio.get_running_loop().call_soon_threadsafe, is_placed.set))
+
+
+def report_place(owner, name):
+    inner = getattr(owner, name)
+
+    def reporting(*arguments):
+        result = inner(*arguments)
+        getattr(caller, "on_placed", lambda: None)()
+        return result
+
+    setattr(owner, name, reporting)
 
 
 class Forgiving(queen.Middleware):
@@ -107,6 +138,9 @@ def add(job, write):
             job.delete(NAMESPACE, key)
         case "later":
             job.push_later(QUEUE, write["value"], delay=3600, debounce=key)
+        case "enqueue":
+            child = dataclasses.replace(kind("mail.send", partition=lambda _: "p"), queue=f"{QUEUE}-out")
+            job.enqueue(child, {"n": write["value"]}, id=key)
 
 
 def write_late(job):
@@ -250,8 +284,16 @@ async def handle_in_task(client, argument):
     return result_of(argument)
 
 
-def kind(name, **functions):
-    return queen.JobKind(name, object, queue=QUEUE, result_ttl=OPTIONS.get("resultTtlSeconds"), **functions)
+def kind(name, **settings):
+    # A handle awaits only the result of a kind that stores it, so a driver without workers always names a TTL.
+    ttl = OPTIONS.get("resultTtlSeconds") or (None if OPTIONS["concurrency"] else 600)
+    return queen.JobKind(name, object, queue=QUEUE, group=GROUP, result_ttl=ttl, **settings)
+
+
+def kind_of(command):
+    names = given(command, key="key", partition="partition", unique="unique", debounce="debounce")
+    times = {"delay": 3600} | given(command, delay="debounceMs", max_wait="maxWaitMs") if "debounce" in names else {}
+    return kind(command["kind"], **{field: lambda _, it=it: it for field, it in names.items()}, **times)
 
 
 def make_workers(client):
@@ -265,7 +307,7 @@ def make_workers(client):
     if OPTIONS.get("kinds"):
         handlers = [kind(name).handle(lambda _, job: handler(job)) for name in OPTIONS["kinds"]]
         options.pop("result_ttl", None)
-        return [client.worker_for(GROUP, handlers, skip=OPTIONS.get("skipKinds") or (), **options)]
+        return [client.worker_for(handlers, skip=OPTIONS.get("skipKinds") or (), **options)]
     return [make(queue, GROUP, handler, **options) for queue in (QUEUE, *(OPTIONS.get("moreQueues") or ()))]
 
 
@@ -294,6 +336,24 @@ async def push(client, command, is_buffered):
     return {"offset": it.offset, "id": it.transaction_id, "messageId": it.message_id, "duplicate": it.duplicate}
 
 
+async def enqueue(client, command, is_buffered):
+    job, options = (kind_of(command), command["data"]), given(command, id="id", delay="delayMs")
+    if command.get("alone"):
+        is_buffered.set()
+    if command.get("inTransaction"):
+        (writes := client.transaction()).enqueue(*job, **options)
+        [handle] = await use_in_order(is_buffered, client.commit, writes)
+    else:
+        handle = await use_in_order(is_buffered, client.enqueue, *job, **options)
+    handles[command["n"]] = handle
+    return {"partition": handle.partition, "id": handle.id, "duplicate": handle.duplicate}
+
+
+async def schedule_job(client, command, is_buffered):
+    job, when = (kind_of(command), command["data"]), {"name": command["name"], "cron": "0 0 1 1 *"}
+    return {"key": await use_in_order(is_buffered, client.schedule, *job, **when)}
+
+
 def watch_lock(lock):
     while not lock.is_lost:
         time.sleep(0.02)
@@ -311,38 +371,36 @@ def summary(job):
     return {"partition": job.partition, "status": job.status, "groups": groups, "timeline": timeline}
 
 
-async def list_letters(client, replays, key):
+async def list_letters(client, replays, key, fresh):
     letters, ids = client.dead_letters.iterate(QUEUE, group=GROUP, key=key), []
     while letter := await use(anext if IS_ASYNC else next, letters, None):
         ids.append(letter.transaction_id)
         if replays:
-            await use(client.dead_letters.replay, letter.id)
+            await use(client.dead_letters.replay, letter.id, fresh=fresh)
     return ids
 
 
 async def repair(client, command):
     letters, count = client.dead_letters.iterate(QUEUE, group=GROUP, error=command["error"]), 0
     while letter := await use(anext if IS_ASYNC else next, letters, None):
-        await use(client.dead_letters.replay, letter.id, payload=command["data"])
+        await use(client.dead_letters.replay, letter.id, payload=command["data"], fresh=command.get("fresh", False))
         count += 1
     return count
 
 
 def job_of(client, command):
-    return client.job(QUEUE, command["id"], key=command.get("key"))
+    if "of" in command:
+        return handles[command["of"]]
+    return client.job(kind(command.get("kind", "mail.send")), command["id"], key=command.get("key"))
 
 
 async def call(client, command):
+    fresh = command.get("fresh", False)
     match command["op"]:
-        case "enqueue":
-            names = given(command, key="key", partition="partition")
-            definition = kind(command["kind"], **{field: lambda _, it=it: it for field, it in names.items()})
-            job = await use(client.enqueue, definition, command["data"], **given(command, id="id", delay="delayMs"))
-            return {"partition": job.partition, "id": job.id}
         case "jobState":
-            return {"state": await use(job_of(client, command).state, GROUP)}
+            return {"state": await use(job_of(client, command).state)}
         case "jobResult":
-            return {"value": await use(job_of(client, command).result, GROUP)}
+            return {"value": await use(job_of(client, command).result)}
         case "jobCancel":
             await use(job_of(client, command).cancel)
         case "repair":
@@ -351,9 +409,10 @@ async def call(client, command):
             jobs = await use(client.find_job, QUEUE, command["id"], partition=command.get("partition"))
             return {"jobs": [summary(job) for job in jobs]}
         case "letters":
-            return {"ids": await list_letters(client, command.get("replay"), command.get("key"))}
+            return {"ids": await list_letters(client, command.get("replay"), command.get("key"), fresh)}
         case "replayAll":
-            return {"count": await use(client.dead_letters.replay_all, QUEUE, group=GROUP, key=command.get("key"))}
+            replay_all = client.dead_letters.replay_all
+            return {"count": await use(replay_all, QUEUE, group=GROUP, key=command.get("key"), fresh=fresh)}
         case "later":
             return {"key": await message(command, client.push_later, delay=3600)}
         case "schedule":
@@ -448,6 +507,9 @@ async def main():
         elif command["op"] == "push":
             pushes.append(asyncio.create_task(report(command, push(client, command, is_buffered), is_buffered)))
             await is_buffered.wait()
+        elif start := {"enqueue": enqueue, "scheduleJob": schedule_job}.get(command["op"]):
+            calls.append(asyncio.create_task(report(command, start(client, command, is_buffered), is_buffered)))
+            await is_buffered.wait()
         elif not IS_ASYNC and command["op"] in ("later", "schedule", "runTimer"):
             # Threads have no order, so the next command waits until this call has its place.
             before = set(callers := client._cores.available().commits._callers)
@@ -470,6 +532,9 @@ async def main():
     await asyncio.gather(*pushes)
 
 
+if not IS_ASYNC:
+    report_place(Pushes, "_enter")
+    report_place(KeyOrder, "admit")
 if OPTIONS.get("tracing"):
     report_spans()
 asyncio.run(main())

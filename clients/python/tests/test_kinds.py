@@ -7,7 +7,7 @@ from decimal import Decimal
 
 import httpx
 import pytest
-from conftest import PATIENCE, answer, dead_letters, drop_response, exit_code, run, stored, until, working
+from conftest import PATIENCE, answer, dead_letters, drop_response, exit_code, logged, run, stored, until, working
 
 from queen_client import (
     AsyncClient,
@@ -20,7 +20,7 @@ from queen_client import (
     JobKind,
     NoResult,
     NotFound,
-    _separators,
+    _dispatch,
 )
 
 pytestmark = pytest.mark.anyio
@@ -37,9 +37,9 @@ def mail(queue):
     return JobKind("mail", Mail, queue=queue, key=lambda it: it.tenant, result=Decimal, result_ttl=60)
 
 
-async def reaches(job, state):
+async def reaches(job, state, group="g"):
     async with asyncio.timeout(PATIENCE):
-        while await job.state("g") != state:
+        while await job.state(group) != state:
             await asyncio.sleep(0.02)
 
 
@@ -59,18 +59,6 @@ async def test_a_job_from_its_enqueue_to_its_result(connect, admin, queue, mail)
     assert await client.job(queue, job.id).result("g") == "1.5"
     assert await other.state("g") == "completed"
     assert [it.kind for it in await admin.find_job(queue, job.id)] == ["mail"]
-
-
-async def test_concurrent_enqueues_share_requests_and_keep_their_order(client, admin, proxy, queue, monkeypatch):
-    ordered, calls = JobKind("n", int, queue=queue, partition=lambda _: "p"), []
-    for lifetime in 60, 0.002:
-        monkeypatch.setattr(_separators, "_CACHE_SECONDS", lifetime)
-        for _ in range(300):
-            calls.append(asyncio.create_task(client.enqueue(ordered, len(calls))))
-            await asyncio.sleep(0)
-        await asyncio.gather(*calls)
-        assert lifetime < 60 or (len(proxy.requests("jobs/prepare")) == 1 and len(proxy.requests("push")) < 150)
-    assert await stored(admin, queue) == {"p": list(range(600))}
 
 
 async def test_a_key_needs_a_separator_and_uses_the_queues_own(connect, admin, queue, mail):
@@ -140,6 +128,40 @@ async def test_invalid_workers(url, mail):
                 client.worker_for("g", handlers, **options)
 
 
+async def test_a_kind_names_its_group(connect, queue, mail):
+    client, sent, other = connect(), replace(mail, group="g"), JobKind("n", int, queue=f"{queue}-2", group="h")
+    jobs = [await client.enqueue(sent, Mail("acme", 1)), await client.enqueue(other, 1)]
+    async with working(client.worker_for([sent.handle(lambda *_: 1), other.handle(lambda *_: None)])):
+        assert await jobs[0].result() == 1
+        await reaches(jobs[1], "completed", None)
+    assert [await jobs[1].state(it) for it in ("g", "h")] == ["unknown", "completed"]
+    async with working(client.worker_for("audit", [sent.handle(lambda *_: 2)])):
+        assert await jobs[0].result("audit") == 2
+    for job in client.job(mail, jobs[0].id), client.job(queue, jobs[0].id):
+        for call in job.state, job.progress, job.result:
+            with pytest.raises(Invalid, match="needs a group"):
+                await call()
+
+
+async def test_a_worker_without_a_group_needs_one_for_each_queue(connect, mail):
+    client, first, second = connect(), replace(mail, group="g"), replace(mail, name="other", group="h")
+    with pytest.raises(Invalid, match="mail names no group"):
+        client.worker_for([mail.handle(print)])
+    with pytest.raises(Invalid, match="different groups, 'g' and 'h'"):
+        client.worker_for([first.handle(print), second.handle(print)])
+    client.worker_for("app", [first.handle(print), second.handle(print)])
+
+
+async def test_each_unknown_kind_is_logged_once(connect, admin, proxy, queue, mail, caplog, monkeypatch):
+    monkeypatch.setattr(_dispatch, "_LOGGED_KINDS_MAX", 2)
+    for n, name in enumerate("aabbc"):
+        await admin.push(queue, 0, partition=str(n), headers={"kind": name})
+    async with working(connect(proxy.url).worker_for("g", [mail.handle(print)])):
+        await until(lambda: len({it["transactionId"] for it in acks(proxy)}) == 5)
+    assert len(set(lines := logged(caplog))) == len(lines) == 2
+    assert all("the unknown kind '" in it and queue in it for it in lines)
+
+
 async def test_the_refusal_of_one_queue_stops_all(connect, proxy, queue, mail):
     proxy.once(f"pop/queue/{queue}-2", answer(403, {"error": "no", "code": "forbidden"}))
     handlers = [mail.handle(print), JobKind("n", int, queue=f"{queue}-2").handle(print)]
@@ -201,16 +223,11 @@ async def test_a_delayed_job_is_awaited_or_cancelled(connect, proxy, queue, mail
     assert await client.job(mail, late.id, key="acme").cancel()
     with pytest.raises(JobFailed) as raised:
         await waiting
-    assert (raised.value.code, await late.state("g"), await late.cancel()) == ("cancelled", "unknown", None)
+    assert (raised.value.code, await late.state("g"), await late.cancel()) == ("cancelled", "cancelled", None)
+    absent = client.job(mail, "absent")
+    assert (await absent.state("g"), await absent.progress("g"), await absent.cancel()) == ("unknown", None, None)
     with pytest.raises(NotFound):
-        await client.job(mail, late.id).result("g")
-
-
-async def test_a_handle_tells_a_duplicate_from_a_repeated_request(connect, proxy, mail):
-    client = connect(proxy.url)
-    assert [(await client.enqueue(mail, Mail("acme", 1), id="same")).duplicate for _ in range(2)] == [False, True]
-    proxy.once("push", drop_response)
-    assert not (await client.enqueue(mail, Mail("acme", 2))).duplicate
+        await absent.result("g")
 
 
 async def test_an_id_in_two_partitions_needs_its_key(connect, mail):
@@ -225,12 +242,6 @@ async def test_an_id_in_two_partitions_needs_its_key(connect, mail):
         await client.job(replace(mail, result_ttl=None), "same", key="acme").result("g")
 
 
-async def test_a_dead_letter_without_its_message_has_no_result(connect, proxy, mail):
-    proxy.once("jobs/resolve", answer(200, {"partition": "p", "messageId": None, "offset": 0, "scheduled": False}))
-    with pytest.raises(JobFailed):
-        await connect(proxy.url).job(mail, "id").result("g")
-
-
 async def test_spans_have_the_kind(programs):
     program = programs.script("""
         import os
@@ -238,9 +249,11 @@ async def test_spans_have_the_kind(programs):
         from opentelemetry.sdk.trace import SpanProcessor, TracerProvider
         from queen_client import Client, JobKind
 
+        PARTITION = "messaging.destination.partition.id"
+
         class Spans(SpanProcessor):
             def on_end(self, span):
-                print(span.kind.name, span.attributes["queen.job.kind"])
+                print(span.kind.name, span.attributes["queen.job.kind"], span.attributes[PARTITION][:7])
 
         trace.set_tracer_provider(provider := TracerProvider())
         provider.add_span_processor(Spans())
@@ -248,11 +261,11 @@ async def test_spans_have_the_kind(programs):
         client.enqueue(kind, 1)
         (worker := client.worker_for("g", [kind.handle(lambda *_: worker.stop())])).run()
     """)
-    assert (await exit_code(program), program.lines()) == (0, ["PRODUCER count", "CONSUMER count"])
+    assert (await exit_code(program), program.lines()) == (0, ["PRODUCER count spread-", "CONSUMER count spread-"])
 
 
 async def test_a_debounce_has_a_longest_wait(connect, admin, queue):
-    client, edit = connect(), JobKind("edit", int, queue=queue, debounce=str, delay=3600, max_wait=0.5)
+    client, edit = connect(), JobKind("edit", int, queue=queue, debounce=str, delay=1, max_wait=1.5)
     async with asyncio.timeout(PATIENCE):
         while not await stored(admin, queue):
             await client.enqueue(edit, 1)
@@ -303,7 +316,7 @@ async def test_a_replay_changes_nothing_for_other_groups(connect, admin, queue, 
     for it in job, own:
         assert [await it.state(group) for group in ("g", "audit", "misspelt")] == ["completed", "completed", "unknown"]
         assert await it.result("audit", timeout=5) == 1
-    assert await job.result("g") == 7
+    assert await job.result("g") == await own.result("g") == 7
 
 
 async def test_a_payloads_type_is_inspected_once(admin, mail, monkeypatch):
@@ -338,6 +351,23 @@ async def test_dead_letters_are_filtered_repaired_and_deleted(connect, admin, qu
     assert await letters.delete_all(queue, error="positive") == 0
     assert await letters.replay_all(queue, where="data.n = -2") == 1
     assert [it.data["n"] for it in await letters.list(queue)] == [-3]
+
+
+@pytest.mark.parametrize("is_bulk", [False, True])
+async def test_a_fresh_replay_starts_without_the_checkpoint(admin, connect, queue, mail, is_bulk):
+    async def handle(payload, job):
+        seen.append(await job.last_checkpoint_async())
+        await job.checkpoint_async(len(seen))
+        raise DeadLetter("again")
+
+    letters, seen = connect().dead_letters, []
+    await admin.enqueue(mail, Mail("acme", 1))
+    async with working(admin.worker_for("g", [mail.handle(handle)])):
+        for fresh in False, True:
+            [letter] = await dead_letters(admin, queue, 1)
+            await (letters.replay_all(queue, fresh=fresh) if is_bulk else letters.replay(letter.id, fresh=fresh))
+        await dead_letters(admin, queue, 1)
+    assert seen == [None, 1, None]
 
 
 async def test_an_older_cluster_is_refused_before_it_ignores_a_field(proxy, queue):

@@ -1,6 +1,5 @@
 """The checks of a kind's payload, and the recording clients. Nothing here needs a broker."""
 
-import json
 from dataclasses import dataclass, field
 from datetime import UTC, date, datetime
 from decimal import Decimal
@@ -107,7 +106,7 @@ def test_an_invalid_definition(options):
 
 def test_a_refused_job_is_not_recorded():
     client = RecordingClient()
-    for functions in {"key": lambda _: "a/b"}, {"key": lambda _: ""}, {"id": lambda _: None}, {"partition": int}:
+    for functions in {"unique": lambda _: None}, {"key": lambda _: ""}, {"id": lambda _: None}, {"partition": int}:
         with pytest.raises(Invalid):
             client.enqueue(JobKind("n", int, queue="q", **functions), 1)
     with pytest.raises(Invalid, match="dealy"):
@@ -129,21 +128,18 @@ async def test_all_recordings_have_one_form():
     assert blocking.enqueued == concurrent.enqueued == writes_of(job).jobs == expected
 
 
-def test_a_spread_job_has_the_partition_of_a_push_with_its_id():
-    client = RecordingClient()
-    for key in None, "acme":
-        client.enqueue(JobKind("n", int, queue="q", key=key and (lambda _: "acme")), 1, id="one")
-        client.push("q", 1, transaction_id="one", spread=True, key=key)
-        assert client.enqueued[-2].partition == client.enqueued[-1].partition
-
-
-def test_a_debounce_waits_for_ten_delays_and_keeps_kinds_apart():
-    job = make_job(0)
-    for name in "a", "a", "b":
-        job.enqueue(JobKind(name, int, queue="q", debounce=str, delay=2, partition=str), 1)
-    first, second, other = map(json.loads, job._timers)
-    assert (first["delayMs"], first["maxWaitMs"]) == (2000, 20_000)
-    assert first["timerKey"] == second["timerKey"] != other["timerKey"]
+def test_a_recording_shows_unique_and_recurring_jobs():
+    client, kind = RecordingClient(), JobKind("n", int, queue="q", key=lambda _: "acme", unique=str)
+    (writes := client.transaction()).enqueue(kind, 2)
+    jobs = [client.enqueue(kind, 1), *client.commit(writes)]
+    client.schedule(kind, 3, name="nightly", cron="@daily")
+    assert client.enqueued == [
+        EnqueuedJob("n", "q", "acme", None, jobs[0].id, 1, unique="1"),
+        EnqueuedJob("n", "q", "acme", None, jobs[1].id, 2, unique="2"),
+        EnqueuedJob("n", "q", "acme", None, None, 3, cron="@daily", unique="3"),
+    ]
+    with pytest.raises(Invalid, match="needs a broker"):
+        jobs[0].state("g")
 
 
 @pytest.mark.anyio

@@ -104,7 +104,7 @@ async def test_the_calls_for_one_key_keep_their_order(connect, proxy, queue):
     assert (await client.kv.get(queue, "k")).value == 4
 
 
-async def test_a_call_keeps_its_place_while_it_waits_for_the_broker(client, queue):
+async def test_calls_of_different_forms_keep_their_order(client, queue):
     (writes := client.transaction()).enqueue(JobKind("kind", dict, queue=queue), {})
     writes.put(queue, "k", 1, ttl=600)
     _, was_pending, _, _ = await asyncio.gather(

@@ -19,6 +19,7 @@ class Page(TypedDict):
 mail = JobKind("mail", Mail, queue="q", key=lambda it: it.to)
 count = JobKind("count", Page, queue="q", result=int, result_ttl=60)
 JobKind("misspelt", Mail, queue="q", key=lambda it: it.too)  # type: ignore[attr-defined]
+JobKind("unique", Page, queue="q", unique=lambda it: it["number"])  # type: ignore[arg-type, return-value]
 JobKind("number", Page, queue="q", id=lambda it: it["number"])  # type: ignore[arg-type, return-value]
 
 
@@ -47,6 +48,11 @@ def blocking(client: Client) -> None:
     assert_type(client.enqueue(count, Page(number=1)).result("g"), int)
     assert_type(client.job(count, "id").result("g"), int)
     assert_type(client.job("q", "id").result("g"), Any)
+    assert_type(client.job(count, "id").result(timeout=1), int)
+    assert_type(client.commit(client.transaction())[0].duplicate, bool)
+    client.worker_for([mail.handle(send)], concurrency=2)
+    client.worker_for("g", [mail.handle(send)], concurrency=2)
+    client.worker_for(group="g", handlers=[mail.handle(send)])
     client.enqueue("mail", Mail("ada"))  # type: ignore[arg-type]
     client.enqueue(mail, {"too": 7})  # type: ignore[misc]
     client.enqueue(mail, Page(number=1))  # type: ignore[misc]

@@ -42,4 +42,4 @@ def write_export(request: Export, job: Job) -> str:
 def worker() -> Worker:
     handlers = [send_mail.handle(send), send_digest.handle(send_to_all), export.handle(write_export)]
     handlers += [webhook.handle(deliver), index.handle(reindex), report.handle(write_report)]
-    return Client.from_env().worker_for("app", handlers, concurrency=8, stop_timeout=5)
+    return Client.from_env().worker_for(handlers, concurrency=8, stop_timeout=5)

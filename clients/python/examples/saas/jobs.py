@@ -42,12 +42,23 @@ class Report(TypedDict):
     to: str
 
 
-send_mail = JobKind("mail.send", Mail, queue="mail", key=lambda mail: mail.tenant)
-send_digest = JobKind("mail.digest", Digest, queue="mail", key=lambda digest: digest.tenant)
+send_mail = JobKind("mail.send", Mail, queue="mail", group="app", key=lambda mail: mail.tenant)
+# Of a customer's digests, one runs at a time, and only the newest waits.
+send_digest = JobKind(
+    "mail.digest", Digest, queue="mail", group="app", key=lambda it: it.tenant, unique=lambda _: "weekly"
+)
 # The events of one endpoint arrive in order, and each is stored once.
 webhook = JobKind(
-    "webhook", Event, queue="webhooks", key=lambda it: it.tenant, partition=lambda it: it.endpoint, id=lambda it: it.id
+    "webhook",
+    Event,
+    queue="webhooks",
+    group="app",
+    key=lambda it: it.tenant,
+    partition=lambda it: it.endpoint,
+    id=lambda it: it.id,
 )
-index = JobKind("index", Edit, queue="search", key=lambda it: it.tenant, debounce=lambda it: it.page, delay=1)
-export = JobKind("export", Export, queue="reports", key=lambda it: it.tenant, result=str, result_ttl=3600)
-report = JobKind("report", Report, queue="reports", key=lambda _: "staff")
+index = JobKind(
+    "index", Edit, queue="search", group="app", key=lambda it: it.tenant, debounce=lambda it: it.page, delay=1
+)
+export = JobKind("export", Export, queue="reports", group="app", key=lambda it: it.tenant, result=str, result_ttl=3600)
+report = JobKind("report", Report, queue="reports", group="app", key=lambda _: "staff")

@@ -31,11 +31,11 @@ def start_export(client: Client, tenant: str, pages: int) -> str:
 
 
 def export_state(client: Client, tenant: str, export_id: str) -> JobState:
-    return client.job(export, export_id, key=tenant).state("app")
+    return client.job(export, export_id, key=tenant).state()
 
 
 def download(client: Client, tenant: str, export_id: str) -> str:
-    return client.job(export, export_id, key=tenant).result("app", timeout=30)
+    return client.job(export, export_id, key=tenant).result(timeout=30)
 
 
 def cancel_export(client: Client, tenant: str, export_id: str) -> None:

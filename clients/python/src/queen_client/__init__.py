@@ -1,7 +1,6 @@
 """Client for the Queen message broker. `AsyncClient` is for asyncio, and `Client` for threads."""
 
 from ._async_worker import AsyncWorker
-from ._calls import Cancellation
 from ._client import AsyncClient
 from ._decoding import Unreadable
 from ._errors import (
@@ -18,12 +17,12 @@ from ._errors import (
     Unavailable,
 )
 from ._job import CancelCause, Cancelled, DeadLetter, Job, Retry, TimeLimitExceeded
-from ._job_handle import AsyncJobHandle, JobState
+from ._job_handle import AsyncJobHandle, Cancellation, JobState
 from ._keys import KeyBacklog, KeyLimits, KeySettings, Purged
 from ._kinds import JobKind, KindHandler
 from ._message import Json, Message, Middleware
 from ._options import ClientOptions, WorkerOptions
-from ._pushes import Pushed
+from ._push_items import Pushed
 from ._reports import BlockingJob, GroupReport, JobEvent, JobReport, LastError
 from ._state import AsyncDeadLetters, AsyncKv, AsyncLock, AsyncLocks, AsyncTimers, Entry, FailedMessage
 from ._sync import Client, DeadLetters, JobHandle, Kv, Lock, Locks, Timers

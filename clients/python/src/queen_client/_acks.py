@@ -166,8 +166,8 @@ class Acks:
 
     def _may_share(self, job: Job) -> bool:
         """Whether the commit needs no request before it, and holds up no renewal of a lock."""
-        is_checked = job._version_check < VersionCheck.JOBS or self._core.transport.has_passed(VersionCheck.JOBS)
-        return is_checked and not job._permits and self._core.separators.is_placed(job)
+        check = _transaction.version_check(job)
+        return (check < VersionCheck.JOBS or self._core.transport.has_passed(check)) and not job._permits
 
     def failure_of(self, claim: Claim, error: BaseException) -> dict[str, object]:
         """The ack that would fail the claim's running job."""
@@ -267,14 +267,13 @@ class Acks:
             body = _transaction.body(ack.job, ack=[ack.fields])
             timeout = _permits.attempt_timeout(self._core.transport, ack.job._permits)
             request = Request("POST", PATH, body, _transaction.parse, timeout)
-            if ack.job._version_check is VersionCheck.JOBS:
-                request.version_check = VersionCheck.JOBS
+            if (check := _transaction.version_check(ack.job)) >= VersionCheck.JOBS:
+                request.version_check = check
             return await self._send_and_pop(request, "transaction", [ack], progress)
 
         progress = Progress(may_defer=may_defer and self._core.settings.batch_size > 1)
         result: object
         try:
-            await self._core.separators.place(ack.job)
             if ack.job._permits:
                 async with _permits.unchanging(self._core.runtime, ack.job._permits):
                     response = await send()

@@ -2,37 +2,25 @@
 
 import math
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
 from datetime import datetime
 from typing import Any
 from urllib.parse import parse_qsl
 
-from . import _queue_options, _results, _state, _transaction
+from . import _queue_options, _results, _transaction
 from ._encoding import DEFAULT_PARTITION, Query, encode, name, route, seconds, with_query
 from ._errors import Invalid, NotFound, QueenError
 from ._http import consumer_name, escape
 from ._job import Job
+from ._job_address import Enqueued
+from ._job_handle import AsyncJobHandle, Cancellation, handle_of
 from ._keys import KeyCalls
-from ._kinds import Draft, JobKind, P
-from ._pushes import Pushed
+from ._push_items import Pushed
 from ._reports import JobReport, parse_step
 from ._runtime import warn
 from ._transaction import TimerKey, Transaction
 from ._transport import Request
 
 CLOSE_IN_HANDLER = "a handler cannot close its client, which waits for the handler: call the worker's stop()"
-
-
-@dataclass(frozen=True, slots=True)
-class Cancellation:
-    """The groups that had completed a message when it was cancelled, and those that had it under a lease."""
-
-    completed_by: list[str]
-    held_by: list[str]
-
-    @classmethod
-    def _parse(cls, body: Any) -> "Cancellation":
-        return cls(list(body["completedBy"]), list(body["heldBy"]))
 
 
 class Calls(KeyCalls):
@@ -75,23 +63,6 @@ class Calls(KeyCalls):
         await self._cores().commits.commit(writes)
         return timer
 
-    async def schedule(
-        self, kind: JobKind[P, Any], payload: P, *, name: str, cron: str, timezone: str | None = None
-    ) -> str:
-        """Sets or replaces a recurring job. Returns its timer's key.
-
-        That is `PARTITION/NAME` if the kind gives a key or a partition, and otherwise `name`.
-        """
-        # A debounce would spread it by its payload, and not by its name.
-        kind = replace(kind, debounce=None, delay=None, max_wait=None)
-        draft = Draft(self._cores().settings.hooks, kind, payload, {"id": name})
-        partition = await self._cores().separators.partition(draft)
-        timer = f"{partition}/{name}" if kind.key or kind.partition else name
-        await _state.AsyncTimers(self._cores).schedule(
-            kind.queue, timer, draft.data, cron=cron, timezone=timezone, partition=partition, headers=draft.headers
-        )
-        return timer
-
     async def flush(self) -> None:
         """Waits until no push is buffered. Raises the first failure of a `submit` since the previous `flush`."""
         pushes = self._cores().pushes
@@ -104,16 +75,13 @@ class Calls(KeyCalls):
         The worker needs `result_ttl`. Raises `JobFailed` for a dead letter or a cancelled job, and `NoResult` after
         `timeout` seconds. With only an ID, it learns of a failure only if the worker has stored that.
         """
-        return await self._result(pushed, group, timeout, keeps_digits=False)
-
-    async def _result(self, pushed: Pushed | str, group: str, timeout: float, *, keeps_digits: bool) -> Any:
         message_id = name("the message ID", pushed.message_id if isinstance(pushed, Pushed) else pushed)
         key = _results.key(name("group", group), message_id)
         place: dict[str, object] | None = None
         if isinstance(pushed, Pushed) and pushed.queue:
             place = dict(queue=pushed.queue, partition=pushed.partition, offset=pushed.offset, consumerGroup=group)
             place["messageId"] = message_id
-        return await self._cores().results.wait(key, place, seconds("timeout", timeout, allow_zero=True), keeps_digits)
+        return await self._cores().results.wait(key, place, seconds("timeout", timeout, allow_zero=True))
 
     async def find_job(self, queue: str, transaction_id: str, *, partition: str | None = None) -> list[JobReport]:
         """Reports what has happened to each job with this ID. `partition` shortens the search.
@@ -127,11 +95,8 @@ class Calls(KeyCalls):
             return await self._find_job(queue, transaction_id.transaction_id, partition)
         return jobs
 
-    async def _find_job(
-        self, queue: str, transaction_id: str, partition: str | None, group: str | None = None
-    ) -> list[JobReport]:
+    async def _find_job(self, queue: str, transaction_id: str, partition: str | None) -> list[JobReport]:
         query = {
-            "consumerGroup": group,
             "queue": name("queue", queue),
             "transactionId": name("transaction_id", transaction_id),
             "partition": None if partition is None else name("partition", partition),
@@ -182,12 +147,21 @@ class Calls(KeyCalls):
                 return None
             raise
 
-    async def commit(self, transaction: Transaction, *, idempotency_key: str | None = None) -> None:
-        """Applies all writes once, or none. Raises `Conflict` if a condition fails or a push is a duplicate."""
+    async def commit(
+        self, transaction: Transaction, *, idempotency_key: str | None = None
+    ) -> list[AsyncJobHandle[Any]]:
+        """Applies all writes once, or none. Raises `Conflict` if a condition fails or a push is a duplicate.
+
+        Returns a handle for each job that the transaction enqueues, in order.
+        """
         if isinstance(transaction, Job):
             raise Invalid("a job is committed with its ack, when its handler returns")
-        if _transaction.has_writes(transaction):
-            await self._cores().commits.commit(transaction, idempotency_key)
+        if not _transaction.has_writes(transaction):
+            return []
+        jobs = list(transaction._enqueued)
+        results = await self._cores().commits.commit(transaction, idempotency_key)
+        stored = (Enqueued.parse(it) for it in results if it.get("type") == "enqueue")
+        return [handle_of(self._cores, kind, address, it) for (kind, address), it in zip(jobs, stored, strict=False)]
 
     async def configure(self, queue: str, options: Mapping[str, object] | None = None) -> dict[str, Any]:
         """Creates a queue or changes its options, which have the names of the HTTP API. Returns all its options.

@@ -35,7 +35,6 @@ class Checkpoints:
         # Until the outcome is known, neither the ack nor another checkpoint may commit later writes without these.
         job._doubt = QueenError("the outcome of an earlier checkpoint is unknown", may_have_taken_effect=True)
         try:
-            await self._core.separators.place(writes)
             await commit_alone(self._core.transport, writes, progress=progress)
         except QueenError as error:
             if not (progress.is_uncertain and error.may_have_taken_effect):

@@ -3,21 +3,24 @@
 import asyncio
 import weakref
 from collections.abc import Awaitable, Callable, Collection, Generator, Mapping, Sequence
-from typing import Any, Self, Unpack
+from typing import Any, Self, Unpack, overload
 
-from . import _environment, _state
+from . import _environment, _state, _tracing
 from ._async_worker import AsyncWorker
 from ._calls import CLOSE_IN_HANDLER, Calls
 from ._dispatch import Dispatch
+from ._drafts import Draft, Schedule
 from ._encoding import DEFAULT_PARTITION
 from ._handlers import Handler
 from ._job import Job
-from ._job_handle import AsyncJobHandle
-from ._kinds import Draft, EnqueueOptions, JobKind, KindHandler, P, R
+from ._job_address import Enqueued, JobAddress
+from ._job_handle import AsyncJobHandle, handle_by_id, handle_of
+from ._kinds import EnqueueOptions, JobKind, KindHandler, P, R
 from ._loops import Loops
 from ._message import chosen_id, new_message
 from ._options import ClientOptions, ClientSettings, WorkerOptions, WorkerSettings
-from ._pushes import Push, Pushed, Pushes
+from ._push_items import JobPush, MessagePush, Push, Pushed
+from ._pushes import Pushes
 from ._tokens import Token
 from ._transaction import Transaction, with_hooks
 from ._unread import Unread, Watched
@@ -64,7 +67,8 @@ class AsyncClient(Calls):
         hooks, chosen = self._settings.hooks, chosen_id(transaction_id)
         message = new_message(queue, data, partition, chosen, headers, spread, key=key, partitions=partitions)
         with hooks.sending(message, chosen):
-            return await (await self._add(Push(hooks, message, chosen, transaction_id is None)))
+            pushed: Pushed = await (await self._add(MessagePush(hooks, message, chosen, transaction_id is None)))
+            return pushed
 
     async def submit(
         self,
@@ -82,7 +86,7 @@ class AsyncClient(Calls):
         hooks, chosen = self._settings.hooks, chosen_id(transaction_id)
         message = new_message(queue, data, partition, chosen, headers, spread, key=key, partitions=partitions)
         with hooks.pushing(message):
-            push = Push(hooks, message, chosen, transaction_id is None)
+            push = MessagePush(hooks, message, chosen, transaction_id is None)
             push.is_submitted = True
             binding = self._loops.binding()
             result = await self._add(push)
@@ -90,17 +94,33 @@ class AsyncClient(Calls):
             return result
 
     async def enqueue(self, kind: JobKind[P, R], payload: P, **options: Unpack[EnqueueOptions]) -> AsyncJobHandle[R]:
-        """Stores a job of a kind, like `push` or `push_later`. A new queue gets the preset `jobs`."""
-        draft = Draft(self._settings.hooks, kind, payload, options)
-        partition = await self._cores().separators.partition(draft)
-        send = self.push_later if draft.later else self.push
-        stored = await send(kind.queue, draft.data, **draft.arguments(partition))
-        return AsyncJobHandle(self, kind, draft.id, None, partition, stored, draft.is_duplicate(stored))
+        """Stores a job of a kind, and returns when it is durable. Concurrent calls share requests, as pushes do."""
+        return handle_of(self._cores, kind, *await self._store(Draft(self._settings.hooks, kind, payload, options)))
+
+    async def schedule(
+        self, kind: JobKind[P, Any], payload: P, *, name: str, cron: str, timezone: str | None = None
+    ) -> str:
+        """Sets or replaces a recurring job. Returns its timer's key. The kind's ID and debounce do not apply."""
+        draft = Draft(self._settings.hooks, kind, payload, {}, Schedule(name, cron, timezone))
+        _, stored = await self._store(draft)
+        return stored.timer_key or ""
 
     def job(self, kind: JobKind[Any, R] | str, id: str, *, key: str | None = None) -> AsyncJobHandle[R]:
         """The job with this ID, of a kind or in the queue with that name. Its `key` narrows the search."""
-        return AsyncJobHandle(self, kind, id, key)
+        return handle_by_id(self._cores, kind, id, key)
 
+    @overload
+    def worker_for(
+        self,
+        handlers: Sequence[KindHandler],
+        /,
+        *,
+        skip: Collection[str] = (),
+        without_kind: Callable[[Job], Awaitable[object]] | None = None,
+        **options: Unpack[WorkerOptions],
+    ) -> AsyncWorker: ...
+
+    @overload
     def worker_for(
         self,
         group: str,
@@ -109,9 +129,22 @@ class AsyncClient(Calls):
         skip: Collection[str] = (),
         without_kind: Callable[[Job], Awaitable[object]] | None = None,
         **options: Unpack[WorkerOptions],
+    ) -> AsyncWorker: ...
+
+    def worker_for(
+        self,
+        group: str | Sequence[KindHandler] | None = None,
+        handlers: Sequence[KindHandler] | None = None,
+        *,
+        skip: Collection[str] = (),
+        without_kind: Callable[[Job], Awaitable[object]] | None = None,
+        **options: Unpack[WorkerOptions],
     ) -> AsyncWorker:
-        """Creates a worker for all queues of the kinds. It completes the kinds in `skip`, and returns unknown ones."""
-        each = Dispatch(handlers, skip, without_kind).workers(group, options, self._settings.hooks, is_async=True)
+        """Creates a worker for all queues of the kinds. It completes the kinds in `skip`, and returns unknown ones.
+
+        Without a `group`, each queue has the group that its kinds name.
+        """
+        each = Dispatch(group, handlers, skip, without_kind).workers(options, self._settings.hooks, is_async=True)
         first, *first._others = (AsyncWorker(self._cores, self._workers, *it) for it in each)
         return first
 
@@ -166,7 +199,15 @@ class AsyncClient(Calls):
         # Failed pushes are logged, and must not replace the block's own exception.
         await (self._close() if any(raised) else self.close())
 
-    async def _add(self, push: Push) -> asyncio.Future[Pushed]:
+    async def _store(self, draft: Draft) -> tuple[JobAddress, Enqueued]:
+        hooks = self._settings.hooks
+        with hooks.sending(draft.message, draft.id):
+            push = JobPush(hooks, draft)
+            stored: Enqueued = await (await self._add(push))
+            _tracing.note_partition(stored.partition)
+            return push.address, stored
+
+    async def _add(self, push: Push) -> asyncio.Future[Any]:
         pushes = self._cores().pushes
         result = _Submitted(pushes.unread) if push.is_submitted else _Pending()
         # The buffer owns the push, so a future that the caller keeps does not keep the payload.

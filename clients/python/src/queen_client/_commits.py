@@ -20,7 +20,6 @@ from ._errors import Closed, QueenError, Unauthorized, Unavailable
 from ._key_order import REQUEST_BYTES, KeyOrder, Place
 from ._repeats import Repeats
 from ._runtime import Signal, report_failure
-from ._separators import Separators
 from ._transaction import BATCH_PATH, PATH, TRANSACTIONS_MAX, Transaction
 from ._transport import Backoff, Progress, Request, Transport, failure, unavailable
 from ._version import VersionCheck
@@ -38,7 +37,7 @@ async def commit_alone(
     timeout = _permits.attempt_timeout(transport, writes._permits) if writes._permits else None
     async with _permits.unchanging(transport.runtime, writes._permits):
         lone = Request("POST", PATH, _transaction.body(writes, idempotency_key), _transaction.parse, timeout)
-        lone.version_check = writes._version_check
+        lone.version_check = _transaction.version_check(writes)
         result = (await transport.send(lone, progress=progress)).value
     if isinstance(result, QueenError):
         raise result
@@ -97,11 +96,10 @@ class _Batch:
 
 
 class Commits:
-    def __init__(self, transport: Transport, separators: Separators, batch_size: int) -> None:
+    def __init__(self, transport: Transport, batch_size: int) -> None:
         self._transport = transport
         self._runtime = transport.runtime
         self._has_threads = isinstance(self._runtime, BlockingRuntime)
-        self._separators = separators
         self._count_max = min(batch_size, TRANSACTIONS_MAX)
         self._requests_max = _REQUESTS_MAX if batch_size > 1 else math.inf
         self._order = KeyOrder[_Call]()
@@ -114,7 +112,6 @@ class Commits:
 
     async def commit(self, writes: Transaction, idempotency_key: str | None = None) -> Results:
         if writes._has_guard:
-            await self._separators.place(writes)
             return await commit_alone(self._transport, writes, idempotency_key)
         call = _Call()
         call.wakeup = self._runtime.signal()
@@ -145,11 +142,9 @@ class Commits:
     async def _enter(self, call: _Call, writes: Transaction, idempotency_key: str | None) -> None:
         self._order.join(call, writes._names)
         try:
-            if writes._drafts:
-                await self._separators.place(writes)
-                self._order.join(call, writes._names)
             call.body, call.has_pushes = _transaction.body(writes, idempotency_key), bool(writes._operations)
-            call.version_check, call.deadline = writes._version_check, monotonic() + self._transport.deadline
+            call.version_check = _transaction.version_check(writes)
+            call.deadline = monotonic() + self._transport.deadline
         finally:
             self._order.admit(call)
         if self._batches:

@@ -8,7 +8,8 @@ from dataclasses import dataclass
 from typing import Any
 
 _TOKEN = re.compile(r'"[^"\\]*(?:\\.[^"\\]*)*"|[\[\]{},]')
-_FIELDS = ('"data"', '"payload"', '"value"')
+# The fields that have the application's values in most responses.
+VALUE_FIELDS = ('"data"', '"payload"', '"value"')
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,8 +37,8 @@ def _number(text: str) -> float:
 _with_digits = json.JSONDecoder(parse_float=_number).decode
 
 
-def decode(text: str, *, keeps_digits: bool = False) -> Any:
-    """`keeps_digits` gives a `Number` where a float would lose some, and is slower."""
+def decode(text: str, *, keeps_digits: bool = False, fields: tuple[str, ...] = VALUE_FIELDS) -> Any:
+    """`keeps_digits` gives a `Number` where a float would lose some, and is slower. `fields` can be `Unreadable`."""
     loads = _with_digits if keeps_digits else json.loads
     try:
         return loads(text)
@@ -47,7 +48,7 @@ def decode(text: str, *, keeps_digits: bool = False) -> Any:
         pass
     values: list[Any] = []
     pieces, position = [], 0
-    for start, end in _spans(text, _FIELDS):
+    for start, end in _spans(text, fields):
         pieces += [text[position:start], f'{{"":{len(values)}}}']
         position = end
         try:

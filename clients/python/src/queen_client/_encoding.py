@@ -5,7 +5,7 @@ import functools
 import json
 import math
 from collections.abc import Callable, Mapping
-from datetime import date, time
+from datetime import date, datetime, time
 from decimal import Decimal
 from enum import Enum
 from typing import Any
@@ -93,6 +93,13 @@ def seconds(what: str, value: float, *, allow_zero: bool = False) -> float:
 
 def milliseconds(what: str, value: float) -> int:
     return math.ceil(seconds(what, value, allow_zero=True) * 1000)
+
+
+def due(delay: float | None, at: datetime | None) -> dict[str, object]:
+    """The fields that say when a timer fires."""
+    if at is not None and not (isinstance(at, datetime) and at.utcoffset() is not None):
+        raise Invalid(f"at must be a datetime with a time zone, not {at!r}")
+    return present(delayMs=None if delay is None else milliseconds("delay", delay), deliverAt=at and at.isoformat())
 
 
 def route(*segments: str) -> str:

@@ -52,7 +52,11 @@ class Closed(QueenError):
 
 
 class JobFailed(QueenError):
-    """The job whose result was awaited has become a dead letter. If it was cancelled, `code` is "cancelled"."""
+    """The job has ended without the result that was awaited.
+
+    From a job's handle, `code` is "failed", "cancelled", "replaced", "expired" or "removed".
+    From `client.result`, it is "cancelled" or None.
+    """
 
 
 class NoResult(QueenError, TimeoutError):

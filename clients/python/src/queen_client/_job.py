@@ -233,7 +233,7 @@ class Job(Transaction):
         self._followers = followers
         for job in followers:
             job._operations, job._kv, job._timers = self._operations, self._kv, self._timers
-            job._permits, job._drafts = self._permits, self._drafts
+            job._permits, job._enqueued = self._permits, self._enqueued
 
     def _defer_release(self, permit: Permit) -> bool:
         """Returns whether the worker will release the lock, because the job's commit needs it."""

@@ -11,7 +11,8 @@ from collections.abc import Iterable
 from operator import attrgetter
 from typing import Generic, Self, TypeVar
 
-# "kv", a namespace and a key, or "timers", a queue and a key.
+# "kv", a namespace and a key; "timers", a queue and a key; or "jobs", a queue and what a unique or debounced job
+# shares with those that it replaces.
 Name = tuple[str, str, str]
 
 REQUEST_BYTES = (1 << 20) - len('{"transactions":[]}')
@@ -53,7 +54,7 @@ class KeyOrder(Generic[T]):
                 self.admit(call)
 
     def join(self, call: T, names: Iterable[Name]) -> None:
-        """A call can add names until it is encoded. It never follows a later call, which may be waiting for it."""
+        """A call follows only earlier calls, so it may name a key twice."""
         for name in names:
             if latest := self._latest.get(name):
                 if latest.number >= call.number:

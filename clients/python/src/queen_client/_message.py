@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from ._job import Job
 
 _SPREAD_PARTITIONS = 1024
-KEY_PARTITIONS = 64
+_KEY_PARTITIONS = 64
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,7 +50,10 @@ class Encoded:
 
 @dataclass(slots=True)
 class Message:
-    """A message that is about to be pushed. Middleware may change it."""
+    """A message that is about to be pushed. Middleware may change it.
+
+    For a job of a kind, `partition` lacks the customer key, and is empty if the job is unordered.
+    """
 
     queue: str
     data: object
@@ -185,7 +188,7 @@ def spread_partition(transaction_id: str, key: str | None = None, partitions: in
     if key is not None and "/" in name("key", key):
         raise Invalid(f'invalid key {key!r}: it cannot contain "/", which ends a key')
     if partitions is None:
-        partitions = _SPREAD_PARTITIONS if key is None else KEY_PARTITIONS
+        partitions = _SPREAD_PARTITIONS if key is None else _KEY_PARTITIONS
     state = 0x811C9DC5
     for byte in transaction_id.encode(errors="replace"):
         state = (state ^ byte) * 0x01000193 & 0xFFFFFFFF

@@ -1,4 +1,7 @@
-"""Buffers pushes, and sends them in shared requests (rules P1 to P7)."""
+"""Buffers pushes and enqueues, and sends them in shared requests (rules P1 to P7).
+
+A "partition" here is an `OrderKey`. That of an unordered job is its name or its ID.
+"""
 
 import asyncio
 import copy
@@ -8,45 +11,33 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
 from time import monotonic
-from typing import Any, Protocol
+from typing import Any
 
-from ._encoding import array, route
+from ._encoding import array
 from ._errors import FULL_CODES, Closed, Forbidden, Full, Invalid, QueenError, Unavailable
-from ._message import Hooks, Message
+from ._job_address import Enqueued
+from ._push_items import OrderKey, Push, Pushed, Result
 from ._repeats import Repeats
 from ._runtime import Signal, log, warn
 from ._transport import Backoff, Progress, Request, Transport
 from ._unread import Unread
-from ._version import VersionCheck
 
 _REQUESTS_MAX = 2
 _REQUEST_BYTES = 1 << 20
-_PATH = route("push")
 # Without it, the status is 429 if a cap refuses any item.
 _HEADERS = "queen-item-errors: true\r\n"
 # How often waiting messages are checked for their deadline.
 _EXPIRY_INTERVAL = 0.5
 _STILL_SENDING = "earlier pushes were still being sent"
 
-# A queue and a partition.
-_Key = tuple[str, str]
-
-
-@dataclass(frozen=True, slots=True)
-class Pushed:
-    """A durable message. If it is a `duplicate`, the partition already had its ID, at this offset."""
-
-    transaction_id: str
-    offset: int
-    duplicate: bool
-    message_id: str = field(default="", compare=False)
-    partition: str = field(default="", compare=False)
-    queue: str = field(default="", compare=False)
+_Stored = Pushed | Enqueued
 
 
 @dataclass(frozen=True, slots=True)
 class _Refusal:
     error: QueenError
+    # The broker refuses the items of one partition together.
+    partition: str
     # With `Full`: how many of the partition's items would have fitted.
     room: int = 0
 
@@ -55,59 +46,13 @@ class _Deferred(Exception):
     """A request has got a transient status, and its messages wait to be repeated (rule R14)."""
 
 
-class Result(Protocol):
-    """The part of a future that receives the outcome of a push."""
-
-    def done(self) -> bool: ...
-
-    def cancelled(self) -> bool: ...
-
-    def set_result(self, result: Pushed, /) -> None: ...
-
-    def set_exception(self, error: BaseException, /) -> None: ...
-
-
-class Push:
-    """An encoded message until it has its result."""
-
-    __slots__ = (
-        *("key", "body", "transaction_id", "is_id_generated", "result", "is_submitted"),
-        *("has_headers", "deadline", "is_uncertain", "progress", "waiter", "failure", "__weakref__"),
-    )
-
-    def __init__(self, hooks: Hooks, message: Message, transaction_id: str, is_id_generated: bool) -> None:
-        item = message.fields()
-        item["transactionId"] = self.transaction_id = transaction_id
-        self.key = message.queue, message.partition
-        self.body = hooks.encode_message(item)
-        self.has_headers = "headers" in item
-        self.is_id_generated = is_id_generated
-        self.result: Result
-        # Whether the caller may never look at the result.
-        self.is_submitted = False
-        self.deadline = math.inf
-        # Whether an attempt of an earlier request may have stored it.
-        self.is_uncertain = False
-        self.progress: Progress | None = None
-        # The transient status after which it waits to be repeated.
-        self.failure: Unavailable | None = None
-        # Wakes a caller that waits for room, or a thread that waits for the result.
-        self.waiter: Signal | None = None
-
-    def may_be_stored(self) -> bool:
-        return self.is_uncertain or (self.progress is not None and self.progress.is_uncertain)
-
-    def is_withdrawn(self) -> bool:
-        return self.result.cancelled() and not self.may_be_stored()
-
-
 class _Reply:
     """The result of a thread that waits for it."""
 
     __slots__ = ("outcome", "is_cancelled", "wakeup", "must_send")
 
     def __init__(self, wakeup: Signal) -> None:
-        self.outcome: Pushed | BaseException | None = None
+        self.outcome: _Stored | BaseException | None = None
         self.is_cancelled = False
         self.wakeup = wakeup
         # Whether the thread has been given one of the requests that may be in flight.
@@ -119,7 +64,7 @@ class _Reply:
     def cancelled(self) -> bool:
         return self.is_cancelled
 
-    def set_result(self, outcome: Pushed | BaseException, /) -> None:
+    def set_result(self, outcome: _Stored | BaseException, /) -> None:
         self.outcome = outcome
         self.wakeup.set()
 
@@ -131,7 +76,7 @@ class _Failing:
     """The partitions of one queue that wait to be repeated. They count as in flight, so that none is overtaken."""
 
     since: float
-    keys: dict[_Key, None] = field(default_factory=dict)
+    keys: dict[OrderKey, None] = field(default_factory=dict)
 
 
 class Pushes:
@@ -149,10 +94,10 @@ class Pushes:
         self._count = 0
         self._bytes = 0
         self._without_room: dict[Push, None] = {}
-        self._buffered: dict[_Key, deque[Push]] = {}
-        self._in_flight: set[_Key] = set()
+        self._buffered: dict[OrderKey, deque[Push]] = {}
+        self._in_flight: set[OrderKey] = set()
         # Partitions that have buffered messages and are in no request, in order.
-        self._ready: dict[_Key, None] = {}
+        self._ready: dict[OrderKey, None] = {}
         self._requests = 0
         # The sender that has been chosen and has not taken its messages yet.
         self._is_sender_due = False
@@ -190,7 +135,7 @@ class Pushes:
                 self._dispatch()
         self._dispatch()
 
-    async def push_in_this_thread(self, push: Push) -> Pushed:
+    async def push_in_this_thread(self, push: Push) -> Any:
         """Sends the message together with those of other threads, or waits while one of them does."""
         reply = push.result = _Reply(self._runtime.signal())
         try:
@@ -342,13 +287,17 @@ class Pushes:
         if isinstance(error, Exception):
             self._runtime.later(lambda: log.error("a push request failed unexpectedly", exc_info=error))
 
-    def _take(self, keys: dict[_Key, None], admits: Callable[[Push], bool] | None = None) -> list[Push]:
+    def _take(self, keys: dict[OrderKey, None], admits: Callable[[Push], bool] | None = None) -> list[Push]:
         """The messages of the next request, from the start of `keys`. It removes the partitions that it takes."""
+
+        def belongs(push: Push) -> bool:
+            return (not batch or push.path == batch[0].path) and (admits is None or admits(push))
+
         batch: list[Push] = []
         size, taken, is_full = 0, [], False
         for key in keys:
             pushes, before = self._buffered.get(key), len(batch)
-            while pushes and (admits is None or admits(pushes[0])):
+            while pushes and belongs(pushes[0]):
                 size += len(pushes[0].body) + 1
                 if is_full := bool(batch and (len(batch) == self._batch_size or size > _REQUEST_BYTES)):
                     break
@@ -406,7 +355,7 @@ class Pushes:
     async def _send(self, batch: list[Push], backoff: Backoff) -> None:
         # A stack: the last part is sent next.
         parts = [batch]
-        deferred: set[_Key] = set()
+        deferred: set[OrderKey] = set()
         try:
             self._dispatch()
             while parts:
@@ -432,7 +381,7 @@ class Pushes:
                 if push.key not in deferred:
                     self._release(push.key)
 
-    def _release(self, key: _Key) -> None:
+    def _release(self, key: OrderKey) -> None:
         self._in_flight.discard(key)
         if key in self._buffered:
             self._ready[key] = None
@@ -463,10 +412,9 @@ class Pushes:
             self._expire_if_due()
             return not any(push.is_withdrawn() for push in part)
 
-        body = b'{"items":' + array([push.body for push in part]) + b"}"
-        request, progress = Request("POST", _PATH, body, partial(_parse, part), headers=_HEADERS), Progress(is_wanted)
-        if not any(push.has_headers for push in part):
-            request.version_check = VersionCheck.NONE
+        body = b'{"%s":%s}' % (part[0].list_name, array([push.body for push in part]))
+        request = Request("POST", part[0].path, body, partial(_parse, part), headers=_HEADERS)
+        request.version_check, progress = max(push.version_check for push in part), Progress(is_wanted)
         deadline = math.inf
         for push in part:
             push.progress, deadline = progress, min(deadline, push.deadline)
@@ -488,12 +436,12 @@ class Pushes:
         finally:
             for push in part:
                 push.is_uncertain, push.progress = push.may_be_stored(), None
-        refused: dict[_Key, tuple[list[Push], _Refusal]] = {}
+        refused: dict[tuple[str, str], tuple[list[Push], _Refusal]] = {}
         for push, result in zip(part, response.value, strict=True):
-            if isinstance(result, Pushed):
-                self._finish(push, result)
+            if isinstance(result, _Refusal):
+                refused.setdefault((push.key[0], result.partition), ([], result))[0].append(push)
             else:
-                refused.setdefault(push.key, ([], result))[0].append(push)
+                self._finish(push, result)
         parts: list[list[Push]] = []
         fitting: list[Push] = []
         for together, refusal in refused.values():
@@ -509,14 +457,13 @@ class Pushes:
         return [*parts, fitting]
 
     def _fail_full(self, pushes: list[Push], error: Full, later: list[list[Push]]) -> None:
-        """Fails the messages of one partition that a cap has no room for, and all those behind them."""
-        key = pushes[0].key
+        """Fails the messages that a cap has no room for, and all those behind them."""
+        last = {push.key: push for push in pushes}
         for part in later:
-            self._put_back([[push for push in part if push.key == key]])
-            part[:] = [push for push in part if push.key != key]
-        for push in pushes[:-1]:
-            self._finish(push, error)
-        self._fail(pushes[-1], error)
+            self._put_back([[push for push in part if push.key in last]])
+            part[:] = [push for push in part if push.key not in last]
+        for push in pushes:
+            (self._fail if push is last[push.key] else self._finish)(push, error)
 
     def _put_back(self, parts: list[list[Push]]) -> None:
         for part in parts:
@@ -558,21 +505,21 @@ class Pushes:
                 self._finish(pushes.popleft(), behind)
             self._fail_waiting(push.key, behind)
 
-    def _fail_waiting(self, key: _Key, error: QueenError) -> None:
+    def _fail_waiting(self, key: OrderKey, error: QueenError) -> None:
         for push in [push for push in self._without_room if push.key == key]:
             self._leave_queue(push)
             self._resolve(push, error)
 
-    def _finish(self, push: Push, outcome: Pushed | QueenError | None) -> None:
+    def _finish(self, push: Push, outcome: _Stored | QueenError | None) -> None:
         self._count -= 1
         self._bytes -= len(push.body)
         if outcome is not None:
             self._resolve(push, outcome)
 
-    def _resolve(self, push: Push, outcome: Pushed | QueenError) -> None:
+    def _resolve(self, push: Push, outcome: _Stored | QueenError) -> None:
         if push.result.done():
             return
-        if isinstance(outcome, Pushed):
+        if not isinstance(outcome, QueenError):
             push.result.set_result(outcome)
             return
         # Each caller gets an error of its own, because outcomes and tracebacks differ.
@@ -607,16 +554,12 @@ def _behind(error: QueenError) -> QueenError:
     return Full(message, code=error.code) if isinstance(error, Full) else Unavailable(message)
 
 
-def _parse(part: list[Push], results: Any) -> list[Pushed | _Refusal]:
-    def parse(push: Push, result: Any) -> Pushed | _Refusal:
-        if result["status"] == "error":
-            kind = Full if result.get("code") in FULL_CODES else Invalid
-            return _Refusal(kind(result["error"], code=result.get("code")), int(result.get("room", 0)))
-        if result["status"] not in ("queued", "duplicate"):
-            raise ValueError("unknown status")
-        # Only a repetition of this call can have stored a generated ID.
-        is_duplicate = result["status"] == "duplicate" and not push.is_id_generated
-        (queue, partition), message_id = push.key, result.get("message_id", "")
-        return Pushed(push.transaction_id, result["offset"], is_duplicate, message_id, partition, queue)
+def _parse(part: list[Push], response: Any) -> list[_Stored | _Refusal]:
+    def parse(push: Push, result: Any) -> _Stored | _Refusal:
+        if result["status"] != "error":
+            return push.parse(result)
+        kind = Full if result.get("code") in FULL_CODES else Invalid
+        error = kind(result["error"], code=result.get("code"))
+        return _Refusal(error, push.partition_of(result), int(result.get("room", 0)))
 
-    return [parse(push, result) for push, result in zip(part, results, strict=True)]
+    return [parse(push, result) for push, result in zip(part, part[0].results_of(response), strict=True)]

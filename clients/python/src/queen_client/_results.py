@@ -1,4 +1,4 @@
-"""The results of jobs. They are keys, and one task reads those of all waiting callers together."""
+"""The results of plain messages. They are keys, and one task reads those of all waiting callers together."""
 
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -31,7 +31,6 @@ class _Waiter:
     # The message and the group, as an entry of a request for outcomes.
     place: dict[str, object] | None
     ask_at: float
-    keeps_digits: bool
     # What the caller gets if the next read finds no result.
     failure: JobFailed | None = None
     outcome: dict[str, Any] | QueenError | None = None
@@ -46,11 +45,11 @@ class Results:
         self._arrival = transport.runtime.signal()
         self._pause = _PAUSE_MIN
 
-    async def wait(self, key: str, place: dict[str, object] | None, timeout: float, keeps_digits: bool) -> Any:
+    async def wait(self, key: str, place: dict[str, object] | None, timeout: float) -> Any:
         # Text that cannot be encoded must not reach the shared request.
         encode([key, place])
         ask_at, end = monotonic() + (_OUTCOME_AFTER if timeout > _OUTCOME_INTERVAL else 0), monotonic() + timeout
-        waiter = _Waiter(key, self._transport.runtime.signal(), place, ask_at, keeps_digits)
+        waiter = _Waiter(key, self._transport.runtime.signal(), place, ask_at)
         self._waiters[waiter] = None
         self._pause = _PAUSE_MIN
         self._arrival.set()
@@ -117,7 +116,6 @@ class Results:
 
         body = encode([{"op": "get", "ns": NAMESPACE, "key": waiter.key} for waiter in waiters])
         request, progress = Request("POST", route("kv"), body, parse), Progress(lambda: bool(self._waiters))
-        request.keeps_digits = any(waiter.keeps_digits for waiter in waiters)
         try:
             outcomes = (await self._transport.send(request, progress=progress)).value
         except Unavailable:

@@ -267,19 +267,22 @@ class AsyncDeadLetters(_Api):
         return OldestFirst(lambda query: self._call("GET", route("dlq"), {**selection, **query}, _parse_page))
 
     async def replay(
-        self, dead_letter_id: str, *, failed_group_only: bool | None = None, payload: object = ...
+        self, dead_letter_id: str, *, failed_group_only: bool | None = None, payload: object = ..., fresh: bool = False
     ) -> None:
         """Appends the message to its partition again, and deletes the dead letter. See also `replay_all`.
 
         With a new `payload`, the copy keeps its ID and its kind, and only the group that failed receives it.
+        The job continues from its checkpoint, unless it is `fresh`.
         """
         path = route("dlq", name("dead_letter_id", dead_letter_id), "replay")
-        options = present(failedGroupOnly=failed_group_only)
+        options = present(failedGroupOnly=failed_group_only, fresh=fresh or None)
         request = Request("POST", path, encode(options), lambda body: body["replayedAs"])
         if payload is not ...:
             check_repair(hooks := self._cores().settings.hooks, payload)
             request.body = hooks.encode_message({"payload": payload, **options})
             request.version_check = VersionCheck.JOBS
+        if fresh:
+            request.version_check = VersionCheck.ENQUEUE
         try:
             await self._transport.call(request)
         except NotFound as error:
@@ -288,15 +291,21 @@ class AsyncDeadLetters(_Api):
                 raise
 
     async def replay_all(
-        self, queue: str, *, failed_group_only: bool | None = None, **filters: Unpack[DeadLetterFilter]
+        self,
+        queue: str,
+        *,
+        failed_group_only: bool | None = None,
+        fresh: bool = False,
+        **filters: Unpack[DeadLetterFilter],
     ) -> int:
         """Replays the dead letters that exist now, each partition in order, and returns their number.
 
         The filters only select dead letters. For `key`, the queue needs a separator.
         With `failed_group_only`, each is delivered only to the group in which it failed.
         Its default is true in a queue with the `recommended` preset or compaction, and otherwise false.
+        Each job continues from its checkpoint, unless they are `fresh`.
         """
-        options: Query = {**_selection(queue, **filters), "failedGroupOnly": failed_group_only}
+        options: Query = {**_selection(queue, **filters), "failedGroupOnly": failed_group_only, "fresh": fresh or None}
 
         async def send(**query: str | bool) -> Any:
             path, both = route("dlq", "replay"), {**options, **query}
@@ -317,7 +326,9 @@ class AsyncDeadLetters(_Api):
 
     async def _call(self, method: str, path: str, query: Query, parse: Callable[[Any], Any]) -> Any:
         request = Request(method, with_query(path, query), b"" if method == "POST" else None, parse)
-        if "error" in query or "where" in query:
+        if query.get("fresh"):
+            request.version_check = VersionCheck.ENQUEUE
+        elif "error" in query or "where" in query:
             request.version_check = VersionCheck.JOBS
         return await self._transport.call(request)
 

@@ -4,7 +4,8 @@ from collections.abc import Callable
 from concurrent.futures import Future
 
 from ._blocking import BlockingRuntime
-from ._pushes import Push, Pushed, Pushes
+from ._push_items import Push, Pushed
+from ._pushes import Pushes
 from ._unread import Watched
 
 

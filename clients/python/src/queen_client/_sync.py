@@ -6,22 +6,24 @@ import os
 import threading
 from collections.abc import Callable, Collection, Coroutine, Iterator, Mapping, Sequence
 from concurrent.futures import Future
-from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar, Unpack
+from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar, Unpack, overload
 
-from . import _environment
+from . import _environment, _tracing
 from ._calls import CLOSE_IN_HANDLER, Calls
 from ._dispatch import Dispatch
+from ._drafts import Draft, Schedule
 from ._encoding import DEFAULT_PARTITION
 from ._errors import Invalid
 from ._handlers import Handler
 from ._job import Job
-from ._job_handle import AsyncJobHandle
-from ._kinds import Draft, EnqueueOptions, JobKind, KindHandler, R
+from ._job_address import Enqueued, JobAddress
+from ._job_handle import AsyncJobHandle, handle_by_id, handle_of
+from ._kinds import EnqueueOptions, JobKind, KindHandler, R
 from ._message import chosen_id, new_message
 from ._options import ClientOptions, ClientSettings, WorkerOptions, WorkerSettings
 from ._permits import Permit
 from ._processes import Processes
-from ._pushes import Push, Pushed
+from ._push_items import JobPush, MessagePush, Pushed
 from ._state import (
     AsyncDeadLetters,
     AsyncKv,
@@ -75,9 +77,13 @@ class Timers(_Blocking[AsyncTimers]):
 
 
 class JobHandle(_Blocking[AsyncJobHandle[R]]):
-    """A job. Its `partition` is None until it has been found."""
+    """A job. Its `partition` is None until it has been found. A call without a `group` uses that of the kind.
+
+    It is a `duplicate` if `enqueue` stored nothing, because the job existed.
+    """
 
     state = _blocking(AsyncJobHandle[Any].state)
+    progress = _blocking(AsyncJobHandle[Any].progress)
     cancel = _blocking(AsyncJobHandle[Any].cancel)
 
     def __init__(self, cores: Processes, inner: AsyncJobHandle[R]) -> None:
@@ -88,7 +94,7 @@ class JobHandle(_Blocking[AsyncJobHandle[R]]):
     def partition(self) -> str | None:
         return self._inner.partition
 
-    def result(self, group: str, *, timeout: float = 60) -> R:
+    def result(self, group: str | None = None, *, timeout: float = 60) -> R:
         """Waits for what the group's handler returns. Raises `JobFailed`, `NoResult` or `NotFound`."""
         return self._cores.run(self._inner.result(group, timeout=timeout))
 
@@ -176,13 +182,11 @@ class Client(_Blocking[Calls]):
         return cls(_environment.urls(), token or _environment.token(), **_environment.with_tls(options))
 
     push_later = _blocking(Calls.push_later)
-    schedule = _blocking(Calls.schedule)
     flush = _blocking(Calls.flush)
     result = _blocking(Calls.result)
     find_job = _blocking(Calls.find_job)
     trace = _blocking(Calls.trace)
     cancel = _blocking(Calls.cancel)
-    commit = _blocking(Calls.commit)
     configure = _blocking(Calls.configure)
     configure_keys = _blocking(Calls.configure_keys)
     limit_key = _blocking(Calls.limit_key)
@@ -213,8 +217,9 @@ class Client(_Blocking[Calls]):
         hooks, chosen = self._settings.hooks, chosen_id(transaction_id)
         message = new_message(queue, data, partition, chosen, headers, spread, key=key, partitions=partitions)
         with hooks.sending(message, chosen):
-            push, core = Push(hooks, message, chosen, transaction_id is None), self._cores.available()
-            return core.runtime.run(core.pushes.push_in_this_thread(push))
+            push, core = MessagePush(hooks, message, chosen, transaction_id is None), self._cores.available()
+            pushed: Pushed = core.runtime.run(core.pushes.push_in_this_thread(push))
+            return pushed
 
     def submit(
         self,
@@ -235,24 +240,47 @@ class Client(_Blocking[Calls]):
         hooks, chosen = self._settings.hooks, chosen_id(transaction_id)
         message = new_message(queue, data, partition, chosen, headers, spread, key=key, partitions=partitions)
         with hooks.pushing(message):
-            push, core = Push(hooks, message, chosen, transaction_id is None), self._cores.available()
+            push, core = MessagePush(hooks, message, chosen, transaction_id is None), self._cores.available()
             push.is_submitted = True
             result = Submitted(core.runtime, core.pushes, push)
             core.runtime.run(core.pushes.add(push, result, result.withdraw))
             return result
 
     def enqueue(self, kind: JobKind[T, R], payload: T, **options: Unpack[EnqueueOptions]) -> JobHandle[R]:
-        """Stores a job of a kind, like `push` or `push_later`. A new queue gets the preset `jobs`."""
-        draft, core = Draft(self._settings.hooks, kind, payload, options), self._cores.available()
-        partition = core.runtime.run(core.separators.partition(draft))
-        stored = (self.push_later if draft.later else self.push)(kind.queue, draft.data, **draft.arguments(partition))
-        handle = AsyncJobHandle(self._inner, kind, draft.id, None, partition, stored, draft.is_duplicate(stored))
-        return JobHandle(self._cores, handle)
+        """Stores a job of a kind, and returns when it is durable. Concurrent calls share requests, as pushes do."""
+        address, stored = self._store(Draft(self._settings.hooks, kind, payload, options))
+        return JobHandle(self._cores, handle_of(self._cores.entered, kind, address, stored))
+
+    def schedule(self, kind: JobKind[T, Any], payload: T, *, name: str, cron: str, timezone: str | None = None) -> str:
+        """Sets or replaces a recurring job. Returns its timer's key. The kind's ID and debounce do not apply."""
+        draft = Draft(self._settings.hooks, kind, payload, {}, Schedule(name, cron, timezone))
+        _, stored = self._store(draft)
+        return stored.timer_key or ""
+
+    def commit(self, transaction: Transaction, *, idempotency_key: str | None = None) -> list[JobHandle[Any]]:
+        """Applies all writes once, or none. Raises `Conflict` if a condition fails or a push is a duplicate.
+
+        Returns a handle for each job that the transaction enqueues, in order.
+        """
+        jobs = self._cores.run(self._inner.commit(transaction, idempotency_key=idempotency_key))
+        return [JobHandle(self._cores, it) for it in jobs]
 
     def job(self, kind: JobKind[Any, R] | str, id: str, *, key: str | None = None) -> JobHandle[R]:
         """The job with this ID, of a kind or in the queue with that name. Its `key` narrows the search."""
-        return JobHandle(self._cores, AsyncJobHandle(self._inner, kind, id, key))
+        return JobHandle(self._cores, handle_by_id(self._cores.entered, kind, id, key))
 
+    @overload
+    def worker_for(
+        self,
+        handlers: Sequence[KindHandler],
+        /,
+        *,
+        skip: Collection[str] = (),
+        without_kind: Callable[[Job], object] | None = None,
+        **options: Unpack[WorkerOptions],
+    ) -> Worker: ...
+
+    @overload
     def worker_for(
         self,
         group: str,
@@ -261,10 +289,24 @@ class Client(_Blocking[Calls]):
         skip: Collection[str] = (),
         without_kind: Callable[[Job], object] | None = None,
         **options: Unpack[WorkerOptions],
+    ) -> Worker: ...
+
+    def worker_for(
+        self,
+        group: str | Sequence[KindHandler] | None = None,
+        handlers: Sequence[KindHandler] | None = None,
+        *,
+        skip: Collection[str] = (),
+        without_kind: Callable[[Job], object] | None = None,
+        **options: Unpack[WorkerOptions],
     ) -> Worker:
-        """Creates a worker for all queues of the kinds. It completes the kinds in `skip`, and returns unknown ones."""
-        each = Dispatch(handlers, skip, without_kind).workers(group, options, self._settings.hooks, is_async=False)
-        for function in filter(None, [without_kind, *(it.function for it in handlers)]):
+        """Creates a worker for all queues of the kinds. It completes the kinds in `skip`, and returns unknown ones.
+
+        Without a `group`, each queue has the group that its kinds name.
+        """
+        dispatch = Dispatch(group, handlers, skip, without_kind)
+        each = dispatch.workers(options, self._settings.hooks, is_async=False)
+        for function in dispatch.functions():
             _check_plain(function)
         first, *first._others = (Worker(self._cores, self._workers, *it) for it in each)
         return first
@@ -299,6 +341,14 @@ class Client(_Blocking[Calls]):
         """
         self._close()
         self._cores.unread.raise_if_any()
+
+    def _store(self, draft: Draft) -> tuple[JobAddress, Enqueued]:
+        hooks = self._settings.hooks
+        with hooks.sending(draft.message, draft.id):
+            push, core = JobPush(hooks, draft), self._cores.available()
+            stored: Enqueued = core.runtime.run(core.pushes.push_in_this_thread(push))
+            _tracing.note_partition(stored.partition)
+            return push.address, stored
 
     def _close(self) -> None:
         workers = [worker for worker in list(self._workers) if worker._pid == os.getpid()]

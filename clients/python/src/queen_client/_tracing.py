@@ -8,6 +8,8 @@ if TYPE_CHECKING:
     from ._job import Job
     from ._message import Message
 
+_PARTITION = "messaging.destination.partition.id"
+
 try:
     from opentelemetry import context, propagate, trace
 except ImportError:
@@ -38,6 +40,12 @@ def producer_span(message: "Message", transaction_id: str) -> Iterator[None]:
         yield
 
 
+def note_partition(partition: str) -> None:
+    """Inside a producer's span: adds the partition that the broker has named."""
+    if has_provider():
+        trace.get_current_span().set_attribute(_PARTITION, partition)
+
+
 @contextmanager
 def consumer_span(job: "Job", group: str) -> Iterator[None]:
     attributes = _attributes("process", job, job.transaction_id)
@@ -56,7 +64,7 @@ def _attributes(operation: str, message: "Message | Job", transaction_id: str) -
         "messaging.system": "queen",
         "messaging.operation.type": operation,
         "messaging.destination.name": message.queue,
-        "messaging.destination.partition.id": message.partition,
+        _PARTITION: message.partition,
         "messaging.message.id": transaction_id,
         **({"queen.job.kind": message.headers["kind"]} if "kind" in message.headers else {}),
     }

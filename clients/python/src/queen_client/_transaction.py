@@ -5,10 +5,12 @@ from datetime import datetime
 from typing import Any, Protocol, TypeVar, Unpack
 
 from . import _merging
-from ._encoding import DEFAULT_PARTITION, array, count, encode, milliseconds, name, present, route
+from ._drafts import Draft, replaced_name
+from ._encoding import DEFAULT_PARTITION, array, count, due, encode, milliseconds, name, present, route
 from ._errors import Invalid, QueenError, rollback
+from ._job_address import JobAddress
 from ._key_order import Name
-from ._kinds import Draft, EnqueueOptions, JobKind, P
+from ._kinds import EnqueueOptions, JobKind, P
 from ._message import NO_HOOKS, Hooks, Message, chosen_id, new_id, new_message
 from ._permits import Permit
 from ._version import VersionCheck
@@ -59,15 +61,18 @@ class Transaction:
         self._names: list[Name] = []
         # The locks that are renewed in the background. Their guards are added at the commit.
         self._permits: list[Permit] = []
-        # The jobs of a kind, each with its encoded push or timer.
-        self._drafts: list[tuple[Draft, bytes]] = []
+        # The jobs of a kind, in order.
+        self._enqueued: list[tuple[JobKind[Any, Any], JobAddress]] = []
 
     def enqueue(self, kind: JobKind[P, Any], payload: P, **options: Unpack[EnqueueOptions]) -> str:
-        """Adds a job of a kind, and returns its ID. A duplicate rolls the transaction back, as in `push`."""
+        """Adds a job of a kind, and returns its ID. A duplicate is skipped, and the other writes are committed."""
         draft = Draft(self._hooks, kind, payload, options)
-        add = self.push_later if draft.later else self.push
-        add(kind.queue, draft.data, **draft.arguments(draft.usual_partition))
-        self._drafts.append((draft, (self._timers if draft.later else self._operations)[-1]))
+        with self._hooks.pushing(draft.message):
+            job = draft.fields() | {"transactionId": draft.id}
+            self._add(self._operations, b'{"type":"enqueue","jobs":[%s]}' % self._hooks.encode_message(job))
+            self._enqueued.append((kind, draft.address(job)))
+            if replaced := replaced_name(job):
+                self._names.append(("jobs", job["queue"], repr((job.get("key"), job["kind"], replaced))))
         return draft.id
 
     def push(
@@ -123,7 +128,7 @@ class Transaction:
         own = generated if debounce is None else "debounce:" + debounce.replace("%", "%25").replace("/", "%2F")
         timer = TimerKey(f"{message.partition}/{own}")
         timer.transaction_id = chosen
-        self._schedule(timer, message, _due(delay, at) | longest | {"txn": chosen})
+        self._schedule(timer, message, due(delay, at) | longest | {"txn": chosen})
         if longest:
             self._version_check = VersionCheck.JOBS
         return timer
@@ -170,7 +175,7 @@ class Transaction:
         if [delay, at, cron].count(None) != 2:
             raise Invalid("a timer needs exactly one of delay, at and cron")
         # A recurring timer derives its IDs from its key, so scheduling it again changes nothing.
-        when = _due(delay, at) | present(cron=cron, timezone=timezone, txn=new_id() if cron is None else None)
+        when = due(delay, at) | present(cron=cron, timezone=timezone, txn=new_id() if cron is None else None)
         self._schedule(key, Message(queue, data, partition, dict(headers or {})), when)
 
     def cancel_timer(self, queue: str, key: str) -> None:
@@ -198,23 +203,21 @@ class Transaction:
         writes.append(write)
 
 
-def _due(delay: float | None, at: datetime | None) -> dict[str, object]:
-    if at is not None and not (isinstance(at, datetime) and at.utcoffset() is not None):
-        raise Invalid(f"at must be a datetime with a time zone, not {at!r}")
-    return present(delayMs=None if delay is None else milliseconds("delay", delay), deliverAt=at and at.isoformat())
-
-
 def has_writes(transaction: Transaction) -> bool:
     return bool(transaction._operations or transaction._kv or transaction._timers or transaction._permits)
 
 
 def move_writes(source: Transaction, target: Transaction) -> Transaction:
     """Puts them before those of `target`. The locks guard both transactions."""
-    for field in ("_operations", "_kv", "_timers", "_names", "_drafts"):
+    for field in ("_operations", "_kv", "_timers", "_names", "_enqueued"):
         getattr(target, field)[:0] = getattr(source, field)
         getattr(source, field).clear()
     target._permits = target._permits or list(source._permits)
     return target
+
+
+def version_check(transaction: Transaction) -> VersionCheck:
+    return VersionCheck.ENQUEUE if transaction._enqueued else transaction._version_check
 
 
 def count_of_writes(transaction: Transaction) -> int:

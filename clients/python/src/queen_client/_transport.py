@@ -12,7 +12,7 @@ from email.utils import mktime_tz, parsedate_tz
 from time import monotonic
 from typing import Any, Generic, TypeVar
 
-from ._decoding import decode
+from ._decoding import VALUE_FIELDS, decode
 from ._errors import FULL_CODES, Closed, Full, QueenError, Unavailable, refusal
 from ._http import ConnectError, Endpoint, HttpResponse, consumer_header
 from ._nodes import Channel, Node, Status
@@ -20,7 +20,7 @@ from ._probe import Probe
 from ._runtime import Attempt, Connection, Runtime, warn
 from ._tokens import Token, Tokens
 from ._turns import Turns
-from ._version import VersionCheck, needs_jobs, passed_check
+from ._version import VersionCheck, passed_check, too_old
 
 T = TypeVar("T")
 
@@ -40,7 +40,7 @@ _SEARCH_TIMEOUT = 1.0
 # Codes of 5xx responses with which the broker says that it has changed nothing.
 _NOT_APPLIED = ("standby", "storage_full")
 # A follower forwards these, and says so in its response.
-_LEADER_ROUTES = ("/api/v1/push", "/api/v1/pop/", "/api/v1/ack", "/api/v1/transaction")
+_LEADER_ROUTES = ("/api/v1/push", "/api/v1/jobs/enqueue", "/api/v1/pop/", "/api/v1/ack", "/api/v1/transaction")
 
 
 @dataclass(slots=True)
@@ -65,6 +65,7 @@ class Request(Generic[T]):
     version_check: VersionCheck = VersionCheck.LENIENT
     # Whether its response can have numbers that become a `Decimal`.
     keeps_digits: bool = False
+    value_fields: tuple[str, ...] = VALUE_FIELDS
 
 
 @dataclass(slots=True)
@@ -340,7 +341,10 @@ class Transport:
             self._search_at = monotonic() + _SEARCH_INTERVAL
             self._searches.spawn(self._find_leader(self._current))
         try:
-            value = request.parse(None if response.status == 204 else decode(text, keeps_digits=request.keeps_digits))
+            if response.status == 204:
+                value = request.parse(None)
+            else:
+                value = request.parse(decode(text, keeps_digits=request.keeps_digits, fields=request.value_fields))
         except (LookupError, TypeError, ValueError, RecursionError) as cause:
             message = f"{url} sent a response that is not the broker's: {text[:200]!r}"
             raise Unavailable(message, status=response.status, may_have_taken_effect=True) from cause
@@ -371,7 +375,7 @@ class Transport:
         if passed := passed_check(url, response.body()):
             node.passed_check = passed
             if passed < request.version_check:
-                raise needs_jobs(url)
+                raise too_old(url, request.version_check)
         elif is_strict and response.status == 401:
             return response
         elif is_strict:
@@ -500,8 +504,8 @@ def failure(url: str, status: int, body: object, text: str = "") -> QueenError:
     code = body.get("code") or body.get("reason") or (body["error"] if "detail" in body else None)
     message = f"{body['error']}: {body['detail']}" if "detail" in body else body["error"]
     if code in FULL_CODES:
-        # A push with `results` may have stored the items of other partitions, so it must not be repeated.
-        return Full(message, status=status, code=code, may_have_taken_effect="results" in body)
+        # A request with results may have stored the items of other partitions, so it must not be repeated.
+        return Full(message, status=status, code=code, may_have_taken_effect="results" in body or "jobs" in body)
     if status in (408, 429) or status >= 500:
         is_uncertain = status >= 500 and code not in _NOT_APPLIED
         message = f"{url} responded {status}: {message}"

@@ -7,7 +7,6 @@ from ._errors import Invalid
 
 # The `raft.kinds` of release 0.8.0.
 _KINDS_MIN = 14
-_JOBS_VERSION = 14
 
 
 class VersionCheck(IntEnum):
@@ -20,10 +19,18 @@ class VersionCheck(IntEnum):
     STRICT = 2
     # For a field that a cluster below version 14 would ignore.
     JOBS = 3
+    # For the routes and the fields of the jobs that the broker owns, which came with version 15.
+    ENQUEUE = 4
 
 
-def needs_jobs(url: str) -> Invalid:
-    return Invalid(f"{url} is below cluster version 14: upgrade all nodes to 0.8.0 or later", code="cluster_version")
+# The cluster version and the release that a level needs.
+_NEEDS = {VersionCheck.JOBS: (14, "0.8.0"), VersionCheck.ENQUEUE: (15, "0.9.0")}
+
+
+def too_old(url: str, check: VersionCheck) -> Invalid:
+    version, release = _NEEDS[check]
+    message = f"{url} is below cluster version {version}: upgrade all nodes to {release} or later"
+    return Invalid(message, code="cluster_version")
 
 
 def passed_check(url: str, health: bytes) -> VersionCheck:
@@ -31,10 +38,10 @@ def passed_check(url: str, health: bytes) -> VersionCheck:
     try:
         body = decode(health.decode())
         kinds = int(body["raft"]["kinds"])
-        has_jobs = int(body["raft"].get("clusterVersion") or 0) >= _JOBS_VERSION
+        version = int(body["raft"].get("clusterVersion") or 0)
     except (LookupError, TypeError, ValueError, OverflowError, RecursionError):
         return VersionCheck.NONE
     if kinds < _KINDS_MIN:
         found = f"release {body.get('version', 'unknown')} (cluster version {kinds})"
         raise Invalid(f"{url} runs {found}: upgrade the broker to 0.8.0 or later", code="cluster_version")
-    return VersionCheck.JOBS if has_jobs else VersionCheck.STRICT
+    return max((check for check, (needed, _) in _NEEDS.items() if version >= needed), default=VersionCheck.STRICT)

@@ -67,25 +67,42 @@ def make_job(
 
 @dataclass(frozen=True, slots=True)
 class EnqueuedJob:
-    """A job as a queue with the separator "/" would get it. `payload` is its JSON value, and `delay` is in seconds."""
+    """A job as a queue with the separator "/" would get it. `payload` is its JSON value, and `delay` is in seconds.
+
+    `partition` is None for an unordered job of a kind, because the broker chooses it.
+    """
 
     kind: str | None
     queue: str
     key: str | None
-    partition: str
+    partition: str | None
     id: str | None
     payload: Any
     delay: float | None = None
     at: str | None = None
     cron: str | None = None
+    unique: str | None = None
 
 
-def _jobs(pushes: list[Any], timers: list[Any]) -> Iterator[EnqueuedJob]:
-    for it in pushes + [timer for timer in timers if timer["op"] == "schedule"]:
-        kind, (key, is_keyed, _) = it.get("headers", {}).get("kind"), it["partition"].partition("/")
-        place = it["queue"], key if is_keyed else None, it["partition"], it.get("transactionId") or it.get("txn")
-        delay = it["delayMs"] / 1000 if "delayMs" in it else None
-        yield EnqueuedJob(kind, *place, it["payload"], delay, it.get("deliverAt"), it.get("cron"))
+def _recorded(write: dict[str, Any]) -> EnqueuedJob:
+    """Takes a job, a pushed message or a timer."""
+    if "kind" in write:
+        kind, key, partition = write["kind"], write.get("key"), write.get("partition")
+        partition = f"{key}/{partition}" if key and partition else partition
+        id = None if "schedule" in write else write.get("transactionId", write.get("idempotencyKey"))
+    else:
+        kind, partition = write.get("headers", {}).get("kind"), write["partition"]
+        key = partition.partition("/")[0] if "/" in partition else None
+        id = write.get("transactionId") or write.get("txn")
+    delay = write["delayMs"] / 1000 if "delayMs" in write else None
+    start = delay, write.get("deliverAt"), write.get("cron")
+    return EnqueuedJob(kind, write["queue"], key, partition, id, write["payload"], *start, write.get("unique"))
+
+
+def _messages(operations: list[Any], timers: list[Any]) -> list[dict[str, Any]]:
+    """The jobs, the pushed messages and the new timers of a request."""
+    listed = [it for operation in operations for it in operation.get("jobs", operation.get("items", ()))]
+    return listed + [timer for timer in timers if timer["op"] == "schedule"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,11 +118,13 @@ class Writes:
 
 
 def writes_of(job: Job) -> Writes:
-    items = [json.loads(operation)["items"][0] for operation in job._operations]
+    operations = [json.loads(it) for it in job._operations]
+    items = [it["items"][0] for it in operations if it["type"] == "push"]
     pushes = [Message(it["queue"], it["payload"], it["partition"], it.get("headers", {})) for it in items]
     keys, timers = [json.loads(it) for it in job._kv], [json.loads(it) for it in job._timers]
     checkpoints = link[1:] if isinstance(link := cast(object, job._link), _Checkpoints) else []
-    return Writes(pushes, keys, timers, list(_jobs(items, timers)), json.loads(job._progress or "null"), checkpoints)
+    jobs = [_recorded(it) for it in _messages(operations, timers)]
+    return Writes(pushes, keys, timers, jobs, json.loads(job._progress or "null"), checkpoints)
 
 
 class _Recorder(Transport):
@@ -114,15 +133,24 @@ class _Recorder(Transport):
         self._jobs = jobs
 
     async def send(self, request: Request[Any], *_: Any, **__: Any) -> Response[Any]:
-        is_write = request.path in ("/api/v1/push", "/api/v1/transaction")
+        is_write = request.path in ("/api/v1/push", "/api/v1/jobs/enqueue", "/api/v1/transaction")
         body = json.loads(request.body or "{}") if is_write else {}
-        pushes = body.get("items") or [it["items"][0] for it in body.get("operations", [])]
-        if not (jobs := list(_jobs(pushes, body.get("timers", [])))) and request.path != "/api/v1/jobs/prepare":
+        if not (writes := _messages(body.get("operations", [body]), body.get("timers", []))):
             raise Invalid(f"a recording client only records jobs, and {request.path} needs a broker")
-        self._jobs += jobs
-        results = [{"status": "queued", "offset": 0, "deliverAt": "9999-01-01T00:00:00Z"}] * len(jobs)
-        answer = results if "items" in body else {"separator": "/", "success": True, "results": results}
+        self._jobs += map(_recorded, writes)
+        results = [_result(it) for it in writes]
+        answer = results if "items" in body else {"success": True, "results": results, "jobs": results}
         return Response(request.parse(answer), 0, False)
+
+
+def _result(write: dict[str, Any]) -> dict[str, Any]:
+    """Stands for the broker's result of a write."""
+    if "kind" not in write:
+        return {"status": "queued", "offset": 0, "deliverAt": "9999-01-01T00:00:00Z"}
+    job, name = _recorded(write), write.get("schedule")
+    place = {"transactionId": job.id or name, "partition": job.partition or ""}
+    key = f"{job.partition}/{name}" if name and job.partition else name
+    return {"type": "enqueue", "status": "stored", "timerKey": key, **place}
 
 
 class _Recording:

@@ -1,0 +1,90 @@
+"""A job on its way to the broker, which names its partition and its timer (rule D1)."""
+
+from typing import Any, NamedTuple
+
+from . import _tracing
+from ._encoding import due, milliseconds, name, present
+from ._errors import Invalid
+from ._job_address import JobAddress
+from ._kinds import EnqueueOptions, JobKind
+from ._message import Encoded, Hooks, Message, new_id
+
+
+class Schedule(NamedTuple):
+    name: str
+    cron: str
+    timezone: str | None
+
+
+def _job_fields(
+    kind: JobKind[Any, Any], payload: object, options: EnqueueOptions, schedule: Schedule | None
+) -> dict[str, Any]:
+    """All that a kind and a call say about a job, besides its payload."""
+    fields: dict[str, Any] = {"queue": kind.queue, "kind": kind.name}
+    if options.get("headers"):
+        fields["headers"] = options["headers"]
+    if kind.key:
+        fields["key"] = name("the job's key", kind.key(payload))
+    if kind.partition:
+        fields["partition"] = name("the job's partition", kind.partition(payload))
+    if kind.unique:
+        fields["unique"] = name("the unique name", kind.unique(payload))
+    if schedule:
+        return fields | present(schedule=name("name", schedule.name), cron=schedule.cron, timezone=schedule.timezone)
+    if (given := options.get("id")) is not None:
+        fields["transactionId"] = name("id", given)
+    elif kind.id:
+        fields["transactionId"] = name("the job's ID", kind.id(payload))
+    delay, at = options.get("delay"), options.get("at")
+    if kind.debounce:
+        fields["debounce"] = name("the debounce name", kind.debounce(payload))
+        if delay is None and at is None:
+            delay = kind.delay
+        if kind.max_wait is not None:
+            fields["maxWaitMs"] = milliseconds("max_wait", kind.max_wait)
+    return fields if delay is None and at is None else fields | due(delay, at)
+
+
+class Draft:
+    """A job with a valid payload. Middleware may change its `message`, whose partition is empty if it is unordered."""
+
+    def __init__(
+        self,
+        hooks: Hooks,
+        kind: JobKind[Any, Any],
+        data: object,
+        options: EnqueueOptions,
+        schedule: Schedule | None = None,
+    ) -> None:
+        if options and (unknown := options.keys() - EnqueueOptions.__optional_keys__):
+            raise Invalid(f"unknown option {unknown.pop()!r}: use delay, at, id or headers")
+        # Middleware gets the application's own object, and may convert one that has no declared type.
+        payload = data
+        if not hooks.middleware or kind.validator or kind.payload not in (Any, object):
+            json, payload = kind._payload.encode(hooks, data)
+            data = data if hooks.middleware else Encoded(json)
+        fields = self._fields = _job_fields(kind, payload, options, schedule)
+        headers = {**fields.pop("headers", {}), "kind": kind.name}
+        self.message = Message(kind.queue, data, fields.pop("partition", ""), headers)
+        self.idempotency_key = new_id()
+        self.id: str = fields.get("transactionId") or fields.get("schedule") or self.idempotency_key
+
+    def fields(self) -> dict[str, Any]:
+        """The job as middleware has left it, in the form of the HTTP API."""
+        message = self.message
+        fields = self._fields | {"queue": name("queue", message.queue), "payload": message.data}
+        headers = dict(_tracing.inject(message.headers))
+        fields["kind"] = headers.pop("kind", fields["kind"])
+        if headers:
+            fields["headers"] = headers
+        if message.partition:
+            fields["partition"] = name("partition", message.partition)
+        return fields
+
+    def address(self, fields: dict[str, Any]) -> JobAddress:
+        return JobAddress(fields["queue"], fields["kind"], self.id)
+
+
+def replaced_name(fields: dict[str, Any]) -> str | None:
+    """The name under which a job replaces an earlier one."""
+    return fields.get("schedule") or fields.get("unique") or fields.get("debounce")
