@@ -5,13 +5,14 @@ import { CancelWatch } from "./cancel-watch.js";
 import { Commits } from "./commits.js";
 import { Consumer, type Shared } from "./consumer.js";
 import { DeadLetters } from "./dead-letters.js";
-import { type Draft, draftOf, type EnqueueOptions, enqueuing, type RecurringOptions } from "./enqueue.js";
+import { type Draft, draftOf, type EnqueueOptions, enqueuing, type JobItem, type RecurringOptions } from "./enqueue.js";
 import { fromEnvironment } from "./environment.js";
 import { InvalidError, NotFoundError } from "./errors.js";
-import { requireJobs } from "./features.js";
+import { requireVersion } from "./features.js";
 import type { BatchHandler, Handler } from "./handler.js";
 import { checkHandler, integer, json, type PushOptions, type Query, text, withQuery } from "./input.js";
 import { JobHandle, type Origin } from "./job-handle.js";
+import { JobReads } from "./job-reads.js";
 import type { Job } from "./job.js";
 import { timerName } from "./key-order.js";
 import type { KeyBacklog, KeyLimits, KeyOptions, KeySettings, Purged, PurgeOptions } from "./keys.js";
@@ -21,17 +22,18 @@ import { checkOptions } from "./known-options.js";
 import { Kv } from "./kv.js";
 import { Locks } from "./locks.js";
 import { type ClientOptions, settingsOf } from "./options.js";
-import { type Item, pushing } from "./outgoing.js";
-import { Preflight } from "./preflight.js";
-import { Producer, type Pushed } from "./producer.js";
+import { type MessageItem, pushing } from "./outgoing.js";
+import { type EnqueueResult, ENQUEUES, type Pushed, PUSHES, type PushResult } from "./producer-routes.js";
+import { Producer } from "./producer.js";
 import { ProgressWriter } from "./progress.js";
 import { checkQueueOptions, type QueueOptions } from "./queue-options.js";
 import { findJob, type FindOptions, type JobReport, trace, type TraceOptions } from "./reports.js";
 import { resultKey, Results } from "./results.js";
-import { type KindWorkerOptions, routerOf } from "./routes.js";
+import { groupOf, type KindWorkerOptions, routerOf } from "./routes.js";
 import { TIMER_MAX_MS } from "./time.js";
 import { type LaterOptions, pushingLater, Timers } from "./timers.js";
 import { having, Transport } from "./transport.js";
+import { Turns } from "./turns.js";
 import { planOf, Worker, type WorkerOptions } from "./worker.js";
 import { type CommitOptions, Transaction } from "./writes.js";
 
@@ -56,16 +58,24 @@ export interface Cancellation {
   heldBy: string[];
 }
 
+export interface Committed {
+  /** A handle for each call of the transaction's `enqueue`, in order. */
+  jobs: JobHandle[];
+}
+
 /** A connection to one broker or cluster. Share one client, so that concurrent calls can share requests. */
 export class Client {
   readonly #transport: Transport;
-  readonly #producer: Producer;
+  readonly #producer: Producer<MessageItem, PushResult, Pushed>;
+  readonly #jobProducer: Producer<JobItem, EnqueueResult, Origin>;
+  readonly #turns = new Turns();
   readonly #commits: Commits;
   readonly #results: Results;
+  readonly #jobReads: JobReads;
   readonly #shared: Shared;
   /** The running workers, each with a promise of its end that never rejects. */
   readonly #workers = new Map<{ stop(): void }, Promise<unknown>>();
-  /** The ends of calls that are not in the push buffer, or not yet. They never reject. */
+  /** The ends of calls that are not in a producer's buffer, or not yet. They never reject. */
   readonly #calls = new Set<Promise<void>>();
   #isClosing = false;
   #isClosed = false;
@@ -77,11 +87,13 @@ export class Client {
   /** `urls` is a list, or a string with commas. The client uses one until it fails. */
   constructor(urls: string | readonly string[], options: ClientOptions = {}) {
     this.#transport = new Transport(urls, settingsOf(options));
-    this.#producer = new Producer(this.#transport);
+    this.#producer = new Producer(this.#transport, PUSHES);
+    this.#jobProducer = new Producer(this.#transport, ENQUEUES);
     this.#commits = new Commits(this.#transport);
     this.#results = new Results(this.#transport);
+    this.#jobReads = new JobReads(this.#transport);
     const transport = this.#transport;
-    this.#shared = { transport, preflight: new Preflight(transport), cancelWatch: new CancelWatch(transport), ackPool: new AckPool(transport), progress: new ProgressWriter(transport) };
+    this.#shared = { transport, cancelWatch: new CancelWatch(transport), ackPool: new AckPool(transport), progress: new ProgressWriter(transport) };
     this.kv = new Kv(this.#transport, this.#commits);
     this.locks = new Locks(this.#transport);
     this.timers = new Timers(this.#transport, this.#commits);
@@ -108,9 +120,12 @@ export class Client {
     }
   }
 
-  /** Stores a job of a kind, in shared requests and in order, as `push` does. A queue that does not exist is created with the preset `jobs`. */
-  async enqueue<Payload, Result, Data>(definition: JobDefinition<Payload, Result, Data>, payload: NoInfer<Payload>, options: EnqueueOptions = {}): Promise<JobHandle<Result>> {
-    return new JobHandle(this.#transport, this.#results, await this.#store(draftOf(this.#transport.settings, "enqueue", definition, payload, options)));
+  /**
+   * Stores a job of a kind, in shared requests and in order, as `push` does. A queue that does not exist is created with the preset `jobs`.
+   * `signal` withdraws the job, unless it has been sent.
+   */
+  async enqueue<Payload, Result, Data>(definition: JobDefinition<Payload, Result, Data>, payload: NoInfer<Payload>, options: EnqueueOptions & { signal?: AbortSignal } = {}): Promise<JobHandle<Result>> {
+    return this.#handle(await this.#store(draftOf(this.#transport.settings, "enqueue", definition, payload, options), options.signal));
   }
 
   /** Enqueues a job at each occurrence of a cron schedule. Resolves to the key of its timer, for `timers.run` and `timers.cancel`. */
@@ -118,22 +133,25 @@ export class Client {
     return (await this.#store(draftOf(this.#transport.settings, "schedule", definition, payload, options))).timerKey!;
   }
 
-  #store(draft: Draft): Promise<Origin> {
+  #store(draft: Draft, signal?: AbortSignal): Promise<Origin> {
     if (this.#isClosed) throw new InvalidError("the client is closed");
-    const { id } = draft;
-    let stored: Promise<Origin> | undefined;
-    const push = (item: Item): Promise<Origin> => (stored = this.#producer.push(item, undefined).then(({ partition, messageId, offset, duplicate }) => ({ queue: item.queue, partition, id, messageId, offset, duplicate })));
-    const timer = (text: string, key: string, queue: string): Promise<Origin> => this.#commits.write("timers", timerName(queue, key), text).then(() => ({ ...(JSON.parse(text) as Origin), id }));
-    const outcome = enqueuing(this.#transport.settings, this.#shared.preflight, draft, { isSent: true, push, timer });
-    // `close` waits for the push buffer anyway.
-    return outcome === stored ? outcome : this.#track(outcome);
+    let buffered: Promise<Origin> | undefined;
+    const add = (item: JobItem): Promise<Origin> => (buffered = this.#jobProducer.push(item, signal));
+    const outcome = this.#turns.take(draft.fields.queue, draft.validation, () => enqueuing(this.#transport.settings, draft, add, true));
+    // `close` waits for the buffer anyway.
+    return outcome === buffered ? outcome : this.#track(outcome);
   }
 
-  /** A job by its ID, also one that another process has enqueued. `key` shortens the search. It sends nothing. */
+  #handle<Result>(origin: Origin): JobHandle<Result> {
+    return new JobHandle(this.#transport, this.#jobReads, origin);
+  }
+
+  /** A job by its ID, also one that another process has enqueued. With the name of a queue, it matches any kind. `key` shortens the search. It sends nothing. */
   job<Payload, Result, Data>(source: JobDefinition<Payload, Result, Data> | string, id: string, options: { key?: string } = {}): JobHandle<Result> {
     checkOptions("job", options, new Set(["key"]));
     const key = options.key === undefined ? undefined : text("key", options.key);
-    return new JobHandle(this.#transport, this.#results, { queue: text("queue", typeof source === "string" ? source : source?.queue), id: text("id", id), key });
+    const about = typeof source === "string" ? { queue: source } : { queue: source?.queue, kind: source?.name, group: source?.group };
+    return this.#handle({ ...about, queue: text("queue", about.queue), id: text("id", id), key });
   }
 
   /**
@@ -143,7 +161,7 @@ export class Client {
    */
   async pushLater(queue: string, data: unknown, options: LaterOptions): Promise<string> {
     const send = (timer: string, key: string, target: string): Promise<string> => {
-      const check = "delayMs" in options && options.maxWaitMs !== undefined ? requireJobs(this.#transport, "maxWaitMs") : undefined;
+      const check = "delayMs" in options && options.maxWaitMs !== undefined ? requireVersion(this.#transport, 14, "maxWaitMs") : undefined;
       return this.#commits.write("timers", timerName(target, key), timer, check).then(() => key);
     };
     return this.#track(pushingLater(this.#transport.settings, queue, data, options, send));
@@ -193,16 +211,17 @@ export class Client {
 
   /** Starts collecting writes for `commit`. */
   transaction(): Transaction {
-    return new Transaction(this.#transport.settings, this.#shared.preflight);
+    return new Transaction(this.#transport.settings, this.#transport);
   }
 
   /**
    * Applies all writes once, or none. It rejects with a `ConflictError` if a condition fails or a
-   * push is a duplicate. A second call applies them again, unless both have one `idempotencyKey`.
+   * plain push is a duplicate. A second call applies them again, unless both have one `idempotencyKey`.
    */
-  async commit(transaction: Transaction, options: CommitOptions = {}): Promise<void> {
+  async commit(transaction: Transaction, options: CommitOptions = {}): Promise<Committed> {
     if (this.#isClosed) throw new InvalidError("the client is closed");
-    return this.#track(Transaction.commit(this.#transport, this.#commits, transaction, options));
+    const origins = await this.#track(Transaction.commit(this.#transport, this.#commits, transaction, options));
+    return { jobs: origins.map((origin) => this.#handle(origin)) };
   }
 
   /** Changes the separator, the share, or the limits of each key that does not set its own. */
@@ -241,9 +260,10 @@ export class Client {
     return keyBacklog(this.#transport, scopeOf(queue, key, options));
   }
 
-  /** Resolves when the push buffer has room. A producer that does not await each push awaits this, to bound its memory. */
-  ready(): Promise<void> {
-    return this.#shared.preflight.settled().then(() => this.#producer.ready());
+  /** Resolves when the buffers of pushes and enqueues have room. A producer that does not await each call awaits this, to bound its memory. */
+  async ready(): Promise<void> {
+    await this.#turns.settled();
+    await Promise.all([this.#producer.ready(), this.#jobProducer.ready()]);
   }
 
   /** Creates a worker for a consumer group. It starts when `run` is called. */
@@ -258,13 +278,24 @@ export class Client {
     return this.#worker([new Consumer(this.#shared, planOf(queue, group, options, true), handler)]);
   }
 
-  /** Creates a worker for the queues of these kinds, each with all the options. A job of another kind is returned for 5 s, which uses no attempt. */
-  workerFor(group: string, handlers: readonly KindHandler[], options: KindWorkerOptions = {}): Worker {
+  /**
+   * Creates a worker for the queues of these kinds, each with all the options, and with the group that its kinds name.
+   * A job of another kind is returned for 5 s, which uses no attempt.
+   */
+  workerFor(handlers: readonly KindHandler[], options?: KindWorkerOptions): Worker;
+  /** Uses this group for every queue, whatever the kinds name. */
+  workerFor(group: string, handlers: readonly KindHandler[], options?: KindWorkerOptions): Worker;
+  workerFor(first: string | readonly KindHandler[], second?: readonly KindHandler[] | KindWorkerOptions, third?: KindWorkerOptions): Worker {
+    if (Array.isArray(first)) return this.#workerFor(undefined, first, second as KindWorkerOptions | undefined);
+    return this.#workerFor(text("group", first), second as readonly KindHandler[], third);
+  }
+
+  #workerFor(group: string | undefined, handlers: readonly KindHandler[], options: KindWorkerOptions = {}): Worker {
     if (!handlers?.length || !handlers.every((handler) => handler?.run)) throw new InvalidError("invalid handlers: use a list of definition.handle(fn)");
     const common = { ...options, skip: undefined, withoutKind: undefined };
     const consumerOf = (queue: string): Consumer<unknown> => {
       const router = routerOf(queue, handlers, options, this.#transport.settings);
-      return new Consumer(this.#shared, planOf(queue, group, common, false, router), router.run);
+      return new Consumer(this.#shared, planOf(queue, group ?? groupOf(queue, handlers), common, false, router), router.run);
     };
     return this.#worker([...new Set(handlers.map(({ queue }) => queue))].map(consumerOf));
   }
@@ -303,7 +334,7 @@ export class Client {
     return (await this.#transport.send<T>({ method, path: withQuery(path.replace(/[^!-~]+/g, encodeURIComponent), query), body, accepts: () => true, repeat })).body;
   }
 
-  /** Stops the client's workers, and waits for them and for the buffered pushes. A handler must therefore not await it. */
+  /** Stops the client's workers, and waits for them and for the buffered pushes and enqueues. A handler must therefore not await it. */
   async close(): Promise<void> {
     this.#isClosing = true;
     for (const worker of this.#workers.keys()) worker.stop();
@@ -330,6 +361,6 @@ export class Client {
 
   async #drained(): Promise<void> {
     await Promise.all(this.#calls);
-    await this.#producer.drained();
+    await Promise.all([this.#producer.drained(), this.#jobProducer.drained()]);
   }
 }

@@ -6,7 +6,7 @@ import { requestsMax } from "./producer.js";
 import { pauseSlot, Repeats } from "./repeats.js";
 import { coalesced, now, TIMER_MAX_MS } from "./time.js";
 import { currentContext, detached } from "./tracing.js";
-import { batchCall, bodyOf, type Decision, lastResult, loneCall, type TransactionResult, TRANSACTIONS_MAX } from "./transaction.js";
+import { batchCall, bodyOf, type Decision, loneCall, resultsOf, type TransactionResult, TRANSACTIONS_MAX } from "./transaction.js";
 import { type Failure, failureOf, Paused, type Progress, type Transport, unavailable, type Yielding } from "./transport.js";
 import { VersionCheck } from "./version.js";
 
@@ -51,13 +51,13 @@ export class Commits {
   }
 
   /** Commits one operation on the named key or timer, after `check` has passed, and returns its result. */
-  write<T>(list: "kv" | "timers", name: string, operation: string, check?: Promise<void>): Promise<T> {
+  async write<T>(list: "kv" | "timers", name: string, operation: string, check?: Promise<void>): Promise<T> {
     const encoded = { body: bodyOf(list, [operation]), names: [name], hasPushes: false };
-    return this.commit(encoded.names, check?.then(() => encoded) ?? encoded);
+    return (await this.commit<T>(encoded.names, check?.then(() => encoded) ?? encoded)).at(-1)!;
   }
 
-  /** Returns the result of the last operation. The call takes its place for `names` at once, also if it is encoded later. */
-  async commit<T>(names: string[], encoded: Encoded | Promise<Encoded>): Promise<T> {
+  /** Returns the results of the operations. The call takes its place for `names` at once, also if it is encoded later. */
+  async commit<T>(names: string[], encoded: Encoded | Promise<Encoded>): Promise<T[]> {
     const entry = new Entry();
     this.#order.join(entry, names);
     try {
@@ -77,7 +77,7 @@ export class Commits {
     // A request ends at the latest deadline of its calls, and then knows more about that call's
     // outcome. A call that is sent in this turn, before any other, needs no timer of its own.
     if (this.#requests > 0 || entry.waitsFor > 0 || this.#order.readyCount > 1) this.#watchDeadline(entry);
-    return lastResult(await new Promise<TransactionResult>((resolve, reject) => (entry.caller = { resolve, reject }))) as T;
+    return resultsOf(await new Promise<TransactionResult>((resolve, reject) => (entry.caller = { resolve, reject }))) as T[];
   }
 
   #dispatch(): void {

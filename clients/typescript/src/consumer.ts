@@ -13,7 +13,6 @@ import { POP_PARTITIONS_MAX } from "./line.js";
 import { LostPops } from "./lost-pops.js";
 import { Poll } from "./poll.js";
 import { Pop } from "./pop.js";
-import type { Preflight } from "./preflight.js";
 import type { ProgressWriter } from "./progress.js";
 import { Reserve } from "./reserve.js";
 import { isResultRefused, sizesOf } from "./results.js";
@@ -48,7 +47,7 @@ export interface Router {
 }
 
 /** What the workers of one client share. */
-export type Shared = { transport: Transport; preflight: Preflight; cancelWatch: CancelWatch; ackPool: AckPool; progress: ProgressWriter };
+export type Shared = { transport: Transport; cancelWatch: CancelWatch; ackPool: AckPool; progress: ProgressWriter };
 
 export interface Plan {
   queue: string;
@@ -111,12 +110,12 @@ export class Consumer<T> implements Owner {
   #error: Error | undefined;
   #outageLoggedAt = -Infinity;
 
-  constructor({ transport, preflight, cancelWatch, ackPool, progress }: Shared, plan: Plan, handler: Handler<T> | BatchHandler<T>) {
+  constructor({ transport, cancelWatch, ackPool, progress }: Shared, plan: Plan, handler: Handler<T> | BatchHandler<T>) {
     this.#transport = transport;
     this.#cancelWatch = cancelWatch;
     this.#ackPool = ackPool;
     this.#progress = progress;
-    this.#workplace = { queue: plan.queue, group: plan.group, settings: transport.settings, preflight };
+    this.#workplace = { queue: plan.queue, group: plan.group, settings: transport.settings, transport };
     this.#plan = plan;
     this.#handler = handler;
     this.#expectsFilter = plan.isFiltered;
@@ -417,7 +416,7 @@ export class Consumer<T> implements Owner {
     lane.running = undefined;
     const { message, writes, beganAt, followers } = delivery;
     if (writes.locks?.length) lane.guarded = writes;
-    const hasWrites = writes.pushes.length + writes.keys.length > 0 || writes.timers !== undefined;
+    const hasWrites = writes.messages.length + writes.keys.length > 0 || writes.timers !== undefined;
     if (hasWrites || lane.guarded) this.#slots.beCareful(lane);
     // If the handler has blocked the event loop, only the other thread knows of a cancellation.
     this.#reserve?.collect();

@@ -2,8 +2,8 @@
 
 /// <reference lib="es2018.asynciterable" preserve="true" />
 
-import { NotFoundError } from "./errors.js";
-import { requireJobs } from "./features.js";
+import { InvalidError, NotFoundError } from "./errors.js";
+import { requireVersion } from "./features.js";
 import { type MessageHeaders, type Query, segment, text, withQuery } from "./input.js";
 import { checkOptions } from "./known-options.js";
 import { encodePayload } from "./outgoing.js";
@@ -13,8 +13,8 @@ import { having, type Transport } from "./transport.js";
 const PAGE_MAX = 1000;
 const FILTER_OPTIONS = new Set(["group", "partition", "key", "from", "to", "error", "where"]);
 const LIST_OPTIONS = new Set([...FILTER_OPTIONS, "limit", "offset"]);
-const REPLAY_OPTIONS = new Set(["failedGroupOnly", "payload"]);
-const REPLAY_ALL_OPTIONS = new Set([...FILTER_OPTIONS, "failedGroupOnly"]);
+const REPLAY_OPTIONS = new Set(["failedGroupOnly", "fresh", "payload"]);
+const REPLAY_ALL_OPTIONS = new Set([...FILTER_OPTIONS, "failedGroupOnly", "fresh"]);
 
 export interface DeadLetterEntry<T = unknown> {
   /** The argument of `replay`. */
@@ -53,13 +53,22 @@ export interface DeadLetterFilter {
 export interface ReplayOptions {
   /** Whether only the group that failed the message receives the copy. Default: true with the recommended preset. */
   failedGroupOnly?: boolean;
+  /** Whether the job starts without its checkpoint. Default: false. */
+  fresh?: boolean;
 }
 
 async function queryOf(transport: Transport, queue: string, { group, partition, key, from, to, error, where }: DeadLetterFilter): Promise<Query> {
   for (const [name, value] of Object.entries({ key, error, where })) if (value !== undefined) text(name, value);
   const query = { queue: text("queue", queue), consumerGroup: group, partition, key, from, to, error, where };
-  if (error !== undefined || where !== undefined) await requireJobs(transport, "a filter by error or where");
+  if (error !== undefined || where !== undefined) await requireVersion(transport, 14, "a filter by error or where");
   return query;
+}
+
+/** The field of a request. A node before version 15 would ignore it. */
+async function freshOf(transport: Transport, { fresh = false }: ReplayOptions): Promise<true | undefined> {
+  if (typeof fresh !== "boolean") throw new InvalidError("invalid fresh: use true or false");
+  if (fresh) await requireVersion(transport, 15, "a replay with fresh");
+  return fresh || undefined;
 }
 
 /** The most recent failure comes first. `total` counts all matches. */
@@ -161,10 +170,12 @@ export class DeadLetters {
     checkOptions("replay", options, REPLAY_OPTIONS);
     const { failedGroupOnly, payload } = options;
     const path = `/api/v1/dlq/${segment("id", id)}/replay`;
-    let body = JSON.stringify({ failedGroupOnly });
-    if (payload !== undefined) {
-      body = `{"failedGroupOnly":${JSON.stringify(failedGroupOnly ?? true)},"payload":${encodePayload(this.#transport.settings, payload)}}`;
-      await requireJobs(this.#transport, "a replay with a payload");
+    const repair = payload === undefined ? undefined : encodePayload(this.#transport.settings, payload);
+    const fresh = await freshOf(this.#transport, options);
+    let body = JSON.stringify({ failedGroupOnly, fresh });
+    if (repair !== undefined) {
+      body = `${JSON.stringify({ failedGroupOnly: failedGroupOnly ?? true, fresh }).slice(0, -1)},"payload":${repair}}`;
+      await requireVersion(this.#transport, 14, "a replay with a payload");
     }
     try {
       await this.#transport.send({ path, body, accepts: having("replayedAs") });
@@ -178,8 +189,9 @@ export class DeadLetters {
   async replayAll(queue: string, options: DeadLetterFilter & ReplayOptions = {}): Promise<number> {
     checkOptions("replayAll", options, REPLAY_ALL_OPTIONS);
     const filter = await queryOf(this.#transport, queue, options);
+    const fresh = await freshOf(this.#transport, options);
     const send = async (more: Query) => {
-      const query = { ...filter, failedGroupOnly: options.failedGroupOnly, ...more };
+      const query = { ...filter, failedGroupOnly: options.failedGroupOnly, fresh, ...more };
       const call = { path: withQuery("/api/v1/dlq/replay", query), accepts: having("remaining") };
       return (await this.#transport.send<{ matched: number; remaining: number; to: string }>(call)).body;
     };

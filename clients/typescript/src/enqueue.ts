@@ -1,34 +1,55 @@
-// Turns a definition and a payload into a push or a timer.
+// Turns a definition and a payload into the fields of a job, through the application's middleware and encoder.
 
 import { randomUUID } from "node:crypto";
 import { describe, InvalidError } from "./errors.js";
-import { text } from "./input.js";
+import { json, messageHeaders, type MessageHeaders, text, time } from "./input.js";
 import type { JobSettings } from "./kinds.js";
 import { checkOptions } from "./known-options.js";
 import type { Settings } from "./options.js";
-import { EncodedPayload, encodePayload, type Item, pushing, spreadPartition } from "./outgoing.js";
-import type { Destination, Preflight } from "./preflight.js";
+import { around, encodePayload, type Item, type OutgoingMessage } from "./outgoing.js";
 import { redacted, revealsValue } from "./redaction.js";
 import { checkPayload } from "./schemas.js";
-import { type LaterOptions, pushingLater, scheduling } from "./timers.js";
+import { inProducerSpan, isTraced } from "./tracing.js";
 
-const OPTIONS = { enqueue: new Set(["delayMs", "at", "id"]), schedule: new Set(["name", "cron", "timezone"]) };
-/** The default for the longest wait of a debounced job, in delays. */
-const DEBOUNCE_DELAYS_MAX = 10;
+const OPTIONS = {
+  enqueue: new Set(["delayMs", "at", "id", "signal"]),
+  write: new Set(["delayMs", "at", "id"]),
+  schedule: new Set(["name", "cron", "timezone"]),
+};
 
-/** `id` replaces the definition's ID, and `delayMs` the delay of its debounce. */
+/** `id` replaces the definition's ID, and `delayMs` or `at` the delay of its debounce. */
 export type EnqueueOptions = { delayMs?: number; at?: Date; id?: string };
-/** The timer's key is `PARTITION/NAME` if the kind gives a key or a partition, and otherwise `name`. It replaces the queue's timer with that key. */
+/** It replaces the schedule that has its kind, customer key, partition and name. */
 export type RecurringOptions = { name: string; cron: string; timezone?: string };
 
-/** A job that lacks only its queue's separator. Without `timing`, it is pushed at once. `isPlaced` if its kind gives a key or a partition. @internal */
-export type Draft = Destination & { kind: string; id: string; hasGeneratedId: boolean; isPlaced: boolean; payload: unknown; encoded?: string; timing?: LaterOptions | RecurringOptions };
-/** Receives the encoded job. With `isSent`, `push` resolves when it is durable. @internal */
-export type Outlet<T> = { isSent: boolean; push: (item: Item, fieldsWithoutId: string) => T; timer: (timer: string, key: string, queue: string) => T };
+/** A job's fields in a request, besides its payload. @internal */
+export interface JobFields {
+  queue: string;
+  kind: string;
+  transactionId?: string;
+  idempotencyKey?: string;
+  key?: string;
+  partition?: string;
+  unique?: string;
+  debounce?: string;
+  delayMs?: number;
+  deliverAt?: string;
+  maxWaitMs?: number;
+  schedule?: string;
+  cron?: string;
+  timezone?: string;
+  headers?: MessageHeaders;
+}
 
-/** @internal */
+/** A job before the middleware. `validation` is set for an asynchronous schema. @internal */
+export type Draft = { fields: JobFields; group: string | undefined; payload: unknown; encoded: string | undefined; validation: Promise<unknown> | undefined };
+
+/** An encoded job, with what its handle needs. @internal */
+export type JobItem = Item & { kind: string; group: string | undefined };
+
+/** `write` is an enqueue in a transaction. The broker has the defaults and the rules for the fields. @internal */
 export function draftOf<Payload, Data>(settings: Settings, call: keyof typeof OPTIONS, definition: JobSettings<Payload, Data>, payload: Payload, options: EnqueueOptions & Partial<RecurringOptions>): Draft {
-  checkOptions(call, options, OPTIONS[call], false);
+  checkOptions(call === "write" ? "enqueue" : call, options, OPTIONS[call], false);
   const kind = text("definition's name", definition?.name);
   const { encoded, validation } = definition.schema ? checkPayload(settings, definition, payload) : {};
   // Its outcome is read when it is the job's turn, unless this call has failed by then.
@@ -41,34 +62,44 @@ export function draftOf<Payload, Data>(settings: Settings, call: keyof typeof OP
       throw new InvalidError(`the payload for ${kind} gives no ${part}: ${reason}`, { cause: revealsValue(cause, payload) ? undefined : cause, code: "invalid_payload" });
     }
   };
-  const { queue, debounce } = definition;
-  const { delayMs = debounce?.delayMs, at, name, cron, timezone } = options;
-  const givenId = call === "schedule" ? text("name", name) : (options.id ?? read("id", definition.id));
-  const id = givenId === undefined ? randomUUID() : text("id", givenId);
-  let timing: Draft["timing"] = delayMs === undefined && at === undefined ? undefined : ({ delayMs, at } as LaterOptions);
-  // Two kinds in one queue must not replace each other's jobs.
-  const debounced = debounce && call === "enqueue" ? `${kind}:${read("debounce name", debounce.name)}` : undefined;
-  if (debounced) timing = { ...timing!, debounce: debounced, maxWaitMs: Math.max(debounce!.maxWaitMs ?? DEBOUNCE_DELAYS_MAX * delayMs!, delayMs!) };
-  if (call === "schedule") timing = { name: id, cron: text("cron", cron), timezone };
-  const key = read("key", definition.key);
-  const partition = read("partition", definition.partition) ?? spreadPartition(debounced ?? id, key);
-  return { queue, key, partition, validation, kind, id, hasGeneratedId: givenId === undefined, isPlaced: Boolean(definition.key ?? definition.partition), payload, encoded, timing };
+  const { queue, group, debounce } = definition;
+  const { id, delayMs, at } = options;
+  const fields: JobFields = { queue, kind, key: read("key", definition.key), partition: read("partition", definition.partition), unique: read("unique name", definition.unique) };
+  if (call === "schedule") {
+    fields.schedule = text("name", options.name);
+    fields.cron = text("cron", options.cron);
+    fields.timezone = options.timezone;
+  } else {
+    fields.transactionId = id === undefined ? read("id", definition.id) : text("id", id);
+    fields.debounce = read("debounce name", debounce?.name);
+    fields.delayMs = at === undefined ? (delayMs ?? debounce?.delayMs) : delayMs;
+    fields.deliverAt = at === undefined ? undefined : time("at", at);
+    fields.maxWaitMs = debounce?.maxWaitMs;
+  }
+  if (call !== "write") fields.idempotencyKey = randomUUID();
+  // The caller may change the payload while the job waits for its turn. Middleware must still get the object.
+  return { fields, group, payload, encoded: settings.pushMiddleware.length > 0 ? undefined : (encoded ?? encodePayload(settings, payload)), validation };
 }
 
-/** Passes the job to the outlet: at once, if the queue's separator is known and nothing else has to be awaited. @internal */
-export function enqueuing<T>(settings: Settings, preflight: Preflight, draft: Draft, outlet: Outlet<T>): T | Promise<Awaited<T>> {
-  const { queue, id, payload, timing } = draft;
-  const pass = (data: unknown, partition: string): T | Promise<Awaited<T>> => {
-    const options = { partition, headers: { kind: draft.kind } };
-    if (!timing) return pushing(settings, queue, data, draft.hasGeneratedId ? options : { ...options, transactionId: id }, outlet.push, outlet.isSent, id);
-    if (!("cron" in timing)) return pushingLater(settings, queue, data, { ...options, ...timing, transactionId: id }, outlet.timer);
-    // Customers must not replace each other's timers, and a token for some partitions needs a key of this form.
-    const key = draft.isPlaced ? `${partition}/${id}` : id;
-    return scheduling(settings, queue, key, data, { ...options, ...timing }, (timer, target) => outlet.timer(timer, key, target));
+/** Calls `add` with the job, inside the middleware. Without middleware it does so at once. With `isSent`, `add` resolves when it is durable. @internal */
+export function enqueuing<T>(settings: Settings, draft: Draft, add: (item: JobItem) => T, isSent: boolean): T | Promise<Awaited<T>> {
+  const { fields } = draft;
+  const transactionId = fields.transactionId ?? fields.schedule ?? fields.idempotencyKey ?? "";
+  const message: OutgoingMessage = { queue: fields.queue, data: draft.payload, key: fields.key, partition: fields.partition ?? "", headers: { kind: fields.kind } };
+  // The occurrences of a schedule would all join one trace.
+  const tracing = settings.tracing && fields.cron === undefined;
+  const encodeAndAdd = (): T => {
+    const { kind = fields.kind, ...headers } = messageHeaders(message.headers, tracing) ?? {};
+    const queue = text("queue", message.queue);
+    const sent = { ...fields, queue, kind, key: message.key, partition: message.partition || undefined, headers: Object.keys(headers).length > 0 ? headers : undefined };
+    const encoded = `${json("an option", sent).slice(0, -1)},"payload":${draft.encoded ?? encodePayload(settings, message.data)}}`;
+    return add({ queue, kind, group: draft.group, transactionId, orderKey: orderKeyOf(sent, transactionId), json: encoded });
   };
-  const known = preflight.partitionNow(draft);
-  // The caller may change the payload while the job waits. Middleware must still get the object.
-  const encoded = settings.pushMiddleware.length === 0 && (draft.encoded ?? (known === undefined && encodePayload(settings, payload)));
-  const data = encoded ? new EncodedPayload(encoded) : payload;
-  return known !== undefined ? pass(data, known) : (preflight.inTurn(draft, (partition) => pass(data, partition)) as Promise<Awaited<T>>);
+  if (!isSent || !isTraced(tracing)) return around(settings, message, encodeAndAdd);
+  return around(settings, message, () => inProducerSpan({ ...message, transactionId }, encodeAndAdd) as T);
+}
+
+/** Unordered jobs keep their order only if one can replace the other, or be its duplicate. */
+function orderKeyOf({ queue, key, partition, kind, schedule, unique, debounce }: JobFields, id: string): string {
+  return JSON.stringify(partition === undefined ? [queue, key, kind, schedule ?? unique ?? debounce ?? id] : [queue, key, partition]);
 }

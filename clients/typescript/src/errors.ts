@@ -22,7 +22,7 @@ export class QueenError extends Error {
   readonly code: string | undefined;
   /** Whether an attempt of this call may have been carried out. If false, the call changed nothing. */
   readonly mayHaveTakenEffect: boolean;
-  /** The ID of a failed push. Repeat the push with it, so that the message is not stored twice. */
+  /** The ID of a failed push or enqueue. Repeat the call with it, so that the message is not stored twice. */
   readonly transactionId: string | undefined;
 
   constructor(message: string, details: ErrorDetails = {}) {
@@ -49,7 +49,7 @@ export class ConflictError extends QueenError {}
 export class FullError extends QueenError {}
 /** No attempt succeeded before the deadline. See `mayHaveTakenEffect`. */
 export class UnavailableError extends QueenError {}
-/** The job whose result was awaited has become a dead letter. If it was cancelled, `code` is `cancelled`. */
+/** The awaited job has ended without a result. From a handle, `code` is `failed`, `cancelled`, `replaced`, `expired` or `removed`. For a plain push it is `cancelled` or absent. */
 export class JobFailedError extends QueenError {}
 /** The job's result did not arrive in time. */
 export class NoResultError extends QueenError {}

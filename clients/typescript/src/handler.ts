@@ -112,7 +112,7 @@ async function around(middleware: (next: () => Promise<unknown>) => unknown, inn
 
 async function undoneOnFailure(run: () => Promise<unknown>, writes: Writes): Promise<unknown> {
   if (writes.pending.length > 0) await finishPushes(writes);
-  const [pushes, keys, timers] = [writes.pushes.length, writes.keys.length, writes.timers && new Map(writes.timers)];
+  const [messages, keys, timers] = [writes.messages.length, writes.keys.length, writes.timers && new Map(writes.timers)];
   const { guards, checkpoint, locks = [] } = writes;
   const earlierLocks = locks.length;
   try {
@@ -120,7 +120,7 @@ async function undoneOnFailure(run: () => Promise<unknown>, writes: Writes): Pro
   } catch (error) {
     while (writes.pending.length > 0) await Promise.allSettled(writes.pending.splice(0));
     // A checkpoint has taken the writes from before this run.
-    [writes.pushes.length, writes.keys.length, writes.timers] = writes.checkpoint === checkpoint ? [pushes, keys, timers] : [0, 0, undefined];
+    [writes.messages.length, writes.keys.length, writes.timers] = writes.checkpoint === checkpoint ? [messages, keys, timers] : [0, 0, undefined];
     writes.guards = guards;
     // Another run may need them.
     await Promise.all(locks.splice(earlierLocks).map((lock) => lock.leave(writes)));

@@ -1,6 +1,6 @@
 // The public API of the package.
 
-export { type Cancellation, Client, type RequestOptions } from "./client.js";
+export { type Cancellation, Client, type Committed, type RequestOptions } from "./client.js";
 export type { DeadLetterEntry, DeadLetterFilter, DeadLetters, ReplayOptions } from "./dead-letters.js";
 export type { EnqueueOptions, RecurringOptions } from "./enqueue.js";
 export {
@@ -29,7 +29,7 @@ export type { Lock, LockOptions, Locks } from "./locks.js";
 export type { ClientOptions, Logger, TlsOptions } from "./options.js";
 export type { QueueOptions } from "./queue-options.js";
 export type { Middleware, OutgoingMessage } from "./outgoing.js";
-export type { Pushed } from "./producer.js";
+export type { Pushed } from "./producer-routes.js";
 export type { BlockingJob, FindOptions, GroupReport, JobEvent, JobReport, TraceOptions } from "./reports.js";
 export type { KindWorkerOptions } from "./routes.js";
 export type { LaterOptions, Schedule, Scheduled, TimerOptions, Timers } from "./timers.js";

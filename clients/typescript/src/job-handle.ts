@@ -1,109 +1,113 @@
-// A job by its ID: its state, its result and its cancellation.
+// A job by its ID: its state, its progress, its result and its cancellation.
 
 import type { Cancellation } from "./client.js";
-import { JobFailedError, NoResultError, NotFoundError } from "./errors.js";
-import { integer, text, withQuery } from "./input.js";
+import { InvalidError, JobFailedError, NotFoundError } from "./errors.js";
+import { requireVersion } from "./features.js";
+import { integer, text } from "./input.js";
+import type { JobEntry, JobReads, Subject } from "./job-reads.js";
 import { checkOptions } from "./known-options.js";
-import { findJob } from "./reports.js";
-import { resultKey, type Results } from "./results.js";
-import { now, TIMER_MAX_MS } from "./time.js";
-import { type Call, having, type Transport } from "./transport.js";
+import { TIMER_MAX_MS } from "./time.js";
+import { having, type Transport } from "./transport.js";
 
-/** How often a wait for a result asks whether a delayed job has been pushed or cancelled. */
-const RESOLVE_INTERVAL_MS = 1000;
-const ENDINGS: Record<string, JobState> = { completed: "completed", dead_letter: "failed", dropped: "failed", purged: "failed", cancelled: "cancelled" };
+const RESULT_OPTIONS = new Set(["timeoutMs"]);
 
-/** `failed` is a dead letter or a dropped job. `unknown` also covers a job that is not stored, such as a delayed one after its cancellation. */
-export type JobState = "scheduled" | "waiting" | "running" | "retrying" | "held" | "completed" | "failed" | "cancelled" | "unknown";
-/** A job's message. It has no offset while it is delayed. */
-type Resolved = { partition: string; messageId: string | null; offset: number | null };
-/** What the creator of a handle knows. Only an enqueue knows the partition. @internal */
-export type Origin = Partial<Resolved> & { queue: string; id: string; key?: string; duplicate?: boolean; timerKey?: string };
+/** `failed` is a dead letter or a dropped job. `unknown` is a job that is not stored, or whose partition the group does not read. */
+export type JobState = "scheduled" | "waiting" | "running" | "retrying" | "held" | "completed" | "failed" | "cancelled" | "replaced" | "unknown";
 
-/** Its calls reject with a `ConflictError` if several partitions have the ID. */
+/** What the creator of a handle knows. @internal */
+export interface Origin {
+  queue: string;
+  id: string;
+  kind?: string;
+  group?: string;
+  key?: string;
+  /** Only an enqueue knows this field and those below. */
+  partition?: string;
+  messageId?: string;
+  offset?: number;
+  duplicate?: boolean;
+  timerKey?: string;
+}
+
+/** Without a `group`, its calls use that of the definition. They reject with a `ConflictError` if several partitions have the ID. */
 export class JobHandle<Result = unknown> {
   readonly #transport: Transport;
-  readonly #results: Results;
+  readonly #reads: JobReads;
   readonly #origin: Origin;
   readonly id: string;
   /** Known after an enqueue, and after any call that has found the job. */
   partition: string | undefined;
-  /** Whether the enqueue stored nothing, because the partition had this ID. For a delayed job it is always false. */
+  /** Whether the enqueue stored nothing, because the job existed. The handle is then that of the earlier job. */
   readonly duplicate: boolean;
 
   /** @internal */
-  constructor(transport: Transport, results: Results, origin: Origin) {
+  constructor(transport: Transport, reads: JobReads, origin: Origin) {
     this.#transport = transport;
-    this.#results = results;
+    this.#reads = reads;
     this.#origin = origin;
     ({ id: this.id, partition: this.partition, duplicate: this.duplicate = false } = origin);
   }
 
-  /** After a replay for this group, this is the state of the copy. It is `unknown` if only other groups read the partition. */
-  async state(group: string): Promise<JobState> {
-    text("group", group);
-    if (this.partition === undefined && !(await this.#resolve())) return "unknown";
-    const find = (only?: string) => findJob(this.#transport, this.#origin.queue, this.id, { partition: this.partition }, only);
-    const jobs = await find(group);
-    if (jobs.some(({ source }) => source === "timer")) return "scheduled";
-    for (const job of jobs.sort((a, b) => (b.offset ?? -1) - (a.offset ?? -1))) {
-      const row = job.groups.find(({ name }) => name === group);
-      if (!row && job.source === "message") {
-        // The group does not read the partition. Only a lookup for all groups tells whether another one does.
-        const { status, groups } = (await find()).find(({ offset }) => offset === job.offset) ?? job;
-        if (status === "cancelled") return "cancelled";
-        return groups.length === 0 || groups.some(({ name }) => name === group) ? "waiting" : "unknown";
-      }
-      // A replay for another group says nothing about this one.
-      if (row && row.skipReason !== "other_group") return row.state === "ended" ? (ENDINGS[row.status] ?? "unknown") : row.state;
-    }
-    return "unknown";
+  /** After a replay for this group, this is the state of the copy. */
+  async state(group?: string): Promise<JobState> {
+    return ((await this.#read(group))?.state ?? "unknown") as JobState;
   }
 
-  /** Like `client.result`. The definition needs `resultTtlSeconds`. It rejects with a `NotFoundError` if there is no such job. */
-  async result(group: string, options: { timeoutMs?: number } = {}): Promise<Result> {
-    checkOptions("result", options, new Set(["timeoutMs"]));
-    text("group", group);
-    const end = now() + integer("timeoutMs", options.timeoutMs ?? 60_000, 1, TIMER_MAX_MS);
-    const { queue, partition: enqueuedTo } = this.#origin;
-    let job = this.#origin.messageId ? (this.#origin as Resolved) : await this.#resolve(group);
-    if (!job && !enqueuedTo) throw new NotFoundError(`the queue ${JSON.stringify(queue)} has no job ${JSON.stringify(this.id)}`, { code: "job_not_found" });
-    for (; job; job = await this.#resolve(group)) {
-      const { partition, messageId, offset } = job;
-      const place = offset === null ? undefined : { queue, partition, offset, messageId: messageId ?? undefined, consumerGroup: group };
-      const waitMs = Math.min(Math.max(Math.ceil(end - now()), 1), place ? Infinity : RESOLVE_INTERVAL_MS);
-      try {
-        return (await this.#results.wait(resultKey(group, messageId ?? ""), place, waitMs)) as Result;
-      } catch (error) {
-        if (!(error instanceof NoResultError) || place) throw error;
-        if (now() >= end) throw new NoResultError("no result in time: the job is delayed");
-      }
-    }
-    throw new JobFailedError("the delayed job was cancelled, or replaced by a debounce", { code: "cancelled" });
+  /** The newest stored value of `job.progress`, or `undefined` if there is none or the job has ended. Nothing checks that it is a `Value`. */
+  async progress<Value = unknown>(group?: string): Promise<Value | undefined> {
+    return (await this.#read(group))?.progress as Value | undefined;
+  }
+
+  /**
+   * Waits for what the handler returns. The definition needs `resultTtlSeconds`. It rejects with a `JobFailedError` if the job has ended
+   * without a result, with a `NotFoundError` if there is no such job, and with a `NoResultError` after `timeoutMs`, by default a minute.
+   */
+  result(options?: { timeoutMs?: number }): Promise<Result>;
+  result(group: string | undefined, options?: { timeoutMs?: number }): Promise<Result>;
+  async result(first?: string | { timeoutMs?: number }, second: { timeoutMs?: number } = {}): Promise<Result> {
+    const [group, options] = typeof first === "object" ? [undefined, first] : [first, second];
+    checkOptions("result", options, RESULT_OPTIONS);
+    const { result, code, error } = await this.#reads.wait(this.#subject(group), integer("timeoutMs", options.timeoutMs ?? 60_000, 1, TIMER_MAX_MS));
+    if (code !== undefined) throw new JobFailedError(error ?? code, { code });
+    return result as Result;
   }
 
   /** Cancels the job for all groups, also while it is delayed. Resolves to `null` if there is no such job. */
   async cancel(): Promise<Cancellation | null> {
-    const found = await this.#send<Cancellation>({ path: "/api/v1/jobs/cancel", body: JSON.stringify(this.#query()) });
-    // An attempt whose response was lost may have removed the timer.
-    if (found instanceof NotFoundError) return found.mayHaveTakenEffect ? { completedBy: [], heldBy: [] } : null;
-    return { completedBy: found.completedBy, heldBy: found.heldBy };
+    if (this.#origin.kind !== undefined) await requireVersion(this.#transport, 15, "cancelling a job of a kind");
+    try {
+      const call = { path: "/api/v1/jobs/cancel", body: JSON.stringify(this.#name()), accepts: having("partition") };
+      const { partition, completedBy, heldBy } = (await this.#transport.send<Cancellation & { partition: string }>(call)).body;
+      this.partition = partition;
+      return { completedBy, heldBy };
+    } catch (error) {
+      if (!isMissing(error)) throw error;
+      // An attempt whose response was lost may have removed the timer.
+      return error.mayHaveTakenEffect ? { completedBy: [], heldBy: [] } : null;
+    }
   }
 
-  /** With a group, it ignores the copies that were replayed for other groups. */
-  async #resolve(consumerGroup?: string): Promise<Resolved | undefined> {
-    const found = await this.#send<Resolved>({ method: "GET", path: withQuery("/api/v1/jobs/resolve", { ...this.#query(), consumerGroup }) });
-    return found instanceof NotFoundError ? undefined : found;
+  #read(group: string | undefined): Promise<JobEntry | undefined> {
+    return this.#reads.read(this.#subject(group)).catch((error: Error) => (isMissing(error) ? undefined : Promise.reject(error)));
   }
 
-  #query(): Record<string, string | undefined> {
-    return { queue: this.#origin.queue, transactionId: this.id, partition: this.partition, key: this.partition ? undefined : this.#origin.key };
+  #subject(group = this.#origin.group): Subject {
+    if (group === undefined) throw new InvalidError("the job's group is unknown: pass it to this call, or set group in the job's definition");
+    const consumerGroup = text("group", group);
+    const { messageId, offset } = this.#origin;
+    return {
+      query: () => ({ ...this.#name(), consumerGroup, messageId, offset }),
+      learn: ({ partition }) => void (this.partition = partition ?? this.partition),
+    };
   }
 
-  async #send<T>(call: Omit<Call, "accepts">): Promise<T | NotFoundError> {
-    const sent = this.#transport.send<T & Resolved>({ ...call, accepts: having("partition") }).then(({ body }) => body);
-    const found = await sent.catch((error: Error) => (error instanceof NotFoundError && error.code === "job_not_found" ? error : Promise.reject(error)));
-    if (!(found instanceof NotFoundError)) this.partition = found.partition;
-    return found;
+  /** The broker takes either a key or a partition. */
+  #name(): object {
+    const { queue, kind, key } = this.#origin;
+    return { queue, kind, transactionId: this.id, partition: this.partition, key: this.partition === undefined ? key : undefined };
   }
+}
+
+function isMissing(error: unknown): error is NotFoundError {
+  return error instanceof NotFoundError && error.code === "job_not_found";
 }

@@ -4,8 +4,8 @@ import { type FullError, InvalidError } from "./errors.js";
 import { json, type MessageHeaders } from "./input.js";
 import type { Settings } from "./options.js";
 import { payloadTexts } from "./payloads.js";
-import type { Preflight } from "./preflight.js";
 import { withoutValues } from "./redaction.js";
+import type { Transport } from "./transport.js";
 import { noWrites, takeWrites, Transaction, type Writes } from "./writes.js";
 
 const VALUE_BYTES_MAX = { progress: 4096, checkpoint: 65_536 };
@@ -21,8 +21,8 @@ export interface Steps {
   lastCheckpoint(): Promise<unknown>;
 }
 
-/** What the jobs of one worker share. @internal */
-export type Workplace = { queue: string; group: string; settings: Settings; preflight: Preflight };
+/** What the jobs of one worker share. A job of a unit test has no transport. @internal */
+export type Workplace = { queue: string; group: string; settings: Settings; transport?: Transport };
 
 /** The payloads of one response, which are looked for only if a handler asks for their text. @internal */
 export class Payloads {
@@ -115,8 +115,8 @@ export class Job<T = unknown> extends Transaction {
 
   /** @internal */
   constructor(context: Delivery, message = context.message) {
-    const { queue, group, settings, preflight } = context.workplace;
-    super(settings, preflight, context.writes);
+    const { queue, group, settings, transport } = context.workplace;
+    super(settings, transport, context.writes);
     this.#context = context;
     this.#message = message;
     this.data = (settings.decode ? decoded(settings.decode, this.json, message.data) : message.data) as T;

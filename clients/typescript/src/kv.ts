@@ -151,7 +151,7 @@ export class Kv {
   }
 
   async #write<T>(namespace: string, key: string, operations: string[], { guard }: Guarded): Promise<Written<T>> {
-    const send = (conditions: string[], limit?: number) => commitAlone<Written<T>>(this.#transport, bodyOf("kv", [...conditions, ...operations]), limit);
+    const send = async (conditions: string[], limit?: number) => (await commitAlone<Written<T>>(this.#transport, bodyOf("kv", [...conditions, ...operations]), limit)).at(-1)!;
     const guarded = guard && (guard.isKept ? Lock.unchanging([guard], send) : send([]));
     const { applied, reason, value, version } = await (guarded || this.#commits.write<Written<T>>("kv", keyName(namespace, key), operations[0]!));
     return { applied, value, version, ...(reason && { reason }) };

@@ -17,9 +17,9 @@ export interface ClientOptions {
   timeoutMs?: number;
   /** How long one attempt may take, in addition to the wait of a long poll. Default: 10,000. */
   attemptTimeoutMs?: number;
-  /** The most pushes, acks or transactions in one request. 1 turns batching off. Default: 1,000. */
+  /** The most pushes, jobs, acks or transactions in one request. 1 turns batching off. Default: 1,000. */
   batchSize?: number;
-  /** The capacity of the push buffer in messages. Default: 10,000. */
+  /** The capacity of the push buffer in messages. Enqueues have a second buffer of that size. Default: 10,000. */
   bufferSize?: number;
   /** The capacity of the push buffer in bytes. Default: 16 MiB. */
   bufferBytes?: number;

@@ -19,7 +19,11 @@ const PUSH_OPTIONS = new Set([...WRITE_OPTIONS, "signal"]);
 export interface OutgoingMessage {
   queue: string;
   data: unknown;
+  /** For a job of a kind, it lacks the customer key, and is empty if the job is unordered. */
   partition: string;
+  /** The customer key of a job of a kind. */
+  key?: string;
+  /** A job's kind is the header `kind`. */
   headers: MessageHeaders;
 }
 
@@ -31,14 +35,19 @@ export interface Middleware {
   handle?(job: Job, next: () => Promise<unknown>): unknown;
 }
 
-/** An item of a push request. */
+/** An item of a push or an enqueue. */
 export interface Item {
   queue: string;
-  partition: string;
   transactionId: string;
+  /** The items that share it keep their order. */
+  orderKey: string;
+  json: string;
+}
+
+export interface MessageItem extends Item {
+  partition: string;
   hasGeneratedId: boolean;
   hasHeaders: boolean;
-  json: string;
 }
 
 /** Calls `add` with the item, inside the middleware. Without middleware it does so at once. With `isSent`, `add` resolves when it is durable. @internal */
@@ -47,19 +56,19 @@ export function pushing<T>(
   queue: string,
   data: unknown,
   options: PushOptions,
-  add: (item: Item, fieldsWithoutId: string) => T,
+  add: (item: MessageItem, fieldsWithoutId: string) => T,
   isSent = false,
-  generatedId?: string,
 ): T | Promise<Awaited<T>> {
   checkOptions("push", options, isSent ? PUSH_OPTIONS : WRITE_OPTIONS);
-  const transactionId = options.transactionId === undefined ? (generatedId ?? randomUUID()) : text("transactionId", options.transactionId);
+  const transactionId = options.transactionId === undefined ? randomUUID() : text("transactionId", options.transactionId);
   const message = { queue, data, partition: partitionOf(options, transactionId), headers: options.headers! };
   const encodeAndAdd = () => {
     const fields = messageFields(settings, message, settings.tracing);
     const encoded = `{"transactionId":${JSON.stringify(transactionId)},${fields}}`;
     const hasGeneratedId = options.transactionId === undefined;
     const hasHeaders = fields.startsWith(HEADERS_FIELD);
-    return add({ queue: message.queue, partition: message.partition, transactionId, hasGeneratedId, hasHeaders, json: encoded }, fields);
+    const orderKey = `${message.queue.length}:${message.queue}${message.partition}`;
+    return add({ queue: message.queue, partition: message.partition, transactionId, orderKey, hasGeneratedId, hasHeaders, json: encoded }, fields);
   };
   if (!isSent || !isTraced(settings.tracing)) return around(settings, message, encodeAndAdd);
   return around(settings, message, () => inProducerSpan({ ...message, transactionId }, encodeAndAdd) as T);
@@ -87,14 +96,8 @@ export function messageFields(settings: Settings, message: OutgoingMessage, trac
   return `${optional}"queue":${JSON.stringify(queue)},"partition":${JSON.stringify(partition)},"payload":${encodePayload(settings, message.data)}`;
 }
 
-/** Stands for a payload that has been encoded already. @internal */
-export class EncodedPayload {
-  constructor(readonly json: string) {}
-}
-
 /** @internal */
 export function encodePayload({ encode }: Settings, data: unknown): string {
-  if (data instanceof EncodedPayload) return data.json;
   if (!encode) return json("payload", data);
   let encoded: string | undefined;
   try {

@@ -1,4 +1,4 @@
-// The push buffer. Concurrent calls share requests, and each partition is in at most one request at a time.
+// The buffer of pushes, or of enqueues. Concurrent calls share requests, and each order key, such as a partition, is in at most one request at a time.
 
 import { copy, ForbiddenError, FullError, InvalidError, type QueenError, rejection, UnavailableError } from "./errors.js";
 import type { Item } from "./outgoing.js";
@@ -6,16 +6,14 @@ import { byTopic, pauseSlot, Repeats } from "./repeats.js";
 import { coalesced, now } from "./time.js";
 import { detached } from "./tracing.js";
 import { listOf, Paused, type Progress, type Transport, unavailable, type Yielding } from "./transport.js";
-import { VersionCheck } from "./version.js";
+import type { VersionCheck } from "./version.js";
 
 const REQUEST_BYTES_MAX = 1 << 20;
 /** Without it, the status is 429 if a cap refuses any item. */
 const ITEM_ERRORS = { "queen-item-errors": "true" };
 
-const STATUSES = ["queued", "duplicate", "error"];
-
 /** Those that have pushes without a result. */
-const busy = new Set<Producer>();
+const busy = new Set<Producer<Item, ItemResult, unknown>>();
 let isExitWatched = false;
 
 /** How many batches may be in flight. */
@@ -23,21 +21,26 @@ export function requestsMax(batchSize: number): number {
   return batchSize === 1 ? Infinity : 2;
 }
 
-export interface Pushed {
-  messageId: string;
-  transactionId: string;
-  /** The position of the message in its partition. */
-  offset: number;
-  /** Whether the partition already had a message with the caller's `transactionId`. The other fields are that message's. */
-  duplicate: boolean;
-  /** Always set by `push`. */
-  queue?: string;
-  partition?: string;
+/** What differs between pushes and enqueues. @internal */
+export interface ProducerRoute<I extends Item, R extends ItemResult, Outcome> {
+  path: string;
+  /** The field of a request that has its items. */
+  list: string;
+  /** Those that a result can have. All but `error` mean success. */
+  statuses: string[];
+  /** Rejects if the cluster lacks the route. */
+  checkCluster?(transport: Transport, deadline: number): Promise<void> | undefined;
+  versionCheck(items: I[]): VersionCheck;
+  /** The list in a response, which has yet to be checked. */
+  resultsOf(body: unknown): unknown;
+  /** The broker refuses the items of one partition together. */
+  partitionOf(item: I, result: R): string;
+  outcomeOf(item: I, result: R): Outcome;
 }
 
 interface Entry {
   item: Item;
-  /** Identifies the queue and the partition. */
+  /** The item's order key. */
   key: string;
   bytes: number;
   deadline: number;
@@ -45,14 +48,13 @@ interface Entry {
   /** Of the request that has it. */
   progress: Progress | undefined;
   isSettled: boolean;
-  resolve(pushed: Pushed): void;
+  resolve(outcome: unknown): void;
   reject(error: unknown): void;
 }
 
-interface ItemResult {
+/** @internal */
+export interface ItemResult {
   status: string;
-  message_id: string;
-  offset: number;
   error?: string;
   code?: string;
   /** After a cap has refused it: how many of the partition's items would have fitted. */
@@ -67,11 +69,12 @@ interface Refused {
 }
 
 /** @internal */
-export class Producer {
+export class Producer<I extends Item, R extends ItemResult, Outcome> {
   readonly #transport: Transport;
+  readonly #route: ProducerRoute<I, R, Outcome>;
   /** Entries that are in no request, in call order. Those beyond the buffer's capacity wait for room. */
   readonly #queue = new Set<Entry>();
-  /** The batch that holds each partition. */
+  /** The batch that holds each order key. */
   readonly #holders = new Map<string, Entry[]>();
   readonly #dispatchSoon = coalesced(() => detached(() => this.#dispatch()));
   /** Each returns true if its condition holds and it has resolved its promise. */
@@ -82,8 +85,9 @@ export class Producer {
   readonly #sending = { count: 0, bytes: 0 };
   #queuedBytes = 0;
 
-  constructor(transport: Transport) {
+  constructor(transport: Transport, route: ProducerRoute<I, R, Outcome>) {
     this.#transport = transport;
+    this.#route = route;
     this.#repeats = new Repeats({
       countMax: transport.settings.batchSize,
       bytes: (entry) => entry.bytes,
@@ -94,14 +98,13 @@ export class Producer {
     });
   }
 
-  push(item: Item, signal: AbortSignal | undefined): Promise<Pushed> {
+  push(item: I, signal: AbortSignal | undefined): Promise<Outcome> {
     signal?.throwIfAborted();
     let entry: Entry;
-    const pushed = new Promise<Pushed>((resolve, reject) => {
-      const key = `${item.queue.length}:${item.queue}${item.partition}`;
+    const pushed = new Promise<Outcome>((resolve, reject) => {
       const bytes = Buffer.byteLength(item.json) + 1;
       const deadline = now() + this.#transport.settings.timeoutMs;
-      entry = { item, key, bytes, deadline, mayBeStored: false, progress: undefined, isSettled: false, resolve, reject };
+      entry = { item, key: item.orderKey, bytes, deadline, mayBeStored: false, progress: undefined, isSettled: false, resolve, reject };
       this.#queue.add(entry);
       this.#queuedBytes += bytes;
       this.#dispatchSoon();
@@ -242,36 +245,43 @@ export class Producer {
     const deadline = Math.min(entries.at(-1)!.deadline, entries[0]!.deadline + this.#transport.settings.timeoutMs / 20);
     const progress = { isWanted: () => !entries.some((entry) => entry.isSettled), isUncertain: false, failure: entries[0]!.progress?.failure };
     for (const entry of entries) entry.progress = progress;
-    let results: ItemResult[];
+    const route = this.#route;
+    const items = entries.map((entry) => entry.item as I);
+    let results: R[];
     try {
-      const body = `{"items":[${entries.map((entry) => entry.item.json).join(",")}]}`;
-      const accepts = (body: unknown) => listOf(entries.length, "status")(body) && (body as ItemResult[]).every(({ status }) => STATUSES.includes(status));
-      const versionCheck = entries.some((entry) => entry.item.hasHeaders) ? VersionCheck.lenient : VersionCheck.none;
-      const call = { path: "/api/v1/push", headers: ITEM_ERRORS, body, accepts, progress, versionCheck, yields, deadline: () => deadline };
-      const reply = await this.#transport.send<ItemResult[]>(call);
+      const check = route.checkCluster?.(this.#transport, deadline);
+      if (check) await check;
+      const body = `{"${route.list}":[${items.map((item) => item.json).join(",")}]}`;
+      const isComplete = (list: unknown) => listOf(items.length, "status")(list) && (list as R[]).every(({ status }) => route.statuses.includes(status));
+      const accepts = (body: unknown) => isComplete(route.resultsOf(body));
+      const call = { path: route.path, headers: ITEM_ERRORS, body, accepts, progress, versionCheck: route.versionCheck(items), yields, deadline: () => deadline };
+      const reply = await this.#transport.send(call);
       progress.isUncertain = reply.isRepeated;
       for (const entry of entries) entry.mayBeStored ||= reply.isRepeated;
-      results = reply.body;
+      results = route.resultsOf(reply.body) as R[];
     } catch (thrown) {
       const error = thrown instanceof Paused ? thrown.error : (thrown as QueenError);
       for (const entry of entries) entry.mayBeStored ||= error.mayHaveTakenEffect;
       if (thrown instanceof Paused) throw thrown;
-      if (error instanceof InvalidError || error instanceof ForbiddenError) return this.#isolate(entries, error, yields);
+      // A route that the cluster lacks is refused for every item.
+      const isAboutAll = error.code === "cluster_version" && route.checkCluster !== undefined;
+      if (!isAboutAll && (error instanceof InvalidError || error instanceof ForbiddenError)) return this.#isolate(entries, error, yields);
       if (!(error instanceof UnavailableError)) this.#fail(entries, error);
       else if (now() >= deadline) this.#fail(entries.filter((entry) => entry.deadline <= deadline), error);
       return this.#store(entries, yields);
     }
     const refused = new Map<string, Refused>();
     entries.forEach((entry, index) => {
-      const { status, message_id: messageId, offset, error = status, code, room = 0 } = results[index]!;
-      if (status === "queued" || status === "duplicate") {
-        const { queue, partition, transactionId, hasGeneratedId } = entry.item;
+      const item = items[index]!;
+      const result = results[index]!;
+      const { status, error = status, code, room = 0 } = result;
+      if (status !== "error") {
         entry.isSettled = true;
-        entry.resolve({ messageId, transactionId, offset, duplicate: status === "duplicate" && !hasGeneratedId, queue, partition });
-      } else {
-        if (!refused.has(entry.key)) refused.set(entry.key, { entries: [], error: rejection(error, code), room });
-        refused.get(entry.key)!.entries.push(entry);
+        return entry.resolve(route.outcomeOf(item, result));
       }
+      const partition = `${item.queue.length}:${item.queue}${route.partitionOf(item, result)}`;
+      if (!refused.has(partition)) refused.set(partition, { entries: [], error: rejection(error, code), room });
+      refused.get(partition)!.entries.push(entry);
     });
     const full = [...refused.values()].filter(({ error }) => error instanceof FullError);
     if (full.length > 0) await this.#store(this.#keepFitting(full), yields);
@@ -285,7 +295,8 @@ export class Producer {
       // Each attempt has fewer entries than the one before.
       const count = Math.min(room, entries.length - 1);
       entries.forEach((entry, index) => (index < count ? fitting.add(entry) : this.#reject(entry, error)));
-      behind.set(entries[0]!.key, errorBehind(error));
+      const forLater = errorBehind(error);
+      for (const entry of entries.slice(count)) behind.set(entry.key, forLater);
     }
     for (const entry of [...this.#holders.get(partitions[0]!.entries[0]!.key)!, ...this.#queue]) {
       const error = behind.get(entry.key);

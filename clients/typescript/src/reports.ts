@@ -107,14 +107,14 @@ const FIND_OPTIONS = new Set(["partition"]);
 const TRACE_OPTIONS = new Set(["names"]);
 
 /** @internal */
-export async function findJob(transport: Transport, queue: string, transactionId: string, options: FindOptions, consumerGroup?: string): Promise<JobReport[]> {
+export async function findJob(transport: Transport, queue: string, transactionId: string, options: FindOptions): Promise<JobReport[]> {
   checkOptions("findJob", options, FIND_OPTIONS);
   const partition = options.partition === undefined ? undefined : text("partition", options.partition);
   const query = { queue: text("queue", queue), transactionId: text("transactionId", transactionId), partition };
   const jobs: JobReport[] = [];
   let cursor: string | undefined;
   do {
-    const path = withQuery("/api/v1/jobs", { ...query, consumerGroup, cursor });
+    const path = withQuery("/api/v1/jobs", { ...query, cursor });
     const { body } = await transport.send<Step>({ method: "GET", path, accepts: having("jobs") });
     jobs.push(...body.jobs);
     cursor = body.nextCursor ?? undefined;

@@ -24,11 +24,11 @@ export function resultKey(group: string, messageId: string): string {
 export type WriteSizes = { result: number; largestKey: number; others: number };
 
 /** The result is the last of the keys. @internal */
-export function sizesOf({ pushes, keys, timers }: Writes): WriteSizes {
+export function sizesOf({ messages, keys, timers }: Writes): WriteSizes {
   const valueBytes = (write: string): number => Buffer.byteLength(write.slice(write.indexOf(',"value":')));
   const otherKeys = keys.slice(0, -1);
   const largestKey = otherKeys.reduce((most, write) => (write.startsWith('{"op":"put"') ? Math.max(most, valueBytes(write)) : most), 0);
-  const others = [...pushes, ...otherKeys, ...(timers?.values() ?? [])].reduce((sum, write) => sum + Buffer.byteLength(write), 0);
+  const others = [...messages.map(({ json }) => json), ...otherKeys, ...(timers?.values() ?? [])].reduce((sum, write) => sum + Buffer.byteLength(write), 0);
   return { result: valueBytes(keys.at(-1)!), largestKey, others };
 }
 

@@ -17,6 +17,17 @@ export interface KindWorkerOptions extends WorkerOptions {
   withoutKind?: Handler;
 }
 
+/** The group that the queue's kinds name. @internal */
+export function groupOf(queue: string, all: readonly KindHandler[]): string {
+  const handlers = all.filter((handler) => handler.queue === queue);
+  const lacking = handlers.find(({ group }) => group === undefined);
+  if (lacking) throw new InvalidError(`the kind ${JSON.stringify(lacking.kind)} has no group: set group in its definition, or pass a group to workerFor`);
+  const groups = [...new Set(handlers.map(({ group }) => group!))];
+  if (groups.length === 1) return groups[0]!;
+  const names = groups.map((group) => JSON.stringify(group)).join(" and ");
+  throw new InvalidError(`the kinds of queue ${JSON.stringify(queue)} name the groups ${names}: use a worker for each, or pass a group to workerFor`);
+}
+
 /** @internal */
 export function routerOf(queue: string, all: readonly KindHandler[], options: KindWorkerOptions, settings: Settings): Router & { run: Handler } {
   const { skip = [], withoutKind, resultTtlSeconds } = options;

@@ -2,7 +2,7 @@
 
 import { randomUUID } from "node:crypto";
 import { describe, FullError, type QueenError } from "./errors.js";
-import { requireJobs } from "./features.js";
+import { requireVersion } from "./features.js";
 import type { Delivery, Message, Steps, Workplace } from "./job.js";
 import type { Lane } from "./lease.js";
 import { Lock } from "./locks.js";
@@ -52,7 +52,7 @@ export function leasedSteps(transport: Transport, writer: ProgressWriter, lane: 
       writing ??= writeProgress();
     },
     async checkpoint(value, writes) {
-      await requireJobs(transport, "a checkpoint");
+      await requireVersion(transport, 14, "a checkpoint");
       const fields = `"idempotencyKey":"${randomUUID()}",${field("checkpoint", value)}`;
       const send = (conditions: string[], limit?: number): Promise<unknown> => commitAlone(transport, `{${fields},${encodeWrites(writes, [], conditions)}}`, limit);
       await (writes.guards ? Lock.unchanging(writes.guards, send) : send([])).catch((error: QueenError) => {

@@ -13,7 +13,6 @@ import { type CancelCause, Delivery, Job, Payloads, type Steps } from "./job.js"
 import { checkOptions } from "./known-options.js";
 import { settingsOf } from "./options.js";
 import type { OutgoingMessage } from "./outgoing.js";
-import { Preflight } from "./preflight.js";
 import { type EnqueuedJob, enqueuedOf, type Operation } from "./recording.js";
 import { now } from "./time.js";
 import type { Writes } from "./writes.js";
@@ -42,10 +41,11 @@ export interface JobOptions {
 
 /** What would be committed with a job's checkpoints and its ack. Keys and timers have the fields of the HTTP API. */
 export interface JobWrites {
+  /** The plain messages. */
   pushes: OutgoingMessage[];
   keys: Record<string, unknown>[];
   timers: Record<string, unknown>[];
-  /** The pushes and then the timers, as a `RecordingClient` lists them. */
+  /** The jobs and pushes, and then the timers, as a `RecordingClient` lists them. */
   enqueued: EnqueuedJob[];
   /** The value of each call. */
   progress: unknown[];
@@ -73,7 +73,7 @@ export function makeJob<T = unknown>(data: T, options: JobOptions = {}): Job<T> 
     },
     lastCheckpoint: () => Promise.resolve(record.checkpoints.length > 0 ? record.checkpoints.at(-1) : options.checkpoint),
   };
-  const delivery = new Delivery(message, { queue, group, settings: settingsOf({ tracing: false }), preflight: new Preflight() }, () => steps, now());
+  const delivery = new Delivery(message, { queue, group, settings: settingsOf({ tracing: false }) }, () => steps, now());
   const abort = (): void => delivery.abort(signal!.reason, options.cancelCause ?? "cancelled");
   if (signal?.aborted) abort();
   signal?.addEventListener("abort", abort);
@@ -88,10 +88,10 @@ export function writesOf(job: Job): JobWrites {
   const parse = (texts: string[]) => texts.map((text) => parseExact(text) as Record<string, unknown>);
   const all = [...record.committed, record.open];
   // A job whose schema is asynchronous has an empty place until that has answered.
-  const items = parse(all.flatMap((writes) => writes.pushes).filter(Boolean));
+  const items = parse(all.flatMap((writes) => writes.messages.map(({ json }) => json)).filter(Boolean));
   const keys = parse(all.flatMap((writes) => writes.keys));
   const timers = parse(all.flatMap((writes) => [...(writes.timers?.values() ?? [])]));
-  const pushes = items.map(({ queue, payload, partition, headers = {} }) => ({ queue, data: payload, partition, headers }));
+  const pushes = items.filter(({ kind }) => kind === undefined).map(({ queue, payload, partition, headers = {} }) => ({ queue, data: payload, partition, headers }));
   const enqueued = enqueuedOf([...items, ...timers] as unknown as Operation[]);
   return { pushes: pushes as OutgoingMessage[], keys, timers, enqueued, progress: [...record.progress], checkpoints: [...record.checkpoints] };
 }

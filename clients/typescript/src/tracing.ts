@@ -39,7 +39,7 @@ function attributesOf(operation: string, { queue, partition, transactionId, head
     "messaging.system": "queen",
     "messaging.operation.type": operation,
     "messaging.destination.name": queue,
-    "messaging.destination.partition.id": partition,
+    "messaging.destination.partition.id": partition || undefined,
     "messaging.message.id": transactionId,
     "queen.job.kind": headers?.kind,
   };

@@ -47,13 +47,13 @@ export function bodyOf(list: "kv" | "timers", operations: string[]): string {
   return `{"idempotencyKey":"${randomUUID()}","${list}":[${operations.join(",")}]}`;
 }
 
-/** Sends a transaction at once, in a request of its own. Returns the result of its last operation. */
-export async function commitAlone<T>(transport: Transport, body: string, attemptTimeoutMs?: number): Promise<T> {
-  return lastResult((await transport.send<TransactionResult<T>>({ ...loneCall(body), attemptTimeoutMs, needsPermit: true, versionCheck: VersionCheck.strict })).body);
+/** Sends a transaction at once, in a request of its own. Returns the results of its operations. */
+export async function commitAlone<T>(transport: Transport, body: string, attemptTimeoutMs?: number): Promise<T[]> {
+  return resultsOf((await transport.send<TransactionResult<T>>({ ...loneCall(body), attemptTimeoutMs, needsPermit: true, versionCheck: VersionCheck.strict })).body);
 }
 
 /** It throws after a rollback. */
-export function lastResult<T>({ success, results, reason: code = "", error = code }: TransactionResult<T>): T {
+export function resultsOf<T>({ success, results, reason: code = "", error = code }: TransactionResult<T>): T[] {
   if (!success) throw ROLLBACKS[code] ? new ROLLBACKS[code](error, { code }) : rejection(error, code);
-  return results.at(-1)!;
+  return results;
 }

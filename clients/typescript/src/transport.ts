@@ -26,7 +26,7 @@ const OVERDUE_MS = 1000;
 /** How often an overdue attempt samples its transfer, and asks for a probe. */
 const OVERDUE_STEP_MS = 100;
 /** The routes that a follower always forwards. */
-const LEADER_ROUTES = /^\/api\/v1\/(?:push|pop\/|ack|transaction)/;
+const LEADER_ROUTES = /^\/api\/v1\/(?:push|jobs\/enqueue|pop\/|ack|transaction)/;
 const TIMER_SLACK_MS = 10;
 /** Far below the usual limit of 1,024 file descriptors. */
 const PERMITS = 128;
@@ -422,7 +422,7 @@ export class Transport {
     const version = versionOf(endpoint.url, parse(response.text));
     if (version?.refusal) return { reason: version.refusal, isUnknown: false, isFinal: true, code: "cluster_version" };
     if (version) endpoint.passedCheck = VersionCheck.strict;
-    this.#noteVersion(version?.clusterVersion);
+    this.noteVersion(version?.clusterVersion);
     if (version || !isStrict) return undefined;
     if (response.status === 401) return { ...(this.#read(call, endpoint, response) as Failure), isUnknown: false };
     return { reason: `this call needs the broker's version, but ${endpoint.url}/health (${response.status}) shows none`, isUnknown: false };
@@ -431,10 +431,10 @@ export class Transport {
   /** Notices an upgrade of the cluster. It never rejects, and its failure does not move the client. */
   async rereadVersion(): Promise<void> {
     const status = await this.#probe.read(this.#endpoints[this.#current]!, new AbortController().signal);
-    this.#noteVersion(status?.clusterVersion);
+    this.noteVersion(status?.clusterVersion);
   }
 
-  #noteVersion(version = 0): void {
+  noteVersion(version = 0): void {
     if (version > this.clusterVersion) this.clusterVersion = version;
   }
 

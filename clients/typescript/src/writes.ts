@@ -2,18 +2,19 @@
 
 import { randomUUID } from "node:crypto";
 import type { Commits } from "./commits.js";
-import { draftOf, type EnqueueOptions, enqueuing } from "./enqueue.js";
+import { draftOf, type EnqueueOptions, enqueuing, type JobItem } from "./enqueue.js";
 import { InvalidError } from "./errors.js";
-import { requireJobs } from "./features.js";
+import { requireVersion } from "./features.js";
 import { type PushOptions, text } from "./input.js";
+import type { Origin } from "./job-handle.js";
 import { keyName, timerName } from "./key-order.js";
 import type { JobDefinition } from "./kinds.js";
 import { checkOptions } from "./known-options.js";
 import { type DeleteOptions, type Guarded, type IncrOptions, keyWrite, merged, type PutOptions } from "./kv.js";
 import { Lock } from "./locks.js";
 import type { Settings } from "./options.js";
-import { type Item, pushing } from "./outgoing.js";
-import type { Preflight } from "./preflight.js";
+import { type MessageItem, pushing } from "./outgoing.js";
+import { type EnqueueResult, ENQUEUES } from "./producer-routes.js";
 import { cancellation, type LaterOptions, pushingLater, scheduling, TIMER_OPTIONS, type TimerOptions } from "./timers.js";
 import { commitAlone } from "./transaction.js";
 import type { Transport } from "./transport.js";
@@ -25,11 +26,14 @@ export interface CommitOptions {
   idempotencyKey?: string;
 }
 
+/** A plain message or a job. A job's `json` is empty until its schema and its middleware have passed it. @internal */
+export type Written = { type: "push" | "enqueue"; json: string; job?: JobItem };
+
 /** Encoded operations. @internal */
 export interface Writes {
-  pushes: string[];
+  messages: Written[];
   keys: string[];
-  /** Outside a job: the names of those keys, and whether any lock guards one. */
+  /** Outside a job: the names of those keys and of the jobs that replace others, and whether any lock guards a key. */
   keyNames?: string[];
   isGuarded?: boolean;
   /** By queue and key, because a transaction may name a timer only once. */
@@ -48,22 +52,37 @@ export interface Writes {
   isClosed: boolean;
 }
 
+/** It has the other fields only if its type is `enqueue`. */
+type TypedResult = EnqueueResult & { type?: string };
+
+function isEnqueue({ type }: { type?: string }): boolean {
+  return type === "enqueue";
+}
+
 /** @internal */
 export function noWrites(isJob: boolean): Writes {
-  return { pushes: [], keys: [], pending: [], locks: undefined, isJob, isClosed: false };
+  return { messages: [], keys: [], pending: [], locks: undefined, isJob, isClosed: false };
 }
 
 /** Moves the writes so far into a new object, which also receives those that are pending. The locks go on guarding the job. @internal */
 export function takeWrites(writes: Writes): Writes {
   const taken = { ...writes };
   if (taken.timerCalls) taken.timerCalls.target = taken;
-  Object.assign(writes, { pushes: [], keys: [], pending: [], timers: undefined, timerCalls: undefined });
+  Object.assign(writes, { messages: [], keys: [], pending: [], timers: undefined, timerCalls: undefined });
   return taken;
 }
 
 /** The fields of a request to commit them, without braces. @internal */
-export function encodeWrites({ pushes, keys, timers }: Writes, acks: string[], conditions: string[]): string {
-  const operations = pushes.length > 0 ? [...acks, `{"type":"push","items":[${pushes.join(",")}]}`] : acks;
+export function encodeWrites({ messages, keys, timers }: Writes, acks: string[], conditions: string[]): string {
+  const operations = [...acks];
+  // Neighbours of one type share an operation, so that a partition keeps the order of its pushes and jobs.
+  for (let start = 0, end = 1; start < messages.length; end++) {
+    const { type } = messages[start]!;
+    if (messages[end]?.type === type) continue;
+    const list = messages.slice(start, end).map(({ json }) => json);
+    operations.push(`{"type":"${type}","${type === "push" ? "items" : "jobs"}":[${list.join(",")}]}`);
+    start = end;
+  }
   const lists = `"operations":[${operations.join(",")}],"kv":[${[...conditions, ...merged(keys)].join(",")}]`;
   return timers ? `${lists},"timers":[${[...timers.values()].join(",")}]` : lists;
 }
@@ -71,43 +90,49 @@ export function encodeWrites({ pushes, keys, timers }: Writes, acks: string[], c
 /** Writes that are applied atomically. Its methods only encode them, and send nothing. */
 export class Transaction {
   readonly #settings: Settings;
-  readonly #preflight: Preflight;
+  readonly #transport: Transport | undefined;
   readonly #writes: Writes;
 
   /** @internal */
-  constructor(settings: Settings, preflight: Preflight, writes = noWrites(false)) {
+  constructor(settings: Settings, transport: Transport | undefined, writes = noWrites(false)) {
     this.#settings = settings;
-    this.#preflight = preflight;
+    this.#transport = transport;
     this.#writes = writes;
   }
 
   /** If the partition already has the `transactionId`, the transaction is rolled back. */
   push(queue: string, data: unknown, options: Omit<PushOptions, "signal"> = {}): void {
-    const { pushes, isJob } = this.open();
+    const { messages, isJob } = this.open();
     // Without generated IDs, a restarted program builds the same bytes for its idempotency key.
-    const add = (item: Item, fields: string) => void pushes.push(item.hasGeneratedId && !isJob ? `{${fields}}` : item.json);
+    const add = (item: MessageItem, fields: string) => void messages.push({ type: "push", json: item.hasGeneratedId && !isJob ? `{${fields}}` : item.json });
     this.#track(pushing(this.#settings, queue, data, options, add));
   }
 
-  /** Like `client.enqueue`. If the partition already has the ID of a job without a delay, the transaction is rolled back. */
+  /** Like `client.enqueue`. A duplicate job is skipped, and the other writes are applied. */
   enqueue<Payload, Result, Data>(definition: JobDefinition<Payload, Result, Data>, payload: NoInfer<Payload>, options: EnqueueOptions = {}): void {
-    const { pushes, isJob } = this.open();
-    const draft = draftOf(this.#settings, "enqueue", definition, payload, options);
-    const timer = this.#timerCall();
-    // A job that waits for its queue's separator keeps its place among the pushes.
-    const place = pushes.length;
-    const push = (item: Item, fields: string): undefined => void (pushes[place] = item.hasGeneratedId && !isJob ? `{${fields}}` : item.json);
-    const waiting = enqueuing(this.#settings, this.#preflight, draft, { isSent: false, push, timer: (text, key, queue) => timer(queue, key, text) });
-    if (!draft.timing) pushes[place] ??= "";
-    this.#track(waiting);
+    const writes = this.open();
+    const draft = draftOf(this.#settings, "write", definition, payload, options);
+    const { fields, validation } = draft;
+    // As for a push, only a handler generates an ID. The broker derives the others from the transaction's key.
+    if (writes.isJob) fields.transactionId ??= randomUUID();
+    const written: Written = { type: "enqueue", json: "" };
+    const add = (job: JobItem): undefined => {
+      Object.assign(written, { json: job.json, job });
+      if (!writes.isJob && (fields.unique ?? fields.debounce) !== undefined) (writes.keyNames ??= []).push(job.orderKey);
+    };
+    const encode = (): Promise<undefined> | undefined => enqueuing(this.#settings, draft, add, false);
+    this.#track(validation ? validation.then(encode) : encode());
+    // `commit` checks the version for an explicit transaction, so that a second call can pass.
+    const check = writes.isJob && this.#transport && !writes.messages.findLast(isEnqueue) ? requireVersion(this.#transport, 15, "an enqueue") : undefined;
+    this.#track(check);
+    writes.messages.push(written);
   }
 
   /** Like `client.pushLater`. */
   pushLater(queue: string, data: unknown, options: LaterOptions): void {
     const add = this.#timerCall();
     this.#track(pushingLater(this.#settings, queue, data, options, (timer, key, target) => add(target, key, timer)));
-    const { transport } = this.#preflight;
-    if (transport && "delayMs" in options && options.maxWaitMs !== undefined) this.#track(requireJobs(transport, "maxWaitMs"));
+    if (this.#transport && "delayMs" in options && options.maxWaitMs !== undefined) this.#track(requireVersion(this.#transport, 14, "maxWaitMs"));
   }
 
   /** Like `client.timers.schedule`. */
@@ -136,27 +161,31 @@ export class Transaction {
     this.#addKey(namespace, key, keyWrite("delete", namespace, key, undefined, options, options.expect !== undefined), options);
   }
 
-  /** @internal */
-  static async commit(transport: Transport, commits: Commits, transaction: Transaction, options: CommitOptions): Promise<void> {
+  /** Returns what the handles of its jobs need. @internal */
+  static async commit(transport: Transport, commits: Commits, transaction: Transaction, options: CommitOptions): Promise<Origin[]> {
     if (!(transaction instanceof Transaction)) throw new InvalidError("invalid transaction: use client.transaction()");
     const writes = transaction.#writes;
     if (writes.isJob) throw new InvalidError("a job is committed with its ack, when its handler returns");
     checkOptions("commit", options, COMMIT_OPTIONS);
     const key = JSON.stringify(text("idempotencyKey", options.idempotencyKey ?? randomUUID()));
     writes.isClosed = true;
-    if (writes.pushes.length + writes.keys.length + writes.pending.length === 0 && !writes.timers) return;
+    if (writes.messages.length + writes.keys.length + writes.pending.length === 0 && !writes.timers) return [];
+    const jobs = writes.messages.filter(isEnqueue);
+    const check = jobs.length > 0 ? requireVersion(transport, 15, "an enqueue") : undefined;
     // They stay in the list, so that a failed middleware also fails a second commit.
-    const pending = writes.pending.length > 0 ? Promise.all(writes.pending) : undefined;
+    const pending = check || writes.pending.length > 0 ? Promise.all([...writes.pending, check]) : undefined;
     const bodyWith = (conditions: string[]) => `{"idempotencyKey":${key},${encodeWrites(writes, [], conditions)}}`;
+    let results: TypedResult[];
     if (writes.isGuarded) {
       await pending;
-      const send = (conditions: string[], limit?: number) => commitAlone(transport, bodyWith(conditions), limit);
-      await (writes.guards ? Lock.unchanging(writes.guards, send) : send([]));
-      return;
+      const send = (conditions: string[], limit?: number) => commitAlone<TypedResult>(transport, bodyWith(conditions), limit);
+      results = await (writes.guards ? Lock.unchanging(writes.guards, send) : send([]));
+    } else {
+      const names = () => [...(writes.keyNames ?? []), ...(writes.timers?.keys() ?? [])];
+      const encode = () => ({ body: bodyWith([]), names: names(), hasPushes: writes.messages.length > 0 });
+      results = await commits.commit(names(), pending?.then(encode) ?? encode());
     }
-    const names = () => [...(writes.keyNames ?? []), ...(writes.timers?.keys() ?? [])];
-    const encode = () => ({ body: bodyWith([]), names: names(), hasPushes: writes.pushes.length > 0 });
-    await commits.commit(names(), pending?.then(encode) ?? encode());
+    return results.filter(isEnqueue).map((result, index) => ENQUEUES.outcomeOf(jobs[index]!.job!, result));
   }
 
   #addKey(namespace: string, key: string, operations: string[], { guard }: Guarded): void {

@@ -11,6 +11,8 @@ const { queue, group = "workers" } = given;
 const [NAMESPACE, HOUR_MS, STEP_MS] = ["scenarios", 3_600_000, 5];
 const TYPES = ["Unauthorized", "Forbidden", "Invalid", "NotFound", "Conflict", "Full", "Unavailable", "JobFailed"];
 const pushed = new Map();
+/** The handle of each enqueue, by the number of its command. */
+const handles = new Map();
 let lock;
 
 function emit(event, fields) {
@@ -55,6 +57,7 @@ const writes = {
   put: (job, write) => job.put(NAMESPACE, write.key, write.value, keyOptions(write)),
   incr: (job, write) => job.incr(NAMESPACE, write.key, write.delta, keyOptions(write)),
   push: (job, write) => job.push(`${queue}-out`, write.value, { transactionId: write.key }),
+  enqueue: (job, write) => job.enqueue(define("mail.send", { queue: `${queue}-out`, partition: () => "p" }), { n: write.value }, { id: write.key }),
   delete: (job, write) => job.delete(NAMESPACE, write.key),
   later: (job, write) => job.pushLater(queue, write.value, { delayMs: HOUR_MS, debounce: write.key }),
 };
@@ -159,20 +162,39 @@ const summary = ({ partition, status, groups, timeline }) => ({
   timeline: timeline.map((it) => [it.type, it.consumerGroup, it.error, it.data]),
 });
 
-const define = (name, settings) => queen.defineJob({ name, queue, resultTtlSeconds: given.resultTtlSeconds, ...settings });
+const define = (name, settings) => queen.defineJob({ name, queue, group, resultTtlSeconds: given.resultTtlSeconds, ...settings });
+
+/** The kind that gives a command's names for any payload. */
+function kindOf({ kind = "mail.send", key, partition, unique, debounce, debounceMs = HOUR_MS, maxWaitMs }) {
+  const giving = (name) => name && (() => name);
+  const debouncing = debounce && { name: () => debounce, delayMs: debounceMs, maxWaitMs };
+  return define(kind, { key: giving(key), partition: giving(partition), unique: giving(unique), debounce: debouncing });
+}
+
+const handleOf = ({ of, kind, id, key }) => (of === undefined ? client.job(kindOf({ kind }), id, { key }) : handles.get(of));
+
+async function enqueueInTransaction(...job) {
+  const transaction = client.transaction();
+  transaction.enqueue(...job);
+  return (await client.commit(transaction)).jobs[0];
+}
 
 const commands = {
-  async enqueue({ kind, data, key, partition, id, delayMs }) {
-    const handle = await client.enqueue(define(kind, { key: key && (() => key), partition: partition && (() => partition) }), data, { id, delayMs });
-    return { partition: handle.partition, id: handle.id };
+  async enqueue(command) {
+    const { n, data, id, delayMs, inTransaction } = command;
+    const job = [kindOf(command), data, { id, delayMs }];
+    const handle = await (inTransaction ? enqueueInTransaction(...job) : client.enqueue(...job));
+    handles.set(n, handle);
+    return { partition: handle.partition, id: handle.id, duplicate: handle.duplicate };
   },
-  jobState: async ({ id, key }) => ({ state: await client.job(queue, id, { key }).state(group) }),
-  jobResult: async ({ id, key }) => ({ value: await client.job(queue, id, { key }).result(group) }),
-  jobCancel: ({ id, key }) => client.job(queue, id, { key }).cancel(),
-  async repair({ error, data }) {
+  scheduleJob: async (command) => ({ key: await client.schedule(kindOf(command), command.data, { name: command.name, cron: "0 0 1 1 *" }) }),
+  jobState: async (command) => ({ state: await handleOf(command).state() }),
+  jobResult: async (command) => ({ value: await handleOf(command).result() }),
+  jobCancel: async (command) => handleOf(command).cancel(),
+  async repair({ error, data, fresh }) {
     let count = 0;
     for await (const letter of client.deadLetters.iterate(queue, { group, error })) {
-      await client.deadLetters.replay(letter.id, { payload: data });
+      await client.deadLetters.replay(letter.id, { payload: data, fresh });
       count += 1;
     }
     return { count };
@@ -188,15 +210,15 @@ const commands = {
   schedule: async ({ key, data }) => void (await client.timers.schedule(queue, key, data, { cron: "0 0 1 1 *" })),
   runTimer: async ({ key }) => ({ status: (await client.timers.run(queue, key)) === null ? "absent" : "due" }),
   find: async ({ id, partition }) => ({ jobs: (await client.findJob(queue, id, { partition })).map(summary) }),
-  async letters({ replay, key }) {
+  async letters({ replay, key, fresh }) {
     const ids = [];
     for await (const letter of client.deadLetters.iterate(queue, { group, key })) {
       ids.push(letter.transactionId);
-      if (replay) await client.deadLetters.replay(letter.id);
+      if (replay) await client.deadLetters.replay(letter.id, { fresh });
     }
     return { ids };
   },
-  replayAll: async ({ key }) => ({ count: await client.deadLetters.replayAll(queue, { group, key }) }),
+  replayAll: async ({ key, fresh }) => ({ count: await client.deadLetters.replayAll(queue, { group, key, fresh }) }),
   cancel: ({ partition, id }) => client.cancel(queue, partition, id),
   result: async ({ of, messageId }) => ({ value: await client.result({ ...pushed.get(of), ...(messageId && { messageId }) }, group) }),
   configure: ({ options }) => client.configure(queue, options),
@@ -243,7 +265,7 @@ if (given.concurrency > 0) {
   Object.assign(options, { pollTimeoutMs: given.pollMs, stopTimeoutMs: given.stopTimeoutMs, from: given.namesStart ? "earliest" : undefined });
   const handlers = given.kinds?.map((name) => define(name).handle(handle));
   const on = (name) => (style === "batch" ? client.batchWorker(name, group, handle, options) : client.worker(name, group, handle, options));
-  workers.push(handlers?.length ? client.workerFor(group, handlers, { ...options, resultTtlSeconds: undefined, skip: given.skipKinds }) : on(queue));
+  workers.push(handlers?.length ? client.workerFor(handlers, { ...options, resultTtlSeconds: undefined, skip: given.skipKinds }) : on(queue));
   workers.push(...(given.moreQueues ?? []).map(on));
   Promise.all(workers.map((worker) => worker.run())).catch((error) => {
     emit("workerError", describe(error));

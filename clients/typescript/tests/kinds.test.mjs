@@ -1,134 +1,15 @@
-// Kinds of job: enqueues, workers for several kinds, and jobs by their ID.
+// Kinds of job: workers for several kinds, and jobs by their ID.
 
 import assert from "node:assert/strict";
 import { describe, it } from "node:test";
 import { InMemorySpanExporter, NodeTracerProvider, SimpleSpanProcessor } from "@opentelemetry/sdk-trace-node";
-import { ConflictError, DeadLetter, defineJob, ForbiddenError, InvalidError, JobFailedError, NoResultError, NotFoundError } from "queen-client";
-import { makeJob, RecordingClient, writesOf } from "queen-client/testing";
+import { ConflictError, DeadLetter, defineJob, ForbiddenError, InvalidError, NoResultError, NotFoundError, UnavailableError } from "queen-client";
 import { work } from "./host.mjs";
-import { limits, loseFirst, payloads, range, refuse, setup, stored, until } from "./support.mjs";
+import { gate, limits, range, refuse, setup, until } from "./support.mjs";
 
 const kind = (queue, settings) => defineJob({ name: "a", queue, ...settings });
 const byTenant = { key: (data) => data.tenant };
-const schemaOf = (validate) => ({ "~standard": { version: 1, vendor: "test", validate } });
-const doubling = (value) => (typeof value.n === "number" ? { value: value.n * 2 } : { issues: [{ message: "not a number", path: [{ key: "n" }] }] });
 const stateIs = (handle, state) => until(async () => (await handle.state("g")) === state);
-
-describe("enqueue", limits, () => {
-  it("creates the queue once, and keeps the order and the payloads of the calls that wait for that", async (t) => {
-    const { client, queue, to } = setup(t);
-    const [ordered, data] = [kind(queue, { ...byTenant, partition: () => "p" }), { tenant: "acme" }];
-    const handles = await Promise.all(range(50).map((n) => client.enqueue(ordered, Object.assign(data, { n }))));
-    assert.deepEqual([to("jobs/prepare").length, to("push").length <= 2, handles[0].partition], [1, true, "acme/p"]);
-    assert.deepEqual((await stored(queue)).map(({ data, headers }) => [data.n, headers.kind]), range(50).map((n) => [n, "a"]));
-    assert.equal((await client.request("GET", `/api/v1/resources/queues/${queue}`)).options.unorderedSpread, true);
-  });
-
-  it("spreads as push does, and reports a duplicate", async (t) => {
-    const { client, queue } = setup(t);
-    for (const key of [undefined, "acme"]) {
-      const first = await client.enqueue(kind(queue, { key: key && (() => key), id: (data) => data }), "same");
-      const pushed = await client.push(queue, 1, { spread: true, key, transactionId: "same" });
-      assert.deepEqual([first.duplicate, first.partition, pushed.duplicate], [false, pushed.partition, true]);
-    }
-    assert.equal((await client.enqueue(kind(queue), 1, { id: "same" })).duplicate, true);
-  });
-
-  it("reports a repeated job with a generated ID as stored", async (t) => {
-    const { client, queue } = setup(t, { intercept: loseFirst(/^push/) });
-    assert.equal((await client.enqueue(kind(queue), 1)).duplicate, false);
-    assert.deepEqual(await payloads(queue), [1]);
-  });
-
-  it("refuses a key until the queue has a separator, and then uses that", async (t) => {
-    const { client, queue } = setup(t);
-    await client.configure(queue, { preset: "recommended" });
-    await assert.rejects(client.enqueue(kind(queue, byTenant), { tenant: "acme" }), /has no separator: set one/);
-    await client.configureKeys(queue, { separator: ":" });
-    assert.match((await client.enqueue(kind(queue, byTenant), { tenant: "a/b" })).partition, /^a\/b:spread-\d+$/);
-    await assert.rejects(client.enqueue(kind(queue, byTenant), { tenant: "a:b" }), /cannot contain ":"/);
-    await assert.rejects(client.enqueue(kind(queue, byTenant), {}), /gives no key/);
-  });
-
-  it("does not fail a job for another one's forbidden partition", async (t) => {
-    const { client, queue } = setup(t, { intercept: ({ body }) => (body?.partition?.startsWith("other/") ? refuse(403) : undefined) });
-    const [other, own] = await Promise.allSettled(["other", "acme"].map((tenant) => client.enqueue(kind(queue, byTenant), { tenant })));
-    assert.deepEqual([other.reason instanceof ForbiddenError, own.status], [true, "fulfilled"]);
-  });
-
-  it("is awaited by ready and by close", async (t) => {
-    const { client, queue, to } = setup(t);
-    void client.enqueue(kind(queue), 1);
-    await client.ready();
-    assert.equal(to("jobs/prepare").length, 1);
-    void client.enqueue(kind(`${queue}-out`), 2);
-    await client.close();
-    assert.deepEqual([await payloads(queue), await payloads(`${queue}-out`)], [[1], [2]]);
-    await assert.rejects(client.enqueue(kind(queue), 3), /is closed/);
-  });
-
-  it("keeps its place among the pushes of a transaction, whose bytes are the same each time", async (t) => {
-    const { client, queue } = setup(t);
-    for (const index of range(2)) {
-      const writes = client.transaction();
-      writes.enqueue(kind(queue, { partition: () => "p" }), 1);
-      writes.push(queue, 2, { partition: "p" });
-      await client.commit(writes, { idempotencyKey: queue });
-      assert.deepEqual(await payloads(queue), [1, 2], `commit ${index}`);
-    }
-  });
-
-  for (const [name, validate] of Object.entries({ synchronous: doubling, asynchronous: async (value) => doubling(value) })) {
-    it(`obeys a schema that is ${name}, as its worker does`, async (t) => {
-      const { client, queue, logs } = setup(t);
-      const checked = kind(queue, { schema: schemaOf(validate), resultTtlSeconds: 60 });
-      await assert.rejects(client.enqueue(checked, { n: "x" }), { name: "InvalidError", message: "invalid payload for a: n: not a number" });
-      const handle = await client.enqueue(checked, { n: 2 });
-      await client.push(queue, { n: "x" }, { headers: { kind: "a" } });
-      void client.workerFor("g", [checked.handle((job) => job.data)]).run();
-      assert.equal(await handle.result("g"), 4);
-      await until(() => logs.some((line) => line.includes("failed: invalid payload for a")));
-    });
-  }
-
-  it("runs a debounced job at its longest wait", async (t) => {
-    const { client, queue, to } = setup(t);
-    await client.enqueue(kind(queue, { debounce: { name: () => "other", delayMs: 60_000 } }), "other");
-    assert.equal(to("transaction")[0].body.timers[0].maxWaitMs, 600_000);
-    const debounced = kind(queue, { debounce: { name: () => "n", delayMs: 2000, maxWaitMs: 2500 } });
-    await until(async () => (await client.enqueue(debounced, 1)) && (await payloads(queue)).length > 0);
-  });
-
-  it("keeps a schedule of one name for each customer and each partition", async (t) => {
-    const { client, queue } = setup(t);
-    const schedule = (settings, tenant) => client.schedule(kind(queue, settings), { tenant }, { name: "yearly", cron: "0 0 1 7 *" });
-    const keys = [await schedule(byTenant, "x"), await schedule(byTenant, "y"), await schedule({ partition: () => "p" })];
-    const { partition } = await client.enqueue(kind(queue, byTenant), { tenant: "x" }, { id: "yearly" });
-    assert.deepEqual([keys[0], await schedule(byTenant, "x"), keys[2]], [`${partition}/yearly`, keys[0], "p/yearly"]);
-    for (const key of keys) assert.equal(await client.timers.cancel(queue, key), true);
-  });
-
-  it("refuses what a cluster before version 14 lacks or would ignore", async (t) => {
-    const old = ({ path }) => (path === "/health" ? Response.json({ raft: { kinds: 14, clusterVersion: 13 } }) : refuse(400, { error: "upgrade", code: "cluster_version" }));
-    const { client, queue, requests } = setup(t, { intercept: old });
-    const [debounce, writes] = [{ delayMs: 5, debounce: "n", maxWaitMs: 50 }, client.transaction()];
-    writes.pushLater(queue, 1, debounce);
-    const calls = [
-      client.commit(writes),
-      client.pushLater(queue, 1, debounce),
-      client.enqueue(kind(queue), 1),
-      client.job(queue, "id").cancel(),
-      client.job(queue, "id").state("g"),
-      client.timers.run(queue, "key"),
-      client.deadLetters.list(queue, { error: "x" }),
-      client.deadLetters.replayAll(queue, { where: "data exists" }),
-      client.deadLetters.deleteAll(queue, { error: "x" }),
-      client.deadLetters.replay("id", { payload: null }),
-    ];
-    await Promise.all(calls.map((call) => assert.rejects(call, { name: "InvalidError", code: "cluster_version" })));
-    assert.deepEqual(requests.filter(({ path }) => !/^(\/health|jobs\/)/.test(path)), []);
-  });
-});
 
 describe("workerFor", limits, () => {
   it("serves several queues, and stores only the results of kinds that ask for it", async (t) => {
@@ -139,7 +20,36 @@ describe("workerFor", limits, () => {
     void client.workerFor("g", handlers).run();
     await stateIs(handle, "completed");
     assert.equal(await client.job(second, "next").result("g"), 2);
-    await assert.rejects(handle.result("g", { timeoutMs: 50 }), NoResultError);
+    await assert.rejects(handle.result("g"), { name: "JobFailedError", code: "expired" });
+  });
+
+  it("uses the group that each queue's kinds name, unless it is given one", async (t) => {
+    const { client, queue } = setup(t);
+    const kinds = [kind(queue, { group: "g", resultTtlSeconds: 60 }), kind(`${queue}-out`, { group: "h", resultTtlSeconds: 60 })];
+    const handlers = kinds.map((definition) => definition.handle((job) => job.group));
+    const handles = await Promise.all(kinds.map((definition) => client.enqueue(definition, 1)));
+    void client.workerFor(handlers, { from: "earliest" }).run();
+    void client.workerFor("audit", handlers, { from: "earliest" }).run();
+    assert.deepEqual(await Promise.all([handles[0].result(), client.job(kinds[1], handles[1].id).result({ timeoutMs: 100_000 })]), ["g", "h"]);
+    assert.deepEqual([await handles[0].state(), await handles[0].result("audit")], ["completed", "audit"]);
+  });
+
+  it("has no default group, and refuses two for one queue", async (t) => {
+    const { client, queue } = setup(t);
+    const [g, h, none] = ["g", "h", undefined].map((group, n) => kind(queue, { name: `k${n}`, group }).handle(() => {}));
+    assert.throws(() => client.workerFor([g, h]), { name: "InvalidError", message: /name the groups "g" and "h"/ });
+    assert.throws(() => client.workerFor([g, none]), { name: "InvalidError", message: /the kind "k2" has no group/ });
+    client.workerFor("g", [g, h, none]);
+    const handle = client.job(kind(queue), "id");
+    for (const call of [handle.state(), handle.progress(), handle.result()]) await assert.rejects(call, { name: "InvalidError", message: /set group/ });
+  });
+
+  it("logs each unknown kind once", async (t) => {
+    const { client, queue, logs, to } = setup(t);
+    await Promise.all(["x", "y", "x", "y"].map((name, n) => client.enqueue(kind(queue, { name, partition: String }), n)));
+    void client.workerFor("g", [kind(queue).handle(() => {})], { concurrency: 4 }).run();
+    await until(() => to("ack").flatMap(({ body }) => body.acknowledgments).length >= 4);
+    assert.deepEqual(logs.filter((line) => line.includes(queue)).map((line) => /the kind "(.)"/.exec(line)[1]).sort(), ["x", "y"]);
   });
 
   it("skips a kind, returns an unknown one before any middleware, and can take jobs without one", async (t) => {
@@ -174,7 +84,7 @@ describe("workerFor", limits, () => {
     const handler = kind(queue).handle(() => {});
     const cases = [[[]], [[() => {}]], [[handler, handler]], [[handler], { skip: ["a"] }], [[handler], { resultTtlSeconds: 5 }], [[handler], { attempts: 3 }]];
     for (const [handlers, options] of cases) assert.throws(() => client.workerFor("g", handlers, options), InvalidError);
-    for (const settings of [{ name: "" }, { retries: 3 }, { schema: {} }, { debounce: { name: String, delayMs: 5, maxWaitMs: 4 } }]) {
+    for (const settings of [{ name: "" }, { retries: 3 }, { schema: {} }, { group: "" }, { debounce: { name: String, delay: 5 } }]) {
       assert.throws(() => kind(queue, settings), InvalidError);
     }
   });
@@ -193,7 +103,55 @@ describe("a job by its ID", limits, () => {
     assert.equal(await other.job(queue, "soon").result("g"), "soon");
     assert.deepEqual(await late.cancel(), { completedBy: [], heldBy: [] });
     await waiting;
-    assert.equal(to("jobs/resolve").filter(({ query }) => query.transactionId === "late" && !query.partition).length, 1);
+    const [first, ...later] = to("jobs/read").flatMap(({ body }) => body.jobs).filter(({ transactionId }) => transactionId === "late");
+    const common = { queue, kind: "a", transactionId: "late", consumerGroup: "g" };
+    assert.deepEqual([first, later[0]], [{ ...common, key: "acme" }, { ...common, partition: late.partition, result: true }]);
+  });
+
+  it("belongs to one kind", async (t) => {
+    const { client, queue } = setup(t);
+    const [bill, ship, remind] = ["bill", "ship", "remind"].map((name) => kind(queue, { name, group: "g", resultTtlSeconds: 60 }));
+    for (const definition of [bill, ship]) await client.enqueue(definition, 1, { id: "7" });
+    assert.equal(await client.job(remind, "7").cancel(), null);
+    void client.workerFor([bill.handle(() => 2n ** 60n), ship.handle(() => {})]).run();
+    assert.deepEqual([await client.job(bill, "7").result(), await client.job(ship, "7").result()], [2n ** 60n, undefined]);
+  });
+
+  it("shows its progress, and is replaced while an earlier job of its name runs", async (t) => {
+    const [{ client, queue }, running] = [setup(t), gate()];
+    const unique = kind(queue, { group: "g", unique: () => "u", resultTtlSeconds: 60 });
+    const first = await client.enqueue(unique, 1);
+    void client.workerFor([unique.handle((job) => (job.progress({ done: 1 }), running.opened.then(() => job.data)))]).run();
+    try {
+      await until(async () => (await first.progress())?.done === 1);
+      const [second, third] = await Promise.all([2, 3].map((n) => client.enqueue(unique, n)));
+      assert.deepEqual([await second.state(), await third.progress()], ["replaced", undefined]);
+      await assert.rejects(second.result(), { name: "JobFailedError", code: "replaced" });
+      running.open();
+      assert.deepEqual([await first.result(), await third.result()], [1, 3]);
+    } finally {
+      running.open();
+    }
+  });
+
+  it("continues from its checkpoint after a replay, unless that is fresh", async (t) => {
+    const { client, queue } = setup(t);
+    const [failing, seen] = [kind(queue, { group: "g" }), []];
+    const handle = await client.enqueue(failing, 1);
+    const fail = async (job) => {
+      seen.push(await job.lastCheckpoint());
+      await job.checkpoint(seen.length);
+      throw new DeadLetter("again");
+    };
+    void client.workerFor([failing.handle(fail)]).run();
+    const one = async (options) => client.deadLetters.replay((await client.deadLetters.list(queue))[0].id, options);
+    const all = (options) => client.deadLetters.replayAll(queue, options);
+    await stateIs(handle, "failed");
+    for (const [replay, options] of [[one, {}], [one, { fresh: true }], [one, { fresh: true, payload: 2 }], [all, { fresh: false }], [all, { fresh: true }]]) {
+      await replay(options);
+      await stateIs(handle, "failed");
+    }
+    assert.deepEqual(seen, [undefined, 1, undefined, undefined, 4, undefined]);
   });
 
   it("is unknown, or ambiguous without its key", async (t) => {
@@ -211,11 +169,11 @@ describe("a job by its ID", limits, () => {
     const picky = kind(queue, { resultTtlSeconds: 60 });
     void client.workerFor("g", [picky.handle(({ data }) => (data.bad ? new DeadLetter(data.bad) : data.n))]).run();
     const handles = await Promise.all(["typo", "typo", "other"].map((bad, n) => client.enqueue(picky, { bad, n })));
-    for (const handle of handles) await assert.rejects(handle.result("g"), JobFailedError);
+    for (const handle of handles) await assert.rejects(handle.result("g"), { name: "JobFailedError", code: "failed", message: /^(typo|other)$/ });
     assert.equal(await handles[0].state("g"), "failed");
     const letters = await client.deadLetters.list(queue, { error: "typo", where: "data.n = 0" });
     await client.deadLetters.replay(letters[0].id, { payload: { n: 7 } });
-    assert.deepEqual([letters.length, await client.job(picky, handles[0].id).result("g"), await handles[0].state("g")], [1, 7, "completed"]);
+    assert.deepEqual([letters.length, await handles[0].result("g"), await handles[0].state("g")], [1, 7, "completed"]);
     assert.deepEqual([await client.deadLetters.replayAll(queue, { error: "none" }), await client.deadLetters.deleteAll(queue, { error: "other" })], [0, 1]);
   });
 
@@ -248,18 +206,53 @@ describe("a job by its ID", limits, () => {
   });
 });
 
-describe("a recording client", limits, () => {
-  it("lists jobs as writesOf does, and refuses to read", async () => {
-    const [client, job, at] = [new RecordingClient(), makeJob(0), new Date("2030-01-01")];
-    const ordered = kind("q", { ...byTenant, partition: () => "p" });
-    for (const options of [{ id: "1" }, { id: "2", delayMs: 5 }, { id: "3", at }]) {
-      await client.enqueue(ordered, { tenant: "acme" }, options);
-      job.enqueue(ordered, { tenant: "acme" }, options);
-    }
-    client.transaction().enqueue(ordered, { tenant: "uncommitted" });
-    const common = { kind: "a", queue: "q", key: "acme", partition: "acme/p", payload: { tenant: "acme" } };
-    assert.deepEqual(client.enqueued, [{ ...common, id: "1" }, { ...common, id: "2", delayMs: 5 }, { ...common, id: "3", at }]);
-    assert.deepEqual(writesOf(job).enqueued, client.enqueued);
-    await assert.rejects(client.job(ordered, "1").state("g"), /use startBroker/);
+describe("the reads of handles", limits, () => {
+  /** A broker that holds each long poll. A job has ended if its ID is in `ended`. */
+  function holding(t) {
+    const [ended, open] = [new Set(), { now: 0, most: 0 }];
+    const intercept = async ({ path, body, signal }) => {
+      if (path !== "jobs/read") return undefined;
+      open.most = Math.max(open.most, ++open.now);
+      const hasEnded = ({ transactionId }) => ended.has(transactionId);
+      await until(() => body.waitMs === 0 || signal.aborted || body.jobs.some(hasEnded));
+      open.now -= 1;
+      signal.throwIfAborted();
+      return Response.json({ jobs: body.jobs.map((job) => ({ status: 200, state: "waiting", ended: hasEnded(job), result: job.transactionId })) });
+    };
+    return { ...setup(t, { intercept }), ended, open };
+  }
+
+  it("share five requests, and reach the waits that no long poll has room for", async (t) => {
+    const { client, queue, to, ended, open } = holding(t);
+    const ids = range(1500).map(String);
+    const results = ids.map((id) => client.job(queue, id).result("g"));
+    const readsOf = (id) => to("jobs/read").filter(({ body }) => body.jobs.some(({ transactionId }) => transactionId === id)).length;
+    await until(() => readsOf("1499") > 0);
+    ended.add("1499").add("new");
+    assert.deepEqual([await results[1499], await client.job(queue, "new").result("g"), await client.job(queue, "0").state("g")], ["1499", "new", "waiting"]);
+    assert.equal(to("jobs/read").filter(({ body }) => body.waitMs > 0).length, 4);
+    for (const id of ids) ended.add(id);
+    assert.deepEqual(await Promise.all(results), ids);
+    assert.deepEqual([open.most, Math.max(...to("jobs/read").map(({ body }) => body.jobs.length))], [5, 200]);
+  });
+
+  it("end a long poll when its last wait has timed out", async (t) => {
+    const { client, queue, open } = holding(t);
+    await client.job(queue, "id").state("g");
+    await assert.rejects(client.job(queue, "id").result("g", { timeoutMs: 50 }), NoResultError);
+    await until(() => open.now === 0);
+  });
+
+  it("fail a state at the client's timeout, while a wait outlasts the outage", async (t) => {
+    let isDown = true;
+    const { client, queue } = setup(t);
+    const { client: reader } = setup(t, { timeoutMs: 300, intercept: () => (isDown ? refuse(503) : undefined) });
+    const stored = kind(queue, { group: "g", resultTtlSeconds: 60 });
+    const { id } = await client.enqueue(stored, 1);
+    const result = reader.job(stored, id).result();
+    await Promise.all(range(300).map(() => assert.rejects(reader.job(stored, id).state(), UnavailableError)));
+    isDown = false;
+    void client.workerFor([stored.handle((job) => job.data)]).run();
+    assert.equal(await result, 1);
   });
 });

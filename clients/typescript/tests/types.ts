@@ -5,7 +5,7 @@ import { RecordingClient } from "queen-client/testing";
 
 type Mail = { tenant: string; to: string };
 
-const sendMail = defineJob<Mail, number>({ name: "mail.send", queue: "mail", key: (mail) => mail.tenant });
+const sendMail = defineJob<Mail, number>({ name: "mail.send", queue: "mail", group: "g", key: (mail) => mail.tenant, unique: (mail) => mail.to });
 declare const schema: Schema<{ day: string }, { day: Date }>;
 const report = defineJob({ name: "report", queue: "reports", schema, id: (payload) => payload.day });
 
@@ -14,7 +14,9 @@ export async function accepted(job: Job): Promise<[number, number, CancelCause |
   const handle = await client.enqueue(sendMail, { tenant: "acme", to: "ada" }, { delayMs: 5 });
   job.enqueue(report, { day: "2027-01-31" });
   client.workerFor("g", [sendMail.handle(({ data }) => data.to.length), report.handle(({ data }) => data.day.getTime())]);
-  return [await handle.result("g"), await client.job(sendMail, "id").result("g"), job.cancelCause];
+  client.workerFor([sendMail.handle(() => 1)], { concurrency: 2 });
+  await (await client.commit(client.transaction())).jobs[0]?.state();
+  return [await handle.result({ timeoutMs: 5 }), await client.job(sendMail, "id").result("g"), job.cancelCause];
 }
 
 export async function refused(client: Client, job: Job): Promise<unknown> {
@@ -42,6 +44,8 @@ export async function refused(client: Client, job: Job): Promise<unknown> {
   sendMail.handle(() => "sent");
   // @ts-expect-error A function is not paired with a kind.
   client.workerFor("g", [() => 1]);
+  // @ts-expect-error A write cannot be withdrawn.
+  job.enqueue(sendMail, { tenant: "acme", to: "ada" }, { signal: job.signal });
   // @ts-expect-error A key is a string.
   defineJob<Mail>({ name: "n", queue: "q", key: (mail) => mail.to.length });
   // @ts-expect-error The schema is for another payload.

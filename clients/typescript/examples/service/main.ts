@@ -21,7 +21,7 @@ async function until(condition: () => boolean | Promise<boolean>): Promise<void>
 }
 
 async function untilAll(jobs: JobHandle[], state: JobState): Promise<void> {
-  for (const job of jobs) await until(async () => (await job.state("workers")) === state);
+  for (const job of jobs) await until(async () => (await job.state()) === state);
 }
 
 const client = Client.fromEnv();
@@ -39,14 +39,14 @@ await until(() => events.length === 3 && indexed.length > 0);
 console.log(`webhooks: ${events.join(", ")}; indexed: ${indexed[0]}`);
 
 const small = await client.enqueue(exportData, { tenant: "acme", id: "may", pages: 3 });
-console.log(`exported ${await small.result("workers")}`);
+console.log(`exported ${await small.result()}`);
 
 await client.enqueue(exportData, { tenant: "acme", id: "all", pages: 10_000 });
-await until(async () => Boolean((await client.findJob("exports", "all"))[0]?.groups[0]?.progress));
 const large = client.job(exportData, "all", { key: "acme" });
+await until(async () => (await large.progress()) !== undefined);
 await large.cancel();
 await untilAll([large], "cancelled");
-console.log(`the large export is ${await large.state("workers")}`);
+console.log(`the large export is ${await large.state()}`);
 
 // A bad import: one address in ten has a comma, and the other mailboxes do not exist.
 const addresses = Array.from({ length: 2000 }, (_, n) => (n % 10 === 0 ? `user${n}@acme,test` : `gone${n}@acme.test`));

@@ -31,7 +31,7 @@ export function createWorker(client: Client, backend: Backend): Worker {
     indexDocument.handle((job) => backend.index(job.data)),
     exportData.handle((job) => exportPages(backend, job)),
   ];
-  return client.workerFor("workers", handlers, { concurrency: 32, stopTimeoutMs: 5000 });
+  return client.workerFor(handlers, { concurrency: 32, stopTimeoutMs: 5000 });
 }
 
 export async function repairAddresses(client: Client): Promise<void> {
