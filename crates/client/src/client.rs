@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use crate::connection::Connection;
 use crate::error::Error;
+use crate::job_handle::Waits;
 use crate::middleware::{Chain, Middleware};
 use crate::producer::Producer;
 use crate::producer::receipt::{Pushed, Receipt};
@@ -104,6 +105,9 @@ impl ClientOptions {
 pub struct Client {
     pub(crate) connection: Arc<Connection>,
     producer: Arc<Producer>,
+    /// Sends the jobs of a kind.
+    jobs: Arc<Producer>,
+    pub(crate) waits: Arc<Waits>,
     pub(crate) commits: Arc<Commits>,
     pub(crate) results: Arc<Results>,
 }
@@ -128,7 +132,9 @@ impl Client {
         let producer = Arc::new(Producer::new(Arc::clone(&connection)));
         let commits = Arc::new(Commits::new(Arc::clone(&connection)));
         let results = Arc::new(Results::new(Arc::clone(&connection)));
-        Ok(Self { connection, producer, commits, results })
+        let (jobs, waits) =
+            (Arc::new(producer.for_jobs()), Arc::new(Waits::new(Arc::clone(&connection))));
+        Ok(Self { connection, producer, jobs, waits, commits, results })
     }
 
     /// Stores a message, and returns when it is durable. Concurrent calls share requests.
@@ -144,16 +150,27 @@ impl Client {
     }
 
     fn send(&self, message: Push) -> impl Future<Output = Result<Pushed, Error>> {
+        let producer = self.producer_of(&message);
         #[cfg(feature = "opentelemetry")]
-        return crate::trace::in_producer_span(message, |message| self.producer.push(message));
+        return crate::trace::in_producer_span(message, |message| producer.push(message));
         #[cfg(not(feature = "opentelemetry"))]
-        self.producer.push(message)
+        producer.push(message)
+    }
+
+    fn producer_of(&self, message: &Push) -> &Arc<Producer> {
+        if message.job.is_some() { &self.jobs } else { &self.producer }
+    }
+
+    /// Stores a delayed or recurring job. It has no offset yet, so no middleware surrounds it.
+    pub(crate) async fn store_timer(&self, job: Push) -> Result<Pushed, Error> {
+        self.jobs.push(self.connection.options.middleware.prepare(job)?).await
     }
 
     /// Waits only for room in the buffer. The message is then sent, whether or not the receipt is kept. The receipt
     /// resolves when it is durable.
     pub async fn enqueue(&self, message: Push) -> Result<Receipt, Error> {
-        self.producer.enqueue(self.connection.options.middleware.prepare(message)?).await
+        let message = self.connection.options.middleware.prepare(message)?;
+        self.producer_of(&message).enqueue(message).await
     }
 
     /// Waits for the buffered pushes. Later pushes fail, also on clones.

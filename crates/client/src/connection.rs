@@ -6,10 +6,10 @@ mod node;
 mod probe;
 #[cfg(test)]
 mod tests;
-mod version;
+pub(crate) mod version;
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ use tokio::time::{sleep, timeout};
 use crate::background::Background;
 use crate::client::ClientOptions;
 use crate::clock::Moment;
-use crate::enqueue::Separators;
+
 use crate::error::{Error, ErrorKind};
 use crate::lock;
 use crate::token::Tokens;
@@ -49,9 +49,8 @@ pub(crate) struct Connection {
     /// Whether the response to the latest poll said so.
     pub(crate) can_end_polls: AtomicBool,
     pub(crate) background: Background,
-    /// Whether the cluster has been seen at the version of jobs.
-    has_jobs: AtomicBool,
-    pub(crate) separators: Separators,
+    /// The highest cluster version that has been seen.
+    cluster_version: AtomicU64,
     pub(crate) watch: Watch,
     pub(crate) progress: progress::Writer,
     turns: Semaphore,
@@ -145,7 +144,7 @@ impl Connection {
             nodes,
             failures: 0,
         });
-        let (tokens, can_end_polls, background, has_jobs, separators, watch) = Default::default();
+        let (tokens, can_end_polls, background, cluster_version, watch) = Default::default();
         Ok(Arc::new_cyclic(|this| {
             let this = this.clone();
             Self {
@@ -158,8 +157,7 @@ impl Connection {
                 departures,
                 can_end_polls,
                 background,
-                has_jobs,
-                separators,
+                cluster_version,
                 watch,
                 progress: progress::Writer::default(),
                 turns: Semaphore::new(TURNS),

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use crate::client::Client;
+use crate::connection::version::{ENQUEUE_VERSION, NOTES_VERSION};
 use crate::error::{Error, ErrorKind};
 use crate::payload::{check_numbers, invalid_payload};
 use crate::push::not_json;
@@ -58,12 +59,21 @@ pub struct DeadLetters<'a> {
     key: Option<&'a str>,
     error: Option<&'a str>,
     filter: Option<&'a str>,
+    is_fresh: bool,
 }
 
 impl Client {
     /// The dead letters of a group.
     pub fn dead_letters<'a>(&'a self, queue: &'a str, group: &'a str) -> DeadLetters<'a> {
-        DeadLetters { client: self, queue, group, key: None, error: None, filter: None }
+        DeadLetters {
+            client: self,
+            queue,
+            group,
+            key: None,
+            error: None,
+            filter: None,
+            is_fresh: false,
+        }
     }
 }
 
@@ -87,6 +97,12 @@ impl<'a> DeadLetters<'a> {
         Self { filter: Some(filter), ..self }
     }
 
+    /// Makes a replay or a repair start each job without its checkpoint.
+    #[must_use]
+    pub fn fresh(self) -> Self {
+        Self { is_fresh: true, ..self }
+    }
+
     /// A page of up to 100 dead letters, newest first, after skipping `offset` of them.
     pub async fn list(self, offset: usize) -> Result<Vec<DeadLetter>, Error> {
         Ok(self.page(Request::get(&["dlq"]), offset).await?.messages)
@@ -105,7 +121,7 @@ impl<'a> DeadLetters<'a> {
 
     /// Appends a dead letter to its partition again, for the group that failed it.
     pub async fn replay(self, id: &str) -> Result<(), Error> {
-        self.replay_with(id, r#"{"failedGroupOnly":true}"#.to_owned()).await
+        self.replay_with(id, "").await
     }
 
     /// As [`DeadLetters::replay`], with a new payload. The copy keeps its ID and its headers.
@@ -113,15 +129,18 @@ impl<'a> DeadLetters<'a> {
         let json = serde_json::to_string(data).map_err(|error| not_json(&error))?;
         check_numbers(data, &json, "payload")
             .map_err(|reason| invalid_payload(format!("invalid payload: {reason}")))?;
-        self.client.connection.require_jobs().await?;
-        self.replay_with(id, format!(r#"{{"failedGroupOnly":true,"payload":{json}}}"#)).await
+        self.client.connection.require(NOTES_VERSION).await?;
+        self.replay_with(id, &format!(r#","payload":{json}"#)).await
     }
 
-    async fn replay_with(self, id: &str, body: String) -> Result<(), Error> {
+    /// `fields` are further ones of the body, each after a comma.
+    async fn replay_with(self, id: &str, fields: &str) -> Result<(), Error> {
         #[derive(Deserialize)]
         struct Response {
             success: bool,
         }
+        let fresh = self.checked_fresh().await?.map_or("", |_| r#","fresh":true"#);
+        let body = format!(r#"{{"failedGroupOnly":true{fresh}{fields}}}"#);
         let request = Request::post(&["dlq", id, "replay"]).text(body);
         let connection = &self.client.connection;
         match connection
@@ -146,7 +165,8 @@ impl<'a> DeadLetters<'a> {
         }
         let connection = &self.client.connection;
         let request = self.select(Request::post(&["dlq", "replay"])).await?;
-        let request = request.with("failedGroupOnly", true);
+        let request =
+            request.with("failedGroupOnly", true).with_some("fresh", self.checked_fresh().await?);
         // The end time is fixed first, so that a repetition does not replay a message that has failed again.
         let Response { to, .. } = connection.call(&request.clone().with("dryRun", true)).await?;
         let (request, mut total) = (request.with("to", to), 0);
@@ -170,9 +190,17 @@ impl<'a> DeadLetters<'a> {
         Ok(self.client.connection.call::<Response>(&request).await?.deleted)
     }
 
+    /// The value of the field `fresh`, which an older node would ignore.
+    async fn checked_fresh(self) -> Result<Option<bool>, Error> {
+        if self.is_fresh {
+            self.client.connection.require(ENQUEUE_VERSION).await?;
+        }
+        Ok(self.is_fresh.then_some(true))
+    }
+
     async fn select(self, request: Request) -> Result<Request, Error> {
         if self.error.or(self.filter).is_some() {
-            self.client.connection.require_jobs().await?;
+            self.client.connection.require(NOTES_VERSION).await?;
         }
         let request = request.with("queue", self.queue).with("consumerGroup", self.group);
         let request = request.with_some("key", self.key).with_some("error", self.error);

@@ -1,60 +1,75 @@
-//! Turns a job of a kind into a push or a timer (rule D1).
-//!
-//! A job's partition is first built with a slash after its key. [`Connection::prepare`] replaces
-//! that with the queue's separator, just before the job is sent.
+//! Enqueues a job of a kind (rule D1). The broker names its partition and its timer.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::marker::PhantomData;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use serde::Deserialize;
-use serde_json::json;
-use tokio::task::coop::unconstrained;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use serde_json::value::RawValue;
 
 use crate::client::Client;
-use crate::clock::Moment;
-use crate::connection::Connection;
+use crate::clock;
 use crate::error::Error;
-use crate::job_handle::JobHandle;
-use crate::push::{Push, spread_partition};
+use crate::job_handle::{JobHandle, Target};
+use crate::kinds::KIND_HEADER;
+use crate::push::{Push, not_json};
 use crate::timers::When;
 use crate::transaction::Transaction;
-use crate::transport::Request;
 use crate::worker::job::Job;
-use crate::{lock, new_id};
 
-const DEBOUNCE_DELAYS_MAX: u32 = 10;
-const SEPARATOR_TTL: Duration = Duration::from_mins(1);
+const NO_MAX_WAIT: Duration = Duration::from_hours(100 * 365 * 24);
 
 /// A job from [`JobKind::job`](crate::JobKind::job) that has yet to be enqueued.
 #[derive(Debug)]
 #[must_use]
 pub struct NewJob<R = ()> {
     pub(crate) message: Push,
-    /// The partition within its key. `None` spreads the job.
-    pub(crate) partition: Option<String>,
-    pub(crate) debounce: Option<String>,
-    pub(crate) max_wait: Option<Duration>,
-    pub(crate) when: Option<When>,
+    pub(crate) terms: Terms,
     result: PhantomData<fn() -> R>,
 }
 
+/// What a job has beside its message.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Terms {
+    pub(crate) group: Option<String>,
+    pub(crate) unique: Option<String>,
+    pub(crate) debounce: Option<String>,
+    pub(crate) max_wait: Option<Duration>,
+    pub(crate) when: Option<When>,
+    pub(crate) schedule: Option<String>,
+}
+
+/// A job in the HTTP API.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Fields<'a> {
+    queue: &'a str,
+    kind: &'a str,
+    payload: &'a RawValue,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    headers: BTreeMap<&'a str, &'a str>,
+    #[serde(flatten)]
+    texts: BTreeMap<&'static str, &'a str>,
+    #[serde(flatten)]
+    times: BTreeMap<&'static str, u64>,
+}
+
 impl<R> NewJob<R> {
-    pub(crate) fn new(mut message: Push) -> Self {
-        message.needs_separator = true;
-        let (partition, debounce, max_wait, when, result) = Default::default();
-        Self { message, partition, debounce, max_wait, when, result }
+    pub(crate) fn new(message: Push) -> Self {
+        Self { message: message.spread(), terms: Terms::default(), result: PhantomData }
     }
 
     /// Runs it after a delay.
-    pub fn delay(self, delay: Duration) -> Self {
-        Self { when: Some(When::After(delay)), ..self }
+    pub fn delay(mut self, delay: Duration) -> Self {
+        self.terms.when = Some(When::After(delay));
+        self
     }
 
     /// Runs it at an RFC 3339 time.
-    pub fn at(self, time: impl Into<String>) -> Self {
-        Self { when: Some(When::At(time.into())), ..self }
+    pub fn at(mut self, time: impl Into<String>) -> Self {
+        self.terms.when = Some(When::At(time.into()));
+        self
     }
 
     /// Replaces the ID that its kind gives it.
@@ -62,33 +77,71 @@ impl<R> NewJob<R> {
         Self { message: self.message.transaction_id(id), ..self }
     }
 
-    /// Gives the message its ID and its partition.
-    pub(crate) fn placed(mut self) -> Result<Self, Error> {
-        let Push { payload, transaction_id, job_key, partition, .. } = &mut self.message;
-        payload.as_ref().map_err(Clone::clone)?;
-        if [&*transaction_id, &*job_key, &self.partition].contains(&&Some(String::new())) {
+    pub(crate) fn into_message(mut self) -> Push {
+        self.message.job = Some(Box::new(self.terms));
+        self.message
+    }
+}
+
+impl Terms {
+    /// The job as JSON. It has `idempotency_key` in an enqueue, and none in a transaction.
+    pub(crate) fn encode(
+        &self,
+        message: &Push,
+        id: Option<&str>,
+        idempotency_key: Option<&str>,
+    ) -> Result<String, Error> {
+        let payload = message.payload.as_deref().map_err(Clone::clone)?;
+        if [id, message.key.as_deref(), message.job_partition()].contains(&Some("")) {
             return Err(Error::invalid("a job's key, partition and ID must not be empty"));
         }
-        let id = transaction_id.get_or_insert_with(new_id);
-        *partition = match (job_key.as_deref(), self.partition.take()) {
-            (Some(key), Some(name)) => format!("{key}/{name}"),
-            (None, Some(name)) => name,
-            (key, None) => spread_partition(self.debounce.as_ref().unwrap_or(id), key, None),
+        let (delay, max_wait, time, cron) = match &self.when {
+            None => (None, None, None, None),
+            Some(When::After(delay)) => (Some(*delay), self.max_wait, None, None),
+            Some(When::Debounced { delay, max_wait }) => {
+                (Some(*delay), Some(*max_wait), None, None)
+            }
+            Some(When::At(time)) => (None, self.max_wait, Some(&**time), None),
+            Some(When::Cron { cron, timezone }) => (None, None, None, Some((&**cron, &**timezone))),
         };
-        Ok(self)
+        let texts = [
+            ("transactionId", id),
+            ("idempotencyKey", idempotency_key),
+            ("key", message.key.as_deref()),
+            ("partition", message.job_partition()),
+            ("unique", self.unique.as_deref()),
+            ("debounce", self.debounce.as_deref()),
+            ("deliverAt", time),
+            ("schedule", self.schedule.as_deref()),
+            ("cron", cron.map(|it| it.0)),
+            ("timezone", cron.map(|it| it.1)),
+        ];
+
+        let times =
+            [("delayMs", delay), ("maxWaitMs", max_wait.filter(|_| self.debounce.is_some()))];
+        let headers = message.headers.iter().map(|(name, value)| (&**name, &**value));
+        let fields = Fields {
+            queue: &message.queue,
+            kind: message.kind(),
+            payload,
+            headers: headers.filter(|(name, _)| *name != KIND_HEADER).collect(),
+            texts: texts.into_iter().filter_map(|(name, it)| Some((name, it?))).collect(),
+            times: times
+                .into_iter()
+                .filter_map(|(name, it)| Some((name, clock::millis(it?))))
+                .collect(),
+        };
+        serde_json::to_string(&fields).map_err(|error| not_json(&error))
     }
 
-    fn add_to(self, writes: Transaction) -> Transaction {
-        match (self.when, self.debounce) {
-            (None, _) => writes.push(self.message),
-            (Some(When::After(delay)), Some(name)) => {
-                let default = delay.saturating_mul(DEBOUNCE_DELAYS_MAX);
-                let max_wait = self.max_wait.unwrap_or(default).max(delay);
-                writes.debounce(&name, &When::Debounced { delay, max_wait }, self.message)
-            }
-            (Some(when), Some(name)) => writes.debounce(&name, &when, self.message),
-            (Some(when), None) => writes.push_later(&when, self.message),
+    /// A name that the jobs of a queue share if they must be sent in order.
+    pub(crate) fn lane(&self, message: &Push, id: &str) -> String {
+        let key = message.key.as_deref().unwrap_or_default();
+        if let Some(partition) = message.job_partition() {
+            return format!("{key}/{partition}");
         }
+        let name = self.schedule.as_ref().or(self.debounce.as_ref()).or(self.unique.as_ref());
+        format!("{key}//{}/{}", message.kind(), name.map_or(id, String::as_str))
     }
 }
 
@@ -97,48 +150,73 @@ impl Client {
     ///
     /// A queue that does not exist is created with the preset `jobs`.
     pub async fn enqueue_job<R>(&self, job: NewJob<R>) -> Result<JobHandle<R>, Error> {
-        let is_id_given = job.message.transaction_id.is_some();
-        let mut job = job.placed()?;
-        self.connection.prepare(&mut job.message).await?;
-        let Push { queue, partition, transaction_id, .. } = &job.message;
-        let mut handle = JobHandle::new(self, queue, transaction_id.as_deref().unwrap_or_default());
-        handle.partition = partition.clone().into();
-        if job.when.is_some() {
-            return self.commit(job.add_to(Transaction::new())).await.map(|()| handle);
-        }
-        let mut pushed = self.push(job.message).await?;
-        pushed.is_duplicate &= is_id_given;
-        handle.pushed = Some(pushed);
-        Ok(handle)
+        let (is_delayed, message) = (job.terms.when.is_some(), job.into_message());
+        let mut target = Target::of(&message);
+        let stored =
+            if is_delayed { self.store_timer(message).await } else { self.push(message).await }?;
+        (target.queue, target.partition) = (stored.place.0.clone(), stored.place.1.clone().into());
+        target.offset = stored.timer_key.is_none().then_some(stored.offset);
+        (target.id, target.message_id) = (stored.transaction_id, Some(stored.message_id));
+        Ok(JobHandle::of(self, target, stored.is_duplicate))
     }
 
-    /// Sets or replaces a timer, usually with [`When::Cron`], and returns its key. That is `name`,
-    /// or `PARTITION/NAME` for a job with a customer key or a partition, so each customer has its
-    /// own. Its kind's debounce and the job's own delay do not apply.
+    /// Sets or replaces the schedule of this name, usually with [`When::Cron`], and returns the key
+    /// of its timer. Each kind and each customer has its own. The kind's debounce and the job's own
+    /// delay do not apply.
     pub async fn schedule_job<R>(
         &self,
         name: &str,
         when: &When,
-        job: NewJob<R>,
+        mut job: NewJob<R>,
     ) -> Result<String, Error> {
-        // With a fixed ID, scheduling the job again changes nothing.
-        let job = if matches!(when, When::Cron { .. }) { job.id(name) } else { job };
-        let is_scoped = job.partition.is_some() || job.message.job_key.is_some();
-        // The name chooses the partition of a spread job, as that of a debounce does.
-        let mut message = NewJob { debounce: Some(name.to_owned()), ..job }.placed()?.message;
-        self.connection.prepare(&mut message).await?;
-        let key = if is_scoped { format!("{}/{name}", message.partition) } else { name.to_owned() };
-        self.timers().schedule(&key, when, message).await.map(|()| key)
+        let (name, terms) =
+            (Some(name.to_owned()), Terms { when: Some(when.clone()), ..job.terms });
+        job.terms = if matches!(when, When::Cron { .. }) {
+            job.message.transaction_id = None;
+            Terms { schedule: name, debounce: None, ..terms }
+        } else {
+            // A job that runs once replaces the pending one, however long that has waited.
+            Terms { debounce: name, max_wait: Some(NO_MAX_WAIT), ..terms }
+        };
+        let key = self.store_timer(job.into_message()).await?.timer_key;
+        key.ok_or_else(|| Error::no_response("the response to a schedule has no timer key"))
+    }
+
+    /// As [`Client::commit`], and returns a handle for each job of the transaction, in order.
+    pub async fn commit_jobs(
+        &self,
+        transaction: Transaction,
+    ) -> Result<Vec<JobHandle<Value>>, Error> {
+        #[derive(Deserialize)]
+        #[serde(rename_all = "camelCase")]
+        struct Stored {
+            status: String,
+            transaction_id: String,
+            partition: String,
+            message_id: Option<String>,
+            offset: Option<u64>,
+        }
+        if transaction.is_empty() {
+            return Ok(Vec::new());
+        }
+        let transaction = transaction.prepared(&self.connection.options.middleware);
+        let targets: Vec<_> = transaction.jobs().map(|(message, ..)| Target::of(message)).collect();
+        let results = self.commits.commit(transaction).await?;
+        // Only the result of a job has these fields.
+        let stored = results.iter().filter_map(|it| serde_json::from_str::<Stored>(it.get()).ok());
+        let handles = targets.into_iter().zip(stored).map(|(target, stored)| {
+            let Stored { status, transaction_id: id, partition, message_id, offset } = stored;
+            let target = Target { id, partition: partition.into(), message_id, offset, ..target };
+            JobHandle::of(self, target, status == "duplicate")
+        });
+        Ok(handles.collect())
     }
 }
 
 impl Transaction {
-    /// Enqueues a job with the commit.
-    pub fn enqueue<R>(mut self, job: NewJob<R>) -> Self {
-        match self.check(job.placed()) {
-            Some(job) => job.add_to(self),
-            None => self,
-        }
+    /// Enqueues a job with the commit. If it is a duplicate, the rest still commits.
+    pub fn enqueue<R>(self, job: NewJob<R>) -> Self {
+        self.push(job.into_message())
     }
 }
 
@@ -146,62 +224,5 @@ impl Job {
     /// Enqueues a job together with the ack, if the handler succeeds.
     pub fn enqueue<R>(&self, job: NewJob<R>) {
         self.with_ack(|writes| writes.enqueue(job));
-    }
-}
-
-/// A queue's separator, and until when it is trusted.
-type Known = tokio::sync::Mutex<Option<(Option<Arc<str>>, Moment)>>;
-
-/// The separators of the queues that this client has prepared.
-#[derive(Default)]
-pub(crate) struct Separators(Mutex<HashMap<String, Arc<Known>>>);
-
-impl Connection {
-    /// For a job of a kind, creates its queue if necessary, and gives its key the queue's separator.
-    pub(crate) async fn prepare(&self, message: &mut Push) -> Result<(), Error> {
-        if !std::mem::take(&mut message.needs_separator) {
-            return Ok(());
-        }
-        let separator = self.separator(message).await?;
-        let Push { queue, partition, job_key: Some(key), .. } = message else { return Ok(()) };
-        let Some(separator) = separator else {
-            return Err(Error::invalid(format!(
-                "the job has the key {key:?}, but the queue {queue:?} has no separator: \
-                 set one with `queen limits set QUEUE --separator /`"
-            )));
-        };
-        if key.contains(&*separator) {
-            let text = format!("the key {key:?} must not contain the separator {separator:?}");
-            return Err(Error::invalid(text));
-        }
-        if partition.strip_prefix(&*key).is_some_and(|rest| rest.starts_with('/')) {
-            partition.replace_range(key.len()..=key.len(), &separator);
-        }
-        Ok(())
-    }
-
-    async fn separator(&self, message: &Push) -> Result<Option<Arc<str>>, Error> {
-        #[derive(Deserialize)]
-        struct Response {
-            // Unlike a plain `Option`, this requires the field.
-            #[serde(deserialize_with = "Option::deserialize")]
-            separator: Option<String>,
-        }
-        let (Push { queue, partition, job_key, .. }, deadline) = (message, self.deadline());
-        let known = Arc::clone(lock(&self.separators.0).entry(queue.clone()).or_default());
-        // The lock is fair, so jobs keep their order. A yield for Tokio's budget would change it.
-        let mut known = unconstrained(known.lock()).await;
-        if let Some((separator, until)) = &*known
-            && !until.has_passed()
-            && (separator.is_some() || job_key.is_none())
-        {
-            return Ok(separator.clone());
-        }
-        let body = json!({"queue": queue, "partition": partition});
-        let request = Request::post(&["jobs", "prepare"]).json(&body);
-        let response: Response = Box::pin(self.call_until(deadline, &request, |_| true)).await?;
-        let separator = response.separator.map(Arc::from);
-        *known = Some((separator.clone(), Moment::now().plus(SEPARATOR_TTL)));
-        Ok(separator)
     }
 }

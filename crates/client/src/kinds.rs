@@ -26,8 +26,9 @@ type Validator<P> = Arc<dyn Fn(&P) -> Result<(), String> + Send + Sync>;
 /// A kind of job, with the payload `P` and the result `R`.
 #[must_use]
 pub struct JobKind<P, R = ()> {
-    name: String,
+    pub(crate) name: String,
     pub(crate) queue: String,
+    pub(crate) group: Option<String>,
     steps: Vec<Step<P, R>>,
     validator: Validator<P>,
     result_ttl: Option<Duration>,
@@ -42,6 +43,7 @@ impl<P: 'static, R> JobKind<P, R> {
         Self {
             name,
             queue,
+            group: None,
             steps: Vec::new(),
             validator: Arc::new(|_| Ok(())),
             result_ttl: None,
@@ -56,17 +58,31 @@ impl<P: 'static, R> JobKind<P, R> {
 
     /// A job's customer, for limits and fairness. The queue needs a separator.
     pub fn key(self, key: impl Fn(&P) -> String + Send + Sync + 'static) -> Self {
-        self.with(move |payload, job| job.message.job_key = Some(key(payload)))
+        self.with(move |payload, job| job.message.key = Some(key(payload)))
     }
 
     /// Jobs with the same key and partition run in order. By default they are spread.
     pub fn partition(self, partition: impl Fn(&P) -> String + Send + Sync + 'static) -> Self {
-        self.with(move |payload, job| job.partition = Some(partition(payload)))
+        self.with(move |payload, job| {
+            (job.message.partition, job.message.is_spread) = (partition(payload), false)
+        })
     }
 
     /// The ID by which the broker detects a duplicate. By default the client generates one.
     pub fn id(self, id: impl Fn(&P) -> String + Send + Sync + 'static) -> Self {
         self.with(move |payload, job| job.message.transaction_id = Some(id(payload)))
+    }
+
+    /// Of each customer's jobs with one name, at most one runs, and only the newest one waits.
+    /// It excludes [`JobKind::partition`].
+    pub fn unique(self, name: impl Fn(&P) -> String + Send + Sync + 'static) -> Self {
+        self.with(move |payload, job| job.terms.unique = Some(name(payload)))
+    }
+
+    /// The consumer group that handles it, for [`Client::worker_for_kinds`](crate::Client::worker_for_kinds),
+    /// [`JobHandle::status`](crate::JobHandle::status) and [`JobHandle::wait`](crate::JobHandle::wait).
+    pub fn group(self, group: impl Into<String>) -> Self {
+        Self { group: Some(group.into()), ..self }
     }
 
     /// Delays each job. It replaces a pending one of this kind with the same name.
@@ -75,16 +91,15 @@ impl<P: 'static, R> JobKind<P, R> {
         delay: Duration,
         name: impl Fn(&P) -> String + Send + Sync + 'static,
     ) -> Self {
-        let kind = self.name.clone();
         self.with(move |payload, job| {
-            job.debounce = Some(format!("{kind}:{}", name(payload)));
-            job.when = Some(When::After(delay));
+            job.terms.debounce = Some(name(payload));
+            job.terms.when = Some(When::After(delay));
         })
     }
 
     /// The longest time that replacements can postpone a debounced job. The default is ten delays.
     pub fn max_wait(self, max_wait: Duration) -> Self {
-        self.with(move |_, job| job.max_wait = Some(max_wait))
+        self.with(move |_, job| job.terms.max_wait = Some(max_wait))
     }
 
     /// Checks each payload. An invalid one is refused at the enqueue, and fails in a worker.
@@ -126,6 +141,7 @@ impl<P: 'static, R> JobKind<P, R> {
             job.message.payload = Err(invalid_payload(reason));
             return job;
         }
+        job.terms.group.clone_from(&self.group);
         self.steps.iter().for_each(|step| step(payload, &mut job));
         job
     }
@@ -137,10 +153,10 @@ impl<P: 'static, R> JobKind<P, R> {
         R: Serialize,
         F: Future<Output = Result<R, JobError>> + Send + 'static,
     {
-        let Self { name, queue, result_ttl, .. } = self;
+        let (kind, queue, group) = (self.name.clone(), self.queue.clone(), self.group.clone());
         let validator = Arc::clone(&self.validator);
         let handler = typed_handler(validator, handler, self.result_decoder);
-        KindHandler { kind: name.clone(), queue: queue.clone(), result_ttl: *result_ttl, handler }
+        KindHandler { kind, queue, group, result_ttl: self.result_ttl, handler }
     }
 }
 

@@ -58,7 +58,7 @@ pub use enqueue::NewJob;
 pub use error::{Error, ErrorKind};
 #[cfg(feature = "reqwest")]
 pub use http::HttpTransport;
-pub use job_handle::{JobHandle, JobState};
+pub use job_handle::{JobHandle, JobState, JobStatus};
 pub use keys::{KeyBacklog, KeyLimits, KeyScope, KeySettings, Purged, Share};
 pub use kinds::JobKind;
 pub use kv::{Entry, Expiry, Kv, Written};

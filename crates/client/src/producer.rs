@@ -29,8 +29,10 @@ use unread::UnreadFailures;
 
 pub(crate) struct Producer {
     connection: Arc<Connection>,
+    /// Whether it sends jobs of a kind, which have a route of their own.
+    has_jobs: bool,
     /// Callers enter one at a time, in the order of their arrival.
-    entrance: tokio::sync::Mutex<()>,
+    entrance: Arc<tokio::sync::Mutex<()>>,
     /// The free bytes of the buffer.
     room: Arc<Semaphore>,
     buffer: Mutex<Buffer>,
@@ -44,12 +46,20 @@ impl Producer {
         let room = Arc::new(Semaphore::new(connection.options.buffer_bytes as usize));
         Self {
             connection,
-            entrance: tokio::sync::Mutex::new(()),
+            entrance: Arc::default(),
+            has_jobs: false,
             room,
             buffer: Mutex::default(),
             repeats: Repeats::default(),
             unread: Arc::default(),
         }
+    }
+
+    /// A producer of jobs that shares this one's room, so that closing either waits for both.
+    pub(crate) fn for_jobs(&self) -> Self {
+        let (entrance, room) = (Arc::clone(&self.entrance), Arc::clone(&self.room));
+        let unread = Arc::clone(&self.unread);
+        Self { has_jobs: true, entrance, room, unread, ..Self::new(Arc::clone(&self.connection)) }
     }
 
     /// Dropping the future withdraws the message, unless it has been sent.
@@ -78,7 +88,7 @@ impl Producer {
     fn prepare(&self, push: Push) -> Result<(Item, Receipt), Error> {
         let id = push.transaction_id.clone().unwrap_or_else(new_id);
         let bytes_max = self.connection.options.buffer_bytes;
-        let encoded = push.placed(&id).and_then(|push| match push.to_item(&id)? {
+        let encoded = encode(push, &id).and_then(|(push, json)| match json {
             json if json.len() <= bytes_max as usize => Ok((push, json)),
             json => Err(Error::invalid(format!(
                 "the message has {} bytes, and the buffer {bytes_max}",
@@ -140,6 +150,19 @@ impl Producer {
             tokio::spawn(sender.run());
         }
     }
+}
+
+/// Returns the message with the partition in whose order it is sent, and its JSON.
+fn encode(mut push: Push, id: &str) -> Result<(Push, String), Error> {
+    let Some(terms) = push.job.take() else {
+        let push = push.placed(id)?;
+        return push.to_item(id).map(|json| (push, json));
+    };
+    // The broker makes the key the ID of a job that has none.
+    let key = if push.transaction_id.is_some() { &new_id() } else { id };
+    let json = terms.encode(&push, push.transaction_id.as_deref(), Some(key))?;
+    push.partition = terms.lane(&push, id);
+    Ok((push, json))
 }
 
 /// A caller that waits for room.

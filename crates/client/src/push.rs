@@ -6,7 +6,9 @@ use std::num::NonZeroU32;
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 
+use crate::enqueue::Terms;
 use crate::error::Error;
+use crate::kinds::KIND_HEADER;
 
 const DEFAULT_PARTITION: &str = "Default";
 const SPREAD_PARTITIONS: u32 = 1024;
@@ -24,15 +26,13 @@ pub struct Push {
     pub(crate) headers: BTreeMap<String, String>,
     pub(crate) payload: Result<Box<RawValue>, Error>,
     /// The partition has yet to be derived from an ID.
-    is_spread: bool,
-    key: Option<String>,
+    pub(crate) is_spread: bool,
+    pub(crate) key: Option<String>,
     partitions: Option<u32>,
     /// The caller has set `traceparent`.
     pub(crate) has_own_context: bool,
-    /// It is a job of a kind, whose queue has yet to be prepared.
-    pub(crate) needs_separator: bool,
-    /// The key of such a job, with which its partition begins.
-    pub(crate) job_key: Option<String>,
+    /// Present if it is a job of a kind. That is unordered if it is spread.
+    pub(crate) job: Option<Box<Terms>>,
 }
 
 impl Push {
@@ -54,8 +54,7 @@ impl Push {
             key: None,
             partitions: None,
             has_own_context: false,
-            needs_separator: false,
-            job_key: None,
+            job: None,
         }
     }
 
@@ -105,6 +104,7 @@ impl Push {
     }
 
     /// The name of the partition. With [`Push::spread`], it is `Default` until the message is encoded.
+    /// For a job it is what the kind gives, without the customer key, or else `Default`.
     pub fn partition_name(&self) -> &str {
         &self.partition
     }
@@ -117,6 +117,16 @@ impl Push {
     /// Parses the payload.
     pub fn data<'a, T: Deserialize<'a>>(&'a self) -> Result<T, Error> {
         parse_payload(self.payload.as_deref().map_err(Clone::clone)?)
+    }
+
+    /// The kind of a job.
+    pub(crate) fn kind(&self) -> &str {
+        self.headers.get(KIND_HEADER).map_or("", String::as_str)
+    }
+
+    /// The ordered partition of a job, which its kind or a middleware has given it.
+    pub(crate) fn job_partition(&self) -> Option<&str> {
+        (!self.is_spread || self.partition != DEFAULT_PARTITION).then_some(&*self.partition)
     }
 
     /// Chooses the partition of a spread message by this ID.

@@ -174,17 +174,6 @@ impl Client {
         partition: Option<&str>,
         transaction_id: &str,
     ) -> Result<Vec<JobReport>, Error> {
-        self.find_job_for(None, queue, partition, transaction_id).await
-    }
-
-    /// With a group, it leaves out the replays that only other groups receive.
-    pub(crate) async fn find_job_for(
-        &self,
-        group: Option<&str>,
-        queue: &str,
-        partition: Option<&str>,
-        transaction_id: &str,
-    ) -> Result<Vec<JobReport>, Error> {
         #[derive(Deserialize)]
         #[serde(rename_all = "camelCase")]
         struct Step {
@@ -198,9 +187,6 @@ impl Client {
             Request::get(&["jobs"]).with("queue", queue).with("transactionId", transaction_id);
         if let Some(partition) = partition {
             first = first.with("partition", partition);
-        }
-        if let Some(group) = group {
-            first = first.with("consumerGroup", group);
         }
         let mut request = first.clone();
         let mut jobs = Vec::new();

@@ -51,7 +51,13 @@ pub fn job(message: Push, attempt: u64) -> Result<Job, Error> {
 
 /// As [`job`], for a job of a kind.
 pub fn job_of<R>(new: NewJob<R>, attempt: u64) -> Result<Job, Error> {
-    job(new.placed()?.message, attempt)
+    let mut message = new.message;
+    if !message.is_spread
+        && let Some(key) = message.key.take()
+    {
+        message.partition = format!("{key}/{}", message.partition);
+    }
+    job(message, attempt)
 }
 
 /// What a handler has added to its job.
@@ -66,7 +72,7 @@ pub struct Writes {
     pub timers: Vec<Value>,
     /// The value of [`Job::set_result`], or null.
     pub result: Value,
-    /// The jobs of [`Job::enqueue`], delayed ones last.
+    /// The jobs of [`Job::enqueue`], in order.
     pub jobs: Vec<Enqueued>,
     /// The last value of [`Job::progress`].
     pub progress: Option<Value>,
@@ -83,8 +89,7 @@ pub fn take_writes(job: &Job) -> Result<Writes, Error> {
         values.collect::<Result<Vec<Value>, _>>().map_err(|error| Error::invalid(error.to_string()))
     };
     let (items, keys, timers) = (parse(items)?, parse(keys)?, parse(timers)?);
-    let items = items.iter().filter_map(|push| push.pointer("/items/0"));
-    let jobs = items.chain(&timers).filter_map(Enqueued::of).collect();
+    let jobs = items.iter().filter_map(|it| Enqueued::of(it.pointer("/jobs/0")?)).collect();
     let progress = lock(&job.notes().progress).value.take();
     let checkpoint = lock(&job.notes().checkpoint).clone();
     Ok(Writes { pushes, keys, timers, result: job.take_result()?, jobs, progress, checkpoint })

@@ -90,7 +90,7 @@ impl Timers<'_> {
         }
         let operation = json!({"op": "run", "queue": queue, "timerKey": key, "txn": new_id()});
         let mut run = Transaction::new().timer(&operation);
-        run.needs_jobs = true;
+        run.needs_notes = true;
         let Fired { ok, txn } = self.0.commit_one(run).await?;
         Ok(txn.filter(|_| ok))
     }

@@ -15,6 +15,8 @@ use tokio::sync::OwnedMutexGuard;
 
 use crate::client::Client;
 use crate::connection::Connection;
+use crate::connection::version::{ENQUEUE_VERSION, NOTES_VERSION};
+use crate::enqueue::Terms;
 use crate::error::{Error, ErrorKind};
 use crate::kv::Expiry;
 use crate::locks::{Held, Lock};
@@ -43,8 +45,8 @@ pub struct Transaction {
     fixed_guards: Vec<Arc<Held>>,
     /// The job whose checkpoint it commits.
     pub(crate) job: Option<Value>,
-    /// Whether an encoded operation needs the cluster version of jobs.
-    pub(crate) needs_jobs: bool,
+    /// Whether an encoded operation needs [`NOTES_VERSION`].
+    pub(crate) needs_notes: bool,
     error: Option<Error>,
 }
 
@@ -207,43 +209,49 @@ impl Transaction {
         self
     }
 
-    /// Prepares the queues of its jobs, and checks that the cluster obeys all its fields.
-    pub(crate) async fn prepare_jobs(&mut self, connection: &Connection) -> Result<(), Error> {
+    /// Checks that the cluster obeys all its fields.
+    pub(crate) async fn check_version(&self, connection: &Connection) -> Result<(), Error> {
+        let is_debounced =
+            |it: &Timer| matches!(it, Timer::Schedule { when: When::Debounced { .. }, .. });
         // The encoding reports an invalid write.
         if self.error.is_some() {
-            return Ok(());
+            Ok(())
+        } else if self.jobs().next().is_some() {
+            connection.require(ENQUEUE_VERSION).await
+        } else if self.needs_notes || self.job.is_some() || self.timers.iter().any(is_debounced) {
+            connection.require(NOTES_VERSION).await
+        } else {
+            Ok(())
         }
-        let mut has_new_fields = self.needs_jobs || self.job.is_some();
-        for (message, _) in &mut self.pushes {
-            connection.prepare(message).await?;
-        }
-        for timer in &mut self.timers {
-            let Timer::Schedule { key, when, message, .. } = timer else { continue };
-            has_new_fields |= matches!(when, When::Debounced { .. });
-            // The key of a delayed job begins with its partition.
-            let name = key.strip_prefix(&message.partition).map(str::to_owned);
-            let is_of_kind = message.needs_separator;
-            connection.prepare(message).await?;
-            if let Some(name) = name.filter(|_| is_of_kind) {
-                *key = format!("{}{name}", message.partition);
-            }
-        }
-        if has_new_fields { connection.require_jobs().await } else { Ok(()) }
     }
 
-    /// Its keys and timers.
+    /// Its jobs of a kind, each with its ID.
+    pub(crate) fn jobs(&self) -> impl Iterator<Item = (&Push, &Terms, &str)> {
+        self.pushes.iter().filter_map(|(message, id)| {
+            Some((
+                message,
+                message.job.as_deref()?,
+                &**message.transaction_id.as_ref().unwrap_or(id),
+            ))
+        })
+    }
+
+    /// Its keys and timers, and the names of its jobs that replace others.
     fn names(&self) -> Vec<Name> {
         let timers = self.timers.iter().filter_map(|timer| match timer {
             Timer::Schedule { key, message, .. } => Some(Name::timer(&message.queue, key)),
             Timer::Encoded(operation) => Name::of(operation),
         });
-        self.kv.iter().filter_map(|operation| Name::of(operation)).chain(timers).collect()
-    }
-
-    fn has_delayed_job(&self) -> bool {
-        let is_job =
-            |it: &Timer| matches!(it, Timer::Schedule { message, .. } if message.needs_separator);
-        self.timers.iter().any(is_job)
+        let replacing =
+            self.jobs().filter(|(_, terms, _)| terms.debounce.is_some() || terms.unique.is_some());
+        let jobs = replacing
+            .map(|(message, terms, id)| Name::timer(&message.queue, &terms.lane(message, id)));
+        self.kv
+            .iter()
+            .filter_map(|operation| Name::of(operation))
+            .chain(timers)
+            .chain(jobs)
+            .collect()
     }
 
     /// A transaction that has only its guards of locks.
@@ -323,6 +331,10 @@ impl Transaction {
         }
         let pushes = self.pushes.into_iter().map(|(message, id)| {
             let id = message.transaction_id.clone().unwrap_or(id);
+            if let Some(terms) = &message.job {
+                let job = terms.encode(&message, Some(&id), None)?;
+                return Ok(format!(r#"{{"type":"enqueue","jobs":[{job}]}}"#));
+            }
             let item = message.placed(&id)?.to_item(&id)?;
             Ok(format!(r#"{{"type":"push","items":[{item}]}}"#))
         });
@@ -335,7 +347,11 @@ impl Transaction {
     }
 
     pub(crate) fn messages(&self) -> Vec<Push> {
-        self.pushes.iter().map(|(message, _)| message.clone()).collect()
+        let messages = self.pushes.iter().map(|(message, _)| message);
+        messages
+            .filter(|it| it.job.as_ref().is_none_or(|terms| terms.when.is_none()))
+            .cloned()
+            .collect()
     }
 
     /// Every repetition sends these bytes, so the broker commits them once.
@@ -395,7 +411,7 @@ impl Connection {
         &self,
         mut transaction: Transaction,
     ) -> Result<Vec<T>, Error> {
-        transaction.prepare_jobs(self).await?;
+        transaction.check_version(self).await?;
         let timeout_max = transaction.attempt_max();
         let _turns = transaction.fix_guards().await;
         let body = transaction.into_body(None, Some(new_id()))?;

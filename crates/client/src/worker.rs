@@ -326,14 +326,14 @@ impl Worker {
             return Err(Error::invalid("a batch worker stores no results: remove result_ttl"));
         }
         let queues = options.queues()?;
-        if queues.contains("") || options.group.is_empty() {
+        if queues.iter().any(|(queue, group)| queue.is_empty() || group.is_empty()) {
             return Err(Error::invalid("the queue and the group must not be empty"));
         }
         let background = self.connection.background.handle()?;
         let _stop = StopOnDrop(self.control());
         // They share the control, so a failure in one queue stops the others.
-        let runs = queues.into_iter().map(|queue| {
-            let worker = Arc::new(Running::new(&self, queue));
+        let runs = queues.into_iter().map(|(queue, group)| {
+            let worker = Arc::new(Running::new(&self, queue, group));
             let task = background.spawn(stop::supervise(Arc::clone(&worker)));
             async move {
                 if let Err(error) = task.await {
@@ -399,7 +399,7 @@ struct Running {
 }
 
 impl Running {
-    fn new(worker: &Worker, queue: &str) -> Self {
+    fn new(worker: &Worker, queue: &str, group: &str) -> Self {
         let Worker { options, connection, handler, control, on_event } = worker;
         let source = notes::Source {
             connection: Arc::clone(connection),
@@ -409,7 +409,11 @@ impl Running {
         Self {
             slots: slots::Slots::new(options.concurrency),
             expects_filter: AtomicBool::new(options.filter.is_some()),
-            options: Options { queue: queue.to_owned(), ..options.clone() },
+            options: Options {
+                queue: queue.to_owned(),
+                group: group.to_owned(),
+                ..options.clone()
+            },
             connection: Arc::clone(connection),
             handler: Arc::clone(handler),
             control: control.clone(),

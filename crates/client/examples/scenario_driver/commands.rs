@@ -22,6 +22,9 @@ use crate::{Driver, Failure, HOUR, NAMESPACE, describe, emit};
 /// The results of pushes, by the numbers of their commands.
 static PUSHED: Mutex<BTreeMap<i64, Pushed>> = Mutex::new(BTreeMap::new());
 
+/// The handles of jobs, by the numbers of their commands.
+static JOBS: Mutex<BTreeMap<i64, Arc<JobHandle<Value>>>> = Mutex::new(BTreeMap::new());
+
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 #[expect(clippy::struct_excessive_bools, reason = "they are the fields of the protocol")]
@@ -56,6 +59,12 @@ struct Command {
     kind: String,
     delay_ms: Option<u64>,
     error: String,
+    name: String,
+    unique: Option<String>,
+    debounce_ms: Option<u64>,
+    max_wait_ms: Option<u64>,
+    in_transaction: bool,
+    fresh: bool,
 }
 
 impl Command {
@@ -81,6 +90,7 @@ impl Command {
 
     fn letters<'a>(&'a self, driver: &'a Driver) -> DeadLetters<'a> {
         let letters = driver.client.dead_letters(&driver.queue, &driver.group);
+        let letters = if self.fresh { letters.fresh() } else { letters };
         if self.key.is_empty() { letters } else { letters.key(&self.key) }
     }
 
@@ -182,8 +192,10 @@ async fn call(driver: &Arc<Driver>, command: &Command) -> Result<Value, Error> {
             return Ok(json!({"key": key}));
         }
         "schedule" => {
-            let when = When::Cron { cron: "0 0 1 1 *".to_owned(), timezone: "UTC".to_owned() };
-            client.timers().schedule(&command.key, &when, Push::new(queue, &command.data)).await?;
+            client
+                .timers()
+                .schedule(&command.key, &yearly(), Push::new(queue, &command.data))
+                .await?;
         }
         "runTimer" => {
             let message_id = client.timers().run(queue, &command.key).await?;
@@ -237,7 +249,7 @@ async fn call(driver: &Arc<Driver>, command: &Command) -> Result<Value, Error> {
             let held = lock.write().await.take();
             held.ok_or_else(|| missing("no lock"))?.release().await?;
         }
-        "enqueue" => return enqueue(driver, command).await,
+        "enqueue" | "scheduleJob" => return enqueue(driver, command).await,
         "jobState" | "jobResult" | "jobCancel" => return call_for_job(driver, command).await,
         "repair" => {
             return repair(command.letters(driver).error(&command.error), &command.data).await;
@@ -247,34 +259,64 @@ async fn call(driver: &Arc<Driver>, command: &Command) -> Result<Value, Error> {
     Ok(json!({}))
 }
 
-async fn enqueue(driver: &Driver, command: &Command) -> Result<Value, Error> {
-    let mut kind = JobKind::<Value>::new(&command.kind, &driver.queue);
+fn yearly() -> When {
+    When::Cron { cron: "0 0 1 1 *".to_owned(), timezone: "UTC".to_owned() }
+}
+
+fn kind_of(driver: &Driver, command: &Command) -> JobKind<Value, Value> {
+    let name = if command.kind.is_empty() { "mail.send" } else { &command.kind };
+    let mut kind = JobKind::new(name, &driver.queue).group(&driver.group);
     if let Some(key) = Some(command.key.clone()).filter(|key| !key.is_empty()) {
         kind = kind.key(move |_| key.clone());
     }
     if let Some(partition) = command.partition.clone() {
         kind = kind.partition(move |_| partition.clone());
     }
-    let mut job = kind.job(&command.data);
+    if let Some(name) = command.unique.clone() {
+        kind = kind.unique(move |_| name.clone());
+    }
+    if let Some(name) = command.debounce.clone() {
+        kind = kind.debounce(command.debounce_ms.map_or(HOUR, Duration::from_millis), move |_| {
+            name.clone()
+        });
+    }
+    if let Some(millis) = command.max_wait_ms {
+        kind = kind.max_wait(Duration::from_millis(millis));
+    }
+    kind
+}
+
+async fn enqueue(driver: &Driver, command: &Command) -> Result<Value, Error> {
+    let (client, mut job) = (&driver.client, kind_of(driver, command).job(&command.data));
+    if command.op == "scheduleJob" {
+        return Ok(json!({"key": client.schedule_job(&command.name, &yearly(), job).await?}));
+    }
     if let Some(id) = &command.id {
         job = job.id(id);
     }
     if let Some(delay) = command.delay_ms {
         job = job.delay(Duration::from_millis(delay));
     }
-    let job = driver.client.enqueue_job(job).await?;
-    Ok(json!({"partition": job.partition(), "id": job.id()}))
+    let job = if command.in_transaction {
+        client.commit_jobs(Transaction::new().enqueue(job)).await?.remove(0)
+    } else {
+        client.enqueue_job(job).await?
+    };
+    let fields =
+        json!({"partition": job.partition(), "id": job.id(), "duplicate": job.is_duplicate()});
+    JOBS.lock().unwrap_or_else(PoisonError::into_inner).insert(command.n, Arc::new(job));
+    Ok(fields)
 }
 
 async fn call_for_job(driver: &Driver, command: &Command) -> Result<Value, Error> {
-    let Driver { client, queue, group, .. } = driver;
-    let mut job = JobHandle::<Value>::new(client, queue, command.id.as_deref().unwrap_or(""));
-    if !command.key.is_empty() {
-        job = job.key(&command.key);
-    }
+    let enqueued = JOBS.lock().unwrap_or_else(PoisonError::into_inner).get(&command.of).cloned();
+    let job = enqueued.unwrap_or_else(|| {
+        let job = driver.client.job(&kind_of(driver, command), command.id.as_deref().unwrap_or(""));
+        Arc::new(if command.key.is_empty() { job } else { job.key(&command.key) })
+    });
     Ok(match &*command.op {
-        "jobState" => json!({"state": format!("{:?}", job.state(group).await?).to_lowercase()}),
-        "jobResult" => json!({"value": job.result(group, Duration::from_mins(1)).await?}),
+        "jobState" => json!({"state": format!("{:?}", job.status().await?.state).to_lowercase()}),
+        "jobResult" => json!({"value": job.wait(Duration::from_mins(1)).await?}),
         _ => json!({"heldBy": job.cancel().await?.map(|it| it.held_by)}),
     })
 }

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use queen_client::{
-    BoxFuture, CancelCause, Error, Expiry, Job, JobError, Lock, Middleware, Push, Transaction, When,
+    BoxFuture, CancelCause, Error, Expiry, Job, JobError, JobKind, Lock, Middleware, Push,
+    Transaction, When,
 };
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -200,6 +201,11 @@ async fn add(driver: &Driver, job: &Job, write: &Write) {
         "incr" => writes.incr(NAMESPACE, key, write.delta, expiry),
         "push" => writes
             .push(Push::new(format!("{}-out", driver.queue), &write.value).transaction_id(key)),
+        "enqueue" => {
+            let kind = JobKind::<Value>::new("mail.send", format!("{}-out", driver.queue));
+            writes
+                .enqueue(kind.partition(|_| "p".to_owned()).job(&json!({"n": write.value})).id(key))
+        }
         "delete" => writes.delete(NAMESPACE, key),
         _ => writes.debounce(key, &When::After(HOUR), Push::new(&driver.queue, &write.value)),
     };

@@ -133,7 +133,7 @@ fn connect(settings: &Settings) -> Result<Client, Failure> {
 }
 
 fn kind_handler(driver: &Arc<Driver>, name: &str, settings: &Settings) -> KindHandler {
-    let mut kind = JobKind::<Value, Value>::new(name, &driver.queue);
+    let mut kind = JobKind::<Value, Value>::new(name, &driver.queue).group(&driver.group);
     if let Some(ttl) = settings.result_ttl_seconds {
         kind = kind.result_ttl(Duration::from_secs(ttl));
     }
@@ -152,7 +152,7 @@ fn worker(driver: &Arc<Driver>, settings: &Settings) -> Worker {
         }
         _ if !settings.kinds.is_empty() => {
             let handlers = settings.kinds.iter().map(|name| kind_handler(driver, name, settings));
-            settings.skip_kinds.iter().fold(client.worker_for(group, handlers), Worker::skip)
+            settings.skip_kinds.iter().fold(client.worker_for_kinds(handlers), Worker::skip)
         }
         _ => client.worker(queue, group, move |job| handler::all(shared.clone(), vec![job])),
     };

@@ -12,19 +12,28 @@ use crate::transport::{Attempt, Reported, Request, VersionCheck};
 
 /// The `raft.kinds` of release 0.8.0.
 const KINDS_MIN: u64 = 14;
-/// The cluster version of kinds of job.
-const JOBS_VERSION: u64 = 14;
+/// The cluster version of progress, checkpoints and repairs.
+pub(crate) const NOTES_VERSION: u64 = 14;
+/// The cluster version from which the broker enqueues and reads jobs.
+pub(crate) const ENQUEUE_VERSION: u64 = 15;
 const TOO_OLD: &str = "cluster_version";
 
 impl Connection {
-    /// Precedes a request whose fields need the cluster version of jobs (rule D8).
-    pub(crate) async fn require_jobs(&self) -> Result<(), Error> {
-        if !self.has_jobs.load(Relaxed) {
-            let health: Value = Box::pin(self.call(&Request::health())).await?;
-            if health.pointer("/raft/clusterVersion").and_then(Value::as_u64) < Some(JOBS_VERSION) {
-                return Err(lacks_jobs());
+    /// Precedes a request whose fields need this cluster version (rule D8).
+    pub(crate) async fn require(&self, version: u64) -> Result<(), Error> {
+        self.require_until(version, self.deadline()).await
+    }
+
+    pub(crate) async fn require_until(&self, version: u64, deadline: Moment) -> Result<(), Error> {
+        if self.cluster_version.load(Relaxed) < version {
+            let health: Value =
+                Box::pin(self.call_until(deadline, &Request::health(), |_| true)).await?;
+            let seen = health.pointer("/raft/clusterVersion").and_then(Value::as_u64).unwrap_or(0);
+            self.cluster_version.fetch_max(seen, Relaxed);
+            if seen < version {
+                let text = format!("this call needs cluster version {version}: upgrade every node");
+                return Err(Error { code: Some(TOO_OLD.to_owned()), ..Error::invalid(text) });
             }
-            self.has_jobs.store(true, Relaxed);
         }
         Ok(())
     }
@@ -79,11 +88,6 @@ impl Connection {
         }
         Ok(())
     }
-}
-
-fn lacks_jobs() -> Error {
-    let text = format!("this call needs cluster version {JOBS_VERSION}: upgrade every node");
-    Error { code: Some(TOO_OLD.to_owned()), ..Error::invalid(text) }
 }
 
 /// Whether a response to `/health` has a version. It fails if that is too old.

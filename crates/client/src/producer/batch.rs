@@ -13,18 +13,37 @@ use serde::Deserialize;
 use super::Producer;
 use super::item::{Item, Key, Setback, behind};
 use crate::clock::Moment;
+use crate::connection::version::ENQUEUE_VERSION;
 use crate::error::{Error, ErrorKind};
 use crate::lock;
 use crate::transport::{Request, VersionCheck};
 
 #[derive(Deserialize)]
-struct ItemResult {
-    status: String,
-    offset: Option<u64>,
-    message_id: Option<String>,
+pub(super) struct ItemResult {
+    pub(super) status: String,
+    pub(super) offset: Option<u64>,
+    #[serde(alias = "messageId")]
+    pub(super) message_id: Option<String>,
+    #[serde(rename = "timerKey")]
+    pub(super) timer_key: Option<String>,
+    /// The partition that the broker has chosen for a job.
+    partition: Option<String>,
     code: Option<String>,
     error: Option<String>,
     room: Option<usize>,
+}
+
+impl ItemResult {
+    /// The queue and the partition of the item that was sent under `key`.
+    pub(super) fn place(&self, key: &Key) -> Key {
+        let chosen = self.partition.clone().map(|partition| Arc::new((key.0.clone(), partition)));
+        chosen.unwrap_or_else(|| Arc::clone(key))
+    }
+}
+
+#[derive(Deserialize)]
+struct Enqueued {
+    jobs: Vec<ItemResult>,
 }
 
 /// The items of a partition that a cap has refused.
@@ -59,23 +78,30 @@ pub(super) async fn send(
         let items = &batch.sending;
         let Some(deadline) = items.iter().map(|item| item.deadline).min() else { continue };
         let deadline = needed_at.map_or(deadline, |time| time.min(deadline));
-        let mut request = Request::post(&["push"]).text(body(items));
-        if !items.iter().any(|item| item.has_headers) {
-            request.version_check = VersionCheck::None;
-        }
-        request.headers.push(("queen-item-errors", "true".to_owned()));
-        let is_known = |it: &ItemResult| matches!(&*it.status, "queued" | "duplicate" | "error");
-        let is_complete = |results: &Vec<ItemResult>| {
-            results.len() == items.len() && results.iter().all(is_known)
-        };
-        let is_wanted = || !items.iter().any(Item::is_withdrawn);
         let was_tried = AtomicBool::new(false);
         let on_failure = |_: &Error| {
             was_tried.store(true, Relaxed);
             true
         };
-        let response =
-            producer.connection.call_shared(deadline, &request, is_complete, is_wanted, on_failure);
+        if producer.has_jobs
+            && let Err(error) = producer.connection.require_until(ENQUEUE_VERSION, deadline).await
+        {
+            let part = std::mem::take(&mut batch.sending);
+            if error.is_transient() {
+                batch.fail(
+                    producer,
+                    part,
+                    &Error { may_have_taken_effect: false, ..error.clone() },
+                );
+                batch.set_aside(producer, Some(&Arc::new(error)));
+            } else {
+                for item in part {
+                    item.fail(&error);
+                }
+            }
+            continue;
+        }
+        let response = call(producer, items, deadline, on_failure);
         let (response, part) = (response.await, std::mem::take(&mut batch.sending));
         match response {
             Ok(results) => {
@@ -187,11 +213,41 @@ pub(super) fn fail_at_shutdown(items: impl IntoIterator<Item = Item>) {
     }
 }
 
-fn body(items: &[Item]) -> String {
-    const START: &str = r#"{"items":["#;
+/// Sends one request, with its immediate repetitions.
+async fn call(
+    producer: &Producer,
+    items: &[Item],
+    deadline: Moment,
+    on_failure: impl Fn(&Error) -> bool,
+) -> Result<Vec<ItemResult>, Error> {
+    let Producer { connection, has_jobs, .. } = producer;
+    let mut request = if *has_jobs {
+        Request::post(&["jobs", "enqueue"]).text(body(r#"{"jobs":["#, items))
+    } else {
+        Request::post(&["push"]).text(body(r#"{"items":["#, items))
+    };
+    if *has_jobs || !items.iter().any(|item| item.has_headers) {
+        request.version_check = VersionCheck::None;
+    }
+    request.headers.push(("queen-item-errors", "true".to_owned()));
+    let is_known =
+        |it: &ItemResult| matches!(&*it.status, "queued" | "stored" | "duplicate" | "error");
+    let is_complete =
+        |results: &Vec<ItemResult>| results.len() == items.len() && results.iter().all(is_known);
+    let is_wanted = || !items.iter().any(Item::is_withdrawn);
+    if !has_jobs {
+        return connection
+            .call_shared(deadline, &request, is_complete, is_wanted, on_failure)
+            .await;
+    }
+    let is_complete = |it: &Enqueued| is_complete(&it.jobs);
+    Ok(connection.call_shared(deadline, &request, is_complete, is_wanted, on_failure).await?.jobs)
+}
+
+fn body(start: &str, items: &[Item]) -> String {
     let bytes: usize = items.iter().map(|item| item.json.len() + 1).sum();
-    let mut body = String::with_capacity(START.len() + bytes + 2);
-    body.push_str(START);
+    let mut body = String::with_capacity(start.len() + bytes + 2);
+    body.push_str(start);
     for (index, item) in items.iter().enumerate() {
         body.push_str(if index == 0 { "" } else { "," });
         body.push_str(&item.json);
@@ -203,15 +259,16 @@ fn body(items: &[Item]) -> String {
 fn resolve(part: Vec<Item>, results: Vec<ItemResult>) -> (Vec<Item>, BTreeMap<Key, Capped>) {
     let (is_alone, mut refused, mut capped) = (part.len() == 1, Vec::new(), BTreeMap::new());
     for (item, result) in part.into_iter().zip(results) {
-        let ItemResult { status, offset, message_id, code, error, room } = result;
-        if let Some(offset) = offset.filter(|_| status != "error") {
-            item.succeed(offset, message_id.unwrap_or_default(), status == "duplicate");
+        if result.status != "error" && (result.offset.is_some() || result.timer_key.is_some()) {
+            item.succeed(result);
             continue;
         }
+        let place = result.place(&item.key);
+        let ItemResult { code, error, room, .. } = result;
         let error = Error::refusal(ErrorKind::Invalid, code, error);
         if error.kind == ErrorKind::Full {
             let first = || Capped { items: Vec::new(), room: room.unwrap_or(0), error };
-            capped.entry(Arc::clone(&item.key)).or_insert_with(first).items.push(item);
+            capped.entry(place).or_insert_with(first).items.push(item);
         } else if is_alone {
             item.fail(&error);
         } else {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tokio::sync::OwnedSemaphorePermit;
 
+use super::batch::ItemResult;
 use super::receipt::{Pushed, Receipt, Reply, Unread};
 use super::unread::UnreadFailures;
 use crate::clock::Moment;
@@ -79,10 +80,15 @@ impl Item {
         self.is_withdrawable && !self.may_be_stored && self.reply.is_closed()
     }
 
-    pub(super) fn succeed(self, offset: u64, message_id: String, is_duplicate: bool) {
-        let is_duplicate = is_duplicate && !self.is_id_generated;
-        let pushed =
-            Pushed { transaction_id: self.id, offset, is_duplicate, message_id, place: self.key };
+    pub(super) fn succeed(self, result: ItemResult) {
+        let pushed = Pushed {
+            place: result.place(&self.key),
+            transaction_id: self.id,
+            offset: result.offset.unwrap_or(0),
+            is_duplicate: result.status == "duplicate" && !self.is_id_generated,
+            message_id: result.message_id.unwrap_or_default(),
+            timer_key: result.timer_key,
+        };
         // The caller may have dropped its receipt.
         drop(self.reply.send(Ok(pushed)));
     }

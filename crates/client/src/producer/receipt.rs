@@ -24,6 +24,8 @@ pub struct Pushed {
     pub message_id: String,
     /// The queue and the partition.
     pub(crate) place: Arc<(String, String)>,
+    /// Present for a delayed job, which has no offset yet.
+    pub(crate) timer_key: Option<String>,
 }
 
 /// The result of a buffered push. If it is dropped unread, the message is still sent. A failure is

@@ -89,9 +89,9 @@ impl Commits {
     }
 
     /// Dropping the future withdraws the transaction, unless it has been sent.
-    pub(super) async fn commit(
+    pub(crate) async fn commit(
         self: &Arc<Self>,
-        mut transaction: Transaction,
+        transaction: Transaction,
     ) -> Result<Vec<Box<RawValue>>, Error> {
         if transaction.locks().next().is_some() {
             return self.connection.commit_alone(transaction).await;
@@ -99,10 +99,7 @@ impl Commits {
         let (names, runtime) = (transaction.names(), Handle::current());
         let number = lock(&self.line).order.add(names);
         let caller = Caller { commits: self, number, runtime };
-        // A queue's separator can change the key of a job's timer.
-        let may_rename = transaction.has_delayed_job();
-        transaction.prepare_jobs(&self.connection).await?;
-        let names = if may_rename { transaction.names() } else { Vec::new() };
+        transaction.check_version(&self.connection).await?;
         let has_pushes = !transaction.pushes.is_empty();
         let body = transaction.into_body(None, Some(new_id()))?;
 
@@ -119,7 +116,7 @@ impl Commits {
             reply,
             progress: Arc::clone(&progress),
         };
-        lock(&self.line).order.admit(number, names, Encoded { call, bytes, has_pushes });
+        lock(&self.line).order.admit(number, Encoded { call, bytes, has_pushes });
         self.add_sender(&caller.runtime);
         let result = match timeout(deadline.remaining(), &mut result).await {
             Ok(result) => result,

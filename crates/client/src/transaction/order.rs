@@ -84,9 +84,7 @@ impl<T> KeyOrder<T> {
         self.number
     }
 
-    /// `names` are those that the call has learned since it was added.
-    pub(super) fn admit(&mut self, number: u64, names: Vec<Name>, encoded: Encoded<T>) {
-        self.join(number, names);
+    pub(super) fn admit(&mut self, number: u64, encoded: Encoded<T>) {
         self.set(number, State::Waiting(encoded));
     }
 

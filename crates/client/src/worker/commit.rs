@@ -66,18 +66,14 @@ pub(super) async fn complete(
 ) -> Result<Result<Settled, Uncommitted>, Error> {
     let failed = |error: Error| Err(Uncommitted::Outcome(JobError::Failed(error.message)));
     let is_only_result = worker.options.result_ttl_of(job).is_some() && writes.len() == 1;
-    let prepared = tokio::select! {
+    let checked = tokio::select! {
         biased;
-        prepared = writes.prepare_jobs(&worker.connection) => prepared,
+        checked = writes.check_version(&worker.connection) => checked,
         () = worker.control.aborted() => return Ok(Ok(Settled::Unacknowledged)),
     };
-    match prepared {
+    match checked {
         Ok(()) => {}
         Err(error) if error.code.as_deref() == Some("cluster_version") => return Err(error),
-        Err(error) if error.kind == ErrorKind::Forbidden => {
-            return Ok(forbidden(worker, job, error, false).map_err(Uncommitted::Outcome));
-        }
-        Err(error) if error.is_about_content() => return Ok(failed(error)),
         Err(error) => {
             return Ok(Err(Uncommitted::Outcome(JobError::retry(REFUSAL_DELAY).caused_by(error))));
         }

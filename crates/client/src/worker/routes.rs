@@ -1,6 +1,6 @@
 //! Chooses the handler of a job by its kind (rule D2).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,6 +15,7 @@ use crate::error::Error;
 pub struct KindHandler {
     pub(crate) kind: String,
     pub(crate) queue: String,
+    pub(crate) group: Option<String>,
     pub(crate) result_ttl: Option<Duration>,
     pub(crate) handler: Arc<dyn Handler>,
 }
@@ -36,7 +37,16 @@ impl Client {
         group: impl Into<String>,
         handlers: impl IntoIterator<Item = KindHandler>,
     ) -> Worker {
-        let mut worker = self.worker("", group, async |_: Job| Ok(()));
+        let group = Some(group.into());
+        self.worker_for_kinds(
+            handlers.into_iter().map(|it| KindHandler { group: group.clone(), ..it }),
+        )
+    }
+
+    /// As [`Client::worker_for`], in the [groups that the kinds name](crate::JobKind::group).
+    /// The kinds of one queue must name the same group.
+    pub fn worker_for_kinds(&self, handlers: impl IntoIterator<Item = KindHandler>) -> Worker {
+        let mut worker = self.worker("", "", async |_: Job| Ok(()));
         worker.options.kinds = handlers.into_iter().collect();
         worker.options.has_plain_handler = false;
         worker
@@ -58,10 +68,21 @@ impl Worker {
 }
 
 impl Options {
-    /// The queues to consume.
-    pub(super) fn queues(&self) -> Result<BTreeSet<&str>, Error> {
-        let mut seen = BTreeSet::new();
-        for KindHandler { kind, queue, result_ttl, .. } in &self.kinds {
+    /// The queues to consume, each with its group.
+    pub(super) fn queues(&self) -> Result<BTreeMap<&str, &str>, Error> {
+        let (mut seen, mut queues) = (BTreeSet::new(), BTreeMap::new());
+        for KindHandler { kind, queue, group, result_ttl, .. } in &self.kinds {
+            let Some(group) = group.as_deref() else {
+                return Err(Error::invalid(format!(
+                    "the kind {kind:?} names no group: give it one, or use worker_for"
+                )));
+            };
+            if let Some(other) = queues.insert(&**queue, group).filter(|it| *it != group) {
+                let text = format!(
+                    "the kinds of the queue {queue:?} name the groups {other:?} and {group:?}: use a worker for each"
+                );
+                return Err(Error::invalid(text));
+            }
             if !seen.insert((&**queue, kind)) || self.skipped.contains(kind) {
                 let text = format!("the kind {kind:?} has two handlers, or is skipped: keep one");
                 return Err(Error::invalid(text));
@@ -76,8 +97,8 @@ impl Options {
         if self.style == Style::Batch && !self.skipped.is_empty() {
             return Err(Error::invalid("a batch worker cannot skip kinds"));
         }
-        let own = self.kinds.is_empty().then_some(&*self.queue);
-        Ok(seen.into_iter().map(|(queue, _)| queue).chain(own).collect())
+        queues.extend(self.kinds.is_empty().then_some((&*self.queue, &*self.group)));
+        Ok(queues)
     }
 
     pub(super) fn route(&self, job: &Job) -> Route<'_> {

@@ -2,6 +2,7 @@
 #![expect(clippy::indexing_slicing, reason = "a missing field of JSON is null, and fails a check")]
 
 mod batch_retries;
+mod enqueues;
 mod failover;
 mod jobs;
 mod keys;
@@ -64,6 +65,7 @@ fn cases() -> impl Iterator<Item = (&'static str, Check)> {
         batch_retries::CASES,
         options::CASES,
         kinds::CASES,
+        enqueues::CASES,
         transactions::CASES,
         waiting::CASES,
     ]

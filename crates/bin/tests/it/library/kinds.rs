@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use futures_util::future::try_join_all;
 use queen_client::testing::{self, Recording};
 use queen_client::{
     CancelCause, Client, ClientOptions, Error, ErrorKind, Expiry, Job, JobError, JobKind, JobState,
@@ -72,7 +73,7 @@ async fn one_worker_serves_the_kinds_of_two_queues() -> Result<(), Error> {
     if job.state("senders").await? == JobState::Scheduled {
         job.cancel().await?;
     }
-    assert_eq!((job.cancel().await?, job.state("senders").await?), (None, JobState::Unknown));
+    assert_eq!((job.cancel().await?, job.state("senders").await?), (None, JobState::Cancelled));
 
     client.enqueue_job(exports.job(&2)).await?;
     soon(async {
@@ -154,10 +155,10 @@ async fn concurrent_jobs_share_their_requests_and_keep_their_order() {
     let (client, routes) = lossy(&node, ClientOptions::default(), 1);
     let kind = JobKind::<u64>::new("count", "q").partition(|_| "p".to_owned());
     let jobs = (0..300).map(|n| client.enqueue_job(kind.job(&n)));
-    futures_util::future::try_join_all(jobs).await.unwrap();
+    try_join_all(jobs).await.unwrap();
     assert_eq!(payloads(&node, "q"), json!((0..300).collect::<Vec<_>>()));
     let routes = routes.lock().unwrap();
-    assert_eq!(routes[..3], ["jobs/prepare", "jobs/prepare", "push"]);
+    assert_eq!(routes[..3], ["jobs/enqueue"; 3]);
     assert!(routes.len() < 30, "{routes:?}");
 }
 
@@ -177,6 +178,48 @@ async fn a_job_enqueues_with_the_separator_of_the_target_queue() -> Result<(), E
     assert_eq!(stored(&node, "mail")[0]["partition"], "acme::ada");
     let timer = &node.get("/api/v1/timers/mail")["rows"][0];
     assert!(timer["timerKey"].as_str().unwrap().starts_with("acme::bob/"), "{timer}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_unique_kind_names_its_group() -> Result<(), Error> {
+    let (_node, client) = start();
+    let index = JobKind::<Mail, usize>::new("index", "search")
+        .group("indexers")
+        .unique(|mail| mail.tenant.clone())
+        .result_ttl(HOUR);
+    let first = client.enqueue_job(index.job(&mail("ada"))).await?;
+    let second = client.enqueue_job(index.job(&mail("grace"))).await?;
+    tokio::spawn(client.worker_for_kinds([index.handle(async |_, mail| Ok(mail.to.len()))]).run());
+    assert_eq!(second.wait(Duration::from_mins(1)).await?, 5);
+    assert_eq!(first.status().await?.state, JobState::Replaced);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_commit_keeps_the_last_of_its_jobs_with_one_name() -> Result<(), Error> {
+    let (node, client) = start();
+    let index = JobKind::<u64>::new("index", "search").debounce(HOUR, |_| "doc".to_owned());
+    let edits = (0..3).fold(Transaction::new(), |writes, edit| writes.enqueue(index.job(&edit)));
+    let mut states = Vec::new();
+    for job in client.commit_jobs(edits).await? {
+        states.push(job.state("g").await?);
+    }
+    assert_eq!(states, [JobState::Replaced, JobState::Replaced, JobState::Scheduled]);
+    assert_eq!(node.get("/api/v1/timers/search")["rows"].as_array().unwrap().len(), 1);
+    Ok(())
+}
+
+#[tokio::test]
+async fn thousands_of_waits_share_their_reads() -> Result<(), Error> {
+    let (_node, client) = start();
+    let echo = JobKind::<u64, u64>::new("echo", "q").group("g").result_ttl(HOUR);
+    let jobs = try_join_all((0..1500).map(|n| client.enqueue_job(echo.job(&n)))).await?;
+    let early = jobs[0].wait(Duration::ZERO).await.unwrap_err();
+    assert_eq!(early.kind, ErrorKind::NoResult);
+    tokio::spawn(client.worker_for_kinds([echo.handle(async |_, n| Ok(n))]).concurrency(64).run());
+    let results = try_join_all(jobs.iter().rev().map(|job| job.wait(PATIENCE))).await?;
+    assert!(results.into_iter().rev().eq(0..1500));
     Ok(())
 }
 
@@ -224,6 +267,10 @@ async fn a_worker_refuses_what_it_cannot_obey_and_takes_jobs_without_a_kind() {
     let send = || send_mail().handle(async |_, _| Ok(0));
     for worker in [
         client.worker_for("g", []),
+        client.worker_for_kinds([send()]),
+        client.worker_for_kinds(
+            ["a", "b"].map(|it| JobKind::<u8>::new(it, "q").group(it).handle(async |_, _| Ok(()))),
+        ),
         client.worker_for("g", [send(), send()]),
         client.worker_for("g", [send()]).skip("mail.send"),
         client.worker_for("g", [send()]).result_ttl(HOUR),

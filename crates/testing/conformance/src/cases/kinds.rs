@@ -25,33 +25,34 @@ pub(super) const CASES: &[(&str, Check)] = &[
     ("checkpoint without room", checkpoint_without_room),
     ("checkpoint in a crash", checkpoint_in_a_crash),
     ("checkpoint of a cancelled job", checkpoint_of_a_cancelled_job),
+    ("replay with a checkpoint", replay_with_a_checkpoint),
     ("repaired job", repair),
     ("kinds in an old cluster", old_cluster),
 ];
 
-const HOUR_MS: u64 = 3_600_000;
+pub(super) const HOUR_MS: u64 = 3_600_000;
 
 /// Enqueues a job of the kind `mail.send` with the ID `mN`, unless `fields` say otherwise.
-fn enqueue(driver: &mut Driver, n: u64, data: Value, fields: Value) -> Result<Value> {
+pub(super) fn enqueue(driver: &mut Driver, n: u64, data: Value, fields: Value) -> Result<Value> {
     let command = json!({"op": "enqueue", "kind": "mail.send", "id": format!("m{n}"),
         "data": with(json!({"n": n}), data)});
     driver.call(with(command, fields))
 }
 
 /// As [`enqueue`], which must succeed.
-fn store(driver: &mut Driver, n: u64, data: Value, fields: Value) -> Result<()> {
+pub(super) fn store(driver: &mut Driver, n: u64, data: Value, fields: Value) -> Result<()> {
     has(&enqueue(driver, n, data, fields)?, &json!({"event": "done", "id": format!("m{n}")}))
 }
 
-fn by(op: &str, n: u64) -> Value {
+pub(super) fn by(op: &str, n: u64) -> Value {
     json!({"op": op, "id": format!("m{n}")})
 }
 
-fn reaches(driver: &mut Driver, n: u64, state: &str) -> Result<()> {
+pub(super) fn reaches(driver: &mut Driver, n: u64, state: &str) -> Result<()> {
     retry(|| has(&driver.call(by("jobState", n))?, &json!({"state": state})))
 }
 
-fn mail_worker(case: &mut Case<'_>) -> Result<Driver> {
+pub(super) fn mail_worker(case: &mut Case<'_>) -> Result<Driver> {
     case.worker(json!({"kinds": ["mail.send"], "resultTtlSeconds": 600}))
 }
 
@@ -80,8 +81,10 @@ fn across_languages(case: &mut Case<'_>) -> Result<()> {
 
 fn with_a_key(case: &mut Case<'_>) -> Result<()> {
     let mut driver = case.producer(json!({}))?;
-    (1..=2).try_for_each(|n| store(&mut driver, n, json!({}), json!({"partition": "p"})))?;
-    same(case.relay.seen("/jobs/prepare").len(), 1)?;
+    // A queue that has messages keeps its options, so this one gets no separator.
+    case.store("p", 1, json!({}))?;
+    store(&mut driver, 2, json!({}), json!({"partition": "p"}))?;
+
     let keyed = |key: &str| json!({"key": key, "partition": "p"});
     let refused = enqueue(&mut driver, 3, json!({}), keyed("acme"))?;
     has(&refused, &json!({"type": "invalid"}))?;
@@ -110,6 +113,7 @@ fn unknown_kind(case: &mut Case<'_>) -> Result<()> {
         has(ack, &with(retry, json!({"transactionId": "m2", "error": null})))?;
     }
     same(starts(&mut old)?, json!([]))?;
+    same(old.log().lines().filter(|line| line.contains("mail.digest")).count(), 1)?;
 
     let mut new = case.worker(json!({"kinds": ["mail.send", "mail.digest"]}))?;
     new.event("end", 3)?;
@@ -150,13 +154,12 @@ fn delayed_by_id(case: &mut Case<'_>) -> Result<()> {
     for n in 1..=2 {
         store(&mut worker, n, json!({}), json!({"partition": "p", "delayMs": HOUR_MS}))?;
         reaches(&mut other, n, "scheduled")?;
-        // The wait has found the timer once it asks again, with the partition.
         waits.push(other.ask(by("jobResult", n))?);
-        let is_again =
-            |path: &str| path.contains("partition=p") && path.contains(&format!("=m{n}"));
-        until("a second look", || {
-            Ok(case.relay.seen("/jobs/resolve").iter().any(|it| is_again(&it.path)))
-        })?;
+        let is_wait = |body: &Value| {
+            let has_job = body["jobs"].to_string().contains(&format!(r#""m{n}""#));
+            has_job && number(body, "waitMs") > 0.0
+        };
+        until("a wait", || Ok(case.relay.seen("/jobs/read").iter().any(|it| is_wait(&it.body))))?;
     }
     has(&worker.call(by("jobCancel", 1))?, &json!({"event": "done"}))?;
     has(&other.answer(waits[0])?, &json!({"type": "jobFailed", "code": "cancelled"}))?;
@@ -292,6 +295,25 @@ fn checkpoint_of_a_cancelled_job(case: &mut Case<'_>) -> Result<()> {
     case.drained()?;
     same(case.stored("-out", "p")?, [2])?;
     same(case.letters()?.len(), 0)
+}
+
+/// Each job commits two steps, and then becomes a dead letter.
+fn replay_with_a_checkpoint(case: &mut Case<'_>) -> Result<()> {
+    let mut worker = mail_worker(case)?;
+    store(&mut worker, 1, json!({"steps": 2, "do": "dead"}), json!({"partition": "p"}))?;
+    let replays = [
+        (json!({"op": "letters", "replay": true}), 1),
+        (json!({"op": "replayAll"}), 1),
+        (json!({"op": "letters", "replay": true, "fresh": true}), 2),
+        (json!({"op": "replayAll", "fresh": true}), 3),
+    ];
+    reaches(&mut worker, 1, "failed")?;
+    for (replay, runs) in replays {
+        has(&worker.call(replay)?, &json!({"event": "done"}))?;
+        reaches(&mut worker, 1, "failed")?;
+        same(steps(&mut case.broker, &case.queue, "p")?, [0, 1].repeat(runs))?;
+    }
+    Ok(())
 }
 
 fn repair(case: &mut Case<'_>) -> Result<()> {
