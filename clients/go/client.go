@@ -16,7 +16,6 @@ import (
 	"net/http"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"queen.invalid/queen.git/clients/go/internal/exact"
@@ -30,9 +29,10 @@ type Options struct {
 	Timeout time.Duration
 	// Deadline limits a call, with its repetitions and its time in the buffer. The default is one minute.
 	Deadline time.Duration
-	// BatchSize is the most pushes, acks or transactions in one request. The default is 1,000, and 1 turns batching off.
+	// BatchSize is the most pushes, jobs, acks or transactions in one request. The default is 1,000, and 1 turns batching off.
 	BatchSize int
-	// BufferSize and BufferBytes limit the pushes that have no result yet. The defaults are 10,000 and 16 MiB.
+	// BufferSize and BufferBytes limit the pushes that have no result yet, and separately the enqueues.
+	// The defaults are 10,000 and 16 MiB.
 	BufferSize, BufferBytes int
 	// TLS configures the default transport, as for a private CA. It excludes Transport.
 	TLS *tls.Config
@@ -51,9 +51,10 @@ type Options struct {
 // Middleware is code around pushes and handlers. Any of its functions may be nil.
 type Middleware struct {
 	// Prepare changes or refuses a message just before it is encoded. It also sees those of transactions, timers and
-	// jobs. Headers is a copy, and is not nil.
+	// jobs. Headers is a copy, and is not nil. A job of a kind has the Key and the Partition that its kind gives, and
+	// Spread if it has no partition. The broker derives the whole name.
 	Prepare func(ctx context.Context, message *Message) error
-	// Push surrounds [Client.Push] until the message is durable. It cannot hide an error of next.
+	// Push surrounds [Client.Push] and [Kind.Enqueue] until the message is durable. It cannot hide an error of next.
 	Push func(ctx context.Context, message Message, next func(context.Context) error) error
 	// Handle surrounds a handler. A run that fails loses its writes, and the job fails unless a later run succeeds.
 	// For a batch it sees only the first job.
@@ -64,17 +65,18 @@ type Middleware struct {
 type Client struct {
 	options   Options
 	transport *transport
-	producer  *producer
-	committer *committer
-	acks      *ackPool
-	results   results
+	// producer sends plain messages, and enqueuer the jobs of kinds.
+	producer, enqueuer *producer
+	committer          *committer
+	acks               *ackPool
+	results            results
+	jobWaits           jobWaits
+	version            clusterVersion
 	// acquisitions has a channel for each request for a lock, which is closed at its end.
 	acquisitions sync.Map
-	// queues has a *queueState for each queue of an enqueue, and consumers has the running workers as its keys.
-	queues, consumers sync.Map
-	watching          sync.Once
-	// hasJobs tells that the cluster has reached jobsVersion, which it cannot leave.
-	hasJobs atomic.Bool
+	// consumers has the running workers as its keys.
+	consumers sync.Map
+	watching  sync.Once
 
 	// closing is cancelled when Close is called, which stops the workers.
 	closing    context.Context
@@ -101,13 +103,15 @@ func New(urls []string, options Options) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	client := &Client{options: options, transport: transport, producer: newProducer(transport), committer: newCommitter(transport)}
+	client := &Client{options: options, transport: transport, committer: newCommitter(transport)}
+	client.producer, client.enqueuer = newProducer(transport, pushRoute), newProducer(transport, enqueueRoute)
+	client.jobWaits.transport, client.version.turn = transport, make(chan struct{}, 1)
 	client.acks, client.results.transport = newAckPool(transport), transport
 	client.closing, client.beginClose = context.WithCancel(context.Background())
 	return client, nil
 }
 
-// Close stops the client's workers gracefully, waits for the buffered pushes, and closes the connections.
+// Close stops the client's workers gracefully, waits for the buffered pushes and jobs, and closes the connections.
 // If ctx ends first, it returns that error, and the work continues. A handler must not wait for it.
 // It returns an error if a submitted push has failed, and neither [Receipt.Wait] nor [Client.Flush]
 // has reported that.
@@ -121,12 +125,13 @@ func (c *Client) Close(ctx context.Context) error {
 		// Running handlers may still push.
 		c.workers.Wait()
 		c.producer.close()
+		c.enqueuer.close()
 		c.awaitAcquisitions()
 		c.transport.close()
 	}()
 	select {
 	case <-done:
-		return c.producer.unread.take()
+		return joinErrors(c.producer.unread.take(), c.enqueuer.unread.take())
 	case <-ctx.Done():
 		return ctx.Err()
 	}

@@ -18,7 +18,7 @@ type txCall struct {
 
 	// The committer's mutex guards the rest. done is closed when the broker has decided.
 	done   chan struct{}
-	result operationResult
+	result operationResults
 	// err is final if done is closed. Otherwise it is the latest failure, if there was one.
 	err *Error
 	// isOver means that the caller has its result, or has left.
@@ -60,8 +60,7 @@ func newCommitter(t *transport) *committer {
 	return c
 }
 
-// commit returns the result of the last operation.
-func (c *committer) commit(ctx context.Context, w writes) (operationResult, *Error) {
+func (c *committer) commit(ctx context.Context, w writes) (operationResults, *Error) {
 	call := &txCall{ctx: ctx, body: w.body(nil), targets: w.targets(), hasPushes: len(w.pushes) > 0, done: make(chan struct{})}
 	call.deadline = time.Now().Add(c.transport.Deadline)
 	var expired <-chan time.Time
@@ -287,11 +286,11 @@ func (call *txCall) fail(shared *Error) {
 	if !call.isOver {
 		err := *shared
 		err.MayHaveTakenEffect = err.MayHaveTakenEffect || call.isUncertain
-		call.end(operationResult{}, &err)
+		call.end(nil, &err)
 	}
 }
 
-func (call *txCall) end(result operationResult, err *Error) {
+func (call *txCall) end(result operationResults, err *Error) {
 	call.isOver, call.result, call.err = true, result, err
 	close(call.done)
 }

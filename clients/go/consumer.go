@@ -32,6 +32,7 @@ type consumer struct {
 	endRequests   context.CancelFunc
 	isStopOverdue atomic.Bool
 	lostPops      lostPops
+	unknownKinds  unknownKinds
 	// watchAt is when the client may ask again whether its jobs are cancelled.
 	watchAt time.Time
 

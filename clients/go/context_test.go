@@ -114,7 +114,15 @@ func (f *frozen) calls(ctx context.Context) map[string]func() error {
 		"ResumeKey":     func() error { return f.ResumeKey(ctx, scope) },
 		"PurgeKey":      func() error { return second(f.PurgeKey(ctx, scope)) },
 
-		"RunTimer":           func() error { return second(f.RunTimer(ctx, "q", "k")) },
+		"RunTimer": func() error { return second(f.RunTimer(ctx, "q", "k")) },
+		"CommitWithJobs": func() error {
+			tx := f.Begin()
+			return errors.Join(tx.Push(ctx, message), second(f.CommitWithJobs(ctx, tx)))
+		},
+		"ReplayFresh":        func() error { return f.ReplayFresh(ctx, "id") },
+		"ReplayAllFresh":     func() error { return second(f.ReplayAllFresh(ctx, filter)) },
+		"RepairFresh":        func() error { return f.RepairFresh(ctx, "id", 1) },
+		"JobHandle.Progress": func() error { return second(kind.Job(f.Client, "id", "").Progress(ctx, "g", new(int))) },
 		"Repair":             func() error { return f.Repair(ctx, "id", 1) },
 		"Kind.Enqueue":       func() error { return second(kind.Enqueue(ctx, f.Client, 1, queen.EnqueueOptions{})) },
 		"JobHandle.State":    func() error { return second(kind.Job(f.Client, "id", "").State(ctx, "g")) },

@@ -57,7 +57,7 @@ func (c *Client) checkFilter(ctx context.Context, f DeadLetterFilter) error {
 	if err := checkNames(f.Queue); err != nil || f.Error+f.Where == "" {
 		return err
 	}
-	return c.requireJobs(ctx, "a filter by Error or Where")
+	return c.requireVersion(ctx, jobsVersion, "a filter by Error or Where")
 }
 
 func (f DeadLetterFilter) query() url.Values {
@@ -171,25 +171,46 @@ func (c *Client) lettersPage(ctx context.Context, query url.Values, offset int) 
 }
 
 // Replay appends a copy of a dead letter's message to its partition, and deletes the dead letter.
+// The copy continues from the job's checkpoint.
 func (c *Client) Replay(ctx context.Context, letterID string) error {
-	return c.replay(ctx, letterID, struct{}{})
+	return c.replay(ctx, letterID, map[string]any{}, false)
+}
+
+// ReplayFresh is like [Client.Replay], but the copy starts without the checkpoint. It needs cluster version 15.
+func (c *Client) ReplayFresh(ctx context.Context, letterID string) error {
+	return c.replay(ctx, letterID, map[string]any{}, true)
 }
 
 // Repair is like [Client.Replay], with a new payload. The copy keeps its ID, and goes only to the group that failed.
 func (c *Client) Repair(ctx context.Context, letterID string, payload any) error {
-	if err := c.requireJobs(ctx, "Repair"); err != nil {
+	return c.repair(ctx, letterID, payload, false)
+}
+
+// RepairFresh is like [Client.Repair], but the copy starts without the checkpoint. It needs cluster version 15.
+func (c *Client) RepairFresh(ctx context.Context, letterID string, payload any) error {
+	return c.repair(ctx, letterID, payload, true)
+}
+
+func (c *Client) repair(ctx context.Context, letterID string, payload any, isFresh bool) error {
+	if err := c.requireVersion(ctx, jobsVersion, "Repair"); err != nil {
 		return err
 	}
 	// The payload's own type stands for that of its kind.
 	if err := refusalOf("payload", faithful.CheckOwnType(payload, c.unmarshal)); err != nil {
 		return err
 	}
-	return c.replay(ctx, letterID, map[string]any{"payload": payload, "failedGroupOnly": true})
+	return c.replay(ctx, letterID, map[string]any{"payload": payload, "failedGroupOnly": true}, isFresh)
 }
 
-func (c *Client) replay(ctx context.Context, letterID string, body any) error {
+func (c *Client) replay(ctx context.Context, letterID string, body map[string]any, isFresh bool) error {
 	if err := checkNames(letterID); err != nil {
 		return err
+	}
+	if isFresh {
+		if err := c.requireVersion(ctx, kindsVersion, "a fresh replay"); err != nil {
+			return err
+		}
+		body["fresh"] = true
 	}
 	var response struct{ ReplayedAs json.RawMessage }
 	isComplete := func() bool { return response.ReplayedAs != nil }
@@ -204,6 +225,18 @@ func (c *Client) replay(ctx context.Context, letterID string, body any) error {
 // ReplayAll replays the current matches, each partition in order, and returns their number. Each
 // copy reaches only the group that failed it. After an error, some may have been replayed.
 func (c *Client) ReplayAll(ctx context.Context, filter DeadLetterFilter) (int, error) {
+	return c.replayAll(ctx, filter, false)
+}
+
+// ReplayAllFresh is like [Client.ReplayAll], but the copies start without their checkpoints. It needs cluster version 15.
+func (c *Client) ReplayAllFresh(ctx context.Context, filter DeadLetterFilter) (int, error) {
+	if err := c.requireVersion(ctx, kindsVersion, "a fresh replay"); err != nil {
+		return 0, err
+	}
+	return c.replayAll(ctx, filter, true)
+}
+
+func (c *Client) replayAll(ctx context.Context, filter DeadLetterFilter, isFresh bool) (int, error) {
 	if err := c.checkFilter(ctx, filter); err != nil {
 		return 0, err
 	}
@@ -215,6 +248,9 @@ func (c *Client) ReplayAll(ctx context.Context, filter DeadLetterFilter) (int, e
 		query := filter.query()
 		query.Set("failedGroupOnly", "true")
 		query.Set(name, value)
+		if isFresh {
+			query.Set("fresh", "true")
+		}
 		accept := into(&step, func() bool { return step.To != "" })
 		_, err := c.transport.send(ctx, request{path: "/api/v1/dlq/replay?" + query.Encode(), accept: accept})
 		return err

@@ -3,13 +3,14 @@ package queen
 import (
 	"encoding/json"
 	"net/http"
+	"slices"
 )
 
 // decision is the response to a transaction.
 type decision struct {
 	Success       *bool
 	Reason, Error string
-	Results       []operationResult
+	Results       operationResults
 }
 
 type operationResult struct {
@@ -18,6 +19,30 @@ type operationResult struct {
 	Version uint64
 	Status  string
 	Txn     string
+	// The rest is for a job, whose Type is "enqueue".
+	Type, TransactionID, Partition, MessageID string
+	Offset                                    *uint64
+}
+
+type operationResults []operationResult
+
+func (all operationResults) last() operationResult {
+	if len(all) == 0 {
+		return operationResult{}
+	}
+	return all[len(all)-1]
+}
+
+// jobs pairs the jobs among a transaction's pushes with their results.
+func (all operationResults) jobs(pushes []pushWrite) (jobs []Pushed) {
+	pushes = slices.DeleteFunc(slices.Clone(pushes), func(it pushWrite) bool { return !it.isJob() })
+	for _, it := range all {
+		if it.Type == "enqueue" && len(jobs) < len(pushes) {
+			job := itemResult{Status: it.Status, Partition: it.Partition, MessageID: it.MessageID, Offset: it.Offset}
+			jobs = append(jobs, job.pushed(pushes[len(jobs)].jobQueue, it.TransactionID))
+		}
+	}
+	return jobs
 }
 
 func (d *decision) isComplete() bool { return d.Success != nil && d.Results != nil }
@@ -25,14 +50,12 @@ func (d *decision) isComplete() bool { return d.Success != nil && d.Results != n
 // hasResult is isComplete for a transaction whose caller reads a result.
 func (d *decision) hasResult() bool { return d.isComplete() && (!*d.Success || len(d.Results) > 0) }
 
-// result returns that of the last operation, or the reason for a rollback.
-func (d *decision) result() (operationResult, *Error) {
+// result returns those of the operations, or the reason for a rollback.
+func (d *decision) result() (operationResults, *Error) {
 	if !*d.Success {
-		return operationResult{}, rejection(d.Reason, d.Error)
-	} else if len(d.Results) == 0 {
-		return operationResult{}, nil
+		return nil, rejection(d.Reason, d.Error)
 	}
-	return d.Results[len(d.Results)-1], nil
+	return d.Results, nil
 }
 
 // An element of a shared request's response has what its part would have received alone.

@@ -24,7 +24,7 @@ var (
 	ErrFull = errors.New("full")
 	// ErrUnavailable means that no node carried out the call before its deadline, or before its context ended.
 	ErrUnavailable = errors.New("unavailable")
-	// ErrJobFailed means that the job whose result was awaited has failed for good, or has the code "cancelled".
+	// ErrJobFailed means that the job whose result was awaited has ended without one. For the codes, see [JobHandle.Result].
 	ErrJobFailed = errors.New("job failed")
 	// ErrClosed means that the client is closed.
 	ErrClosed = errors.New("closed")
@@ -48,7 +48,7 @@ type Error struct {
 	Code string
 	// MayHaveTakenEffect is false if the call has certainly changed nothing.
 	MayHaveTakenEffect bool
-	// ID is that of a push's message. Repeat the push with it, so that the message is not stored twice.
+	// ID is that of a push's message or an enqueue's job. Repeat the call with it, so that nothing is stored twice.
 	ID string
 
 	kind, cause error

@@ -283,7 +283,7 @@ func TestWithItsOwnBroker(t *testing.T) {
 type Mail struct{ Tenant, To string }
 
 var sendMail = queen.Kind[Mail, string]{
-	Name: "mail.send", Queue: "mail", ResultTTL: time.Hour,
+	Name: "mail.send", Queue: "mail", Group: "senders", ResultTTL: time.Hour,
 	Key: func(mail Mail) string { return mail.Tenant },
 }
 
@@ -301,12 +301,12 @@ func ExampleKind() {
 	defer client.Close(ctx)
 
 	handlers := []queen.KindHandler{sendMail.Handle(send)}
-	worker := queen.NewKindWorker(client, "senders", handlers, queen.KindWorkerOptions{Skip: []string{"mail.fax"}})
+	worker := queen.NewKindWorker(client, "", handlers, queen.KindWorkerOptions{Skip: []string{"mail.fax"}})
 	go func() { check(worker.Run(ctx)) }()
 
 	job, err := sendMail.Enqueue(ctx, client, Mail{Tenant: "acme", To: "ada@acme,test"}, queen.EnqueueOptions{ID: "welcome-ada"})
 	check(err)
-	_, err = job.Result(ctx, "senders")
+	_, err = job.Result(ctx, "")
 	fmt.Println(err)
 
 	for letter, err := range client.AllDeadLetters(ctx, queen.DeadLetterFilter{Queue: "mail", Error: "invalid address"}) {
@@ -314,12 +314,30 @@ func ExampleKind() {
 		check(client.Repair(ctx, letter.LetterID, Mail{Tenant: "acme", To: "ada@acme.test"}))
 	}
 
-	result, err := sendMail.Job(client, "welcome-ada", "acme").Result(ctx, "senders")
+	result, err := sendMail.Job(client, "welcome-ada", "acme").Result(ctx, "")
 	check(err)
 	fmt.Println(result)
 	// Output:
 	// queen: invalid address
 	// sent to ada@acme.test
+}
+
+func ExampleKind_unique() {
+	ctx := context.Background()
+	client, err := queen.FromEnv(queen.Options{})
+	check(err)
+	defer client.Close(ctx)
+
+	reindex := queen.Kind[string, struct{}]{
+		Name: "page.index", Queue: "search", Group: "indexers",
+		Unique: func(page string) string { return page },
+	}
+	older, err := reindex.Enqueue(ctx, client, "home", queen.EnqueueOptions{})
+	check(err)
+	_, err = reindex.Enqueue(ctx, client, "home", queen.EnqueueOptions{})
+	check(err)
+	fmt.Println(older.State(ctx, ""))
+	// Output: replaced <nil>
 }
 
 func export(ctx context.Context, job *queen.Job[int]) error {

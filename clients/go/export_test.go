@@ -29,3 +29,22 @@ func AcksPausedFor(c *Client, since time.Time) time.Duration {
 	defer c.acks.mu.Unlock()
 	return c.acks.openAt.Sub(since)
 }
+
+// HoldEnqueues lets no request with jobs start until release is called.
+func HoldEnqueues(c *Client) (release func()) {
+	hold := func(isHeld bool) {
+		c.enqueuer.mu.Lock()
+		defer c.enqueuer.mu.Unlock()
+		c.enqueuer.isSenderDue = isHeld
+		c.enqueuer.dispatch()
+	}
+	hold(true)
+	return func() { hold(false) }
+}
+
+// QueuedJobWaits returns the number of waits for a job that are in no request.
+func QueuedJobWaits(c *Client) int {
+	c.jobWaits.mu.Lock()
+	defer c.jobWaits.mu.Unlock()
+	return c.jobWaits.count()
+}

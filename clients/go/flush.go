@@ -1,7 +1,9 @@
 package queen
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 )
 
@@ -20,11 +22,23 @@ type flush struct {
 	done    chan struct{}
 }
 
-// Flush waits for the messages that [Client.Submit] has accepted so far. If any have failed, the
+// Flush waits for the messages and jobs that [Client.Submit] and [Kind.Submit] have accepted so far. If any have failed, the
 // error has their number, and wraps the first [Error]. Each failure is reported by one call only.
 // It also works after [Client.Close]. If ctx ends first, the messages are still sent.
 func (c *Client) Flush(ctx context.Context) error {
-	p, s := c.producer, &c.producer.submissions
+	return joinErrors(c.producer.flush(ctx), c.enqueuer.flush(ctx))
+}
+
+// joinErrors wraps the errors only if there are two.
+func joinErrors(first, second error) error {
+	if first == nil || second == nil || first == second {
+		return cmp.Or(first, second)
+	}
+	return errors.Join(first, second)
+}
+
+func (p *producer) flush(ctx context.Context) error {
+	s := &p.submissions
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if s.pending > 0 {

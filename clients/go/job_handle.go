@@ -4,133 +4,135 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"net/http"
-	"net/url"
-	"slices"
 	"sync/atomic"
-	"time"
 )
 
-// resolveInterval is how often a wait for a result asks whether a delayed job has been pushed or cancelled.
-const resolveInterval = time.Second
-
-var endings = map[string]string{"completed": "completed", "cancelled": "cancelled", "dead_letter": "failed", "dropped": "failed", "purged": "failed"}
-
 // A JobHandle is a job by its ID. Its calls fail with [ErrConflict] if several partitions have that ID.
+// In each call, an empty group stands for [Kind.Group].
 type JobHandle[R any] struct {
-	// Pushed is set by Enqueue. A delayed job has only its Queue, Partition and ID, and a handle from [Kind.Job] only Queue and ID.
+	// Pushed is set by Enqueue. A delayed job has no Offset, and a handle from [Kind.Job] only Queue and ID.
 	Pushed
-	client *Client
-	key    string
+	client           *Client
+	kind, key, group string
+	hasOffset        bool
 	// found is the partition in which a call has found the job.
 	found atomic.Value
 }
 
-// Job returns the handle of a job that any process has enqueued, and sends nothing. Only the kind's
-// Queue is needed. key may be empty, and otherwise shortens the search.
+// Job returns the handle of a job that any process has enqueued, and sends nothing. A kind without a
+// Name matches the jobs of every kind in its Queue. key may be empty, and otherwise shortens the search.
 func (k Kind[P, R]) Job(client *Client, id, key string) *JobHandle[R] {
-	return &JobHandle[R]{Pushed: Pushed{Queue: k.Queue, ID: id}, client: client, key: key}
+	return &JobHandle[R]{Pushed: Pushed{Queue: k.Queue, ID: id}, client: client, kind: k.Name, key: key, group: k.Group}
 }
 
-func (h *JobHandle[R]) partition() string {
-	found, _ := h.found.Load().(string)
-	return cmp.Or(found, h.Partition)
+func (k Kind[P, R]) handleOf(client *Client, receipt *Receipt) *JobHandle[R] {
+	return &JobHandle[R]{Pushed: receipt.pushed, client: client, kind: k.Name, group: k.Group, hasOffset: receipt.hasOffset}
 }
 
-// State is "scheduled", "waiting", "running", "retrying", "held", "completed", "cancelled", or "failed" for a dead letter or a dropped
-// job. It is "unknown" if nothing is stored, as after the cancellation of a delayed job, or if only other groups read the partition.
+// State is "scheduled", "waiting", "running", "retrying", "held", "completed", "cancelled", "replaced", or "failed" for a dead
+// letter or a dropped job. It is "unknown" if the job is not found, or if only other groups read its partition.
 // After a replay for this group, it is that of the copy.
 func (h *JobHandle[R]) State(ctx context.Context, group string) (string, error) {
-	if h.partition() == "" {
-		if _, err := h.send(ctx, http.MethodGet, url.Values{}); errors.Is(err, ErrNotFound) {
-			return "unknown", nil
-		} else if err != nil {
-			return "unknown", err
-		}
-	}
-	wanted := JobQuery{h.Queue, h.ID, h.partition()}
-	jobs, err := h.client.findJob(ctx, wanted, url.Values{"consumerGroup": {group}})
-	if len(jobs) > 0 && len(jobs[0].Groups) == 0 && jobs[0].Source == "message" {
-		// The group does not read the partition. Only a lookup for all groups tells whether another one does.
-		jobs, err = h.client.FindJob(ctx, wanted)
-	}
-	if slices.ContainsFunc(jobs, func(it JobReport) bool { return it.Source == "timer" }) {
-		return "scheduled", nil
-	}
-	// The newest message comes first. A replay for another group says nothing about this one.
-	for _, job := range jobs {
-		switch at := slices.IndexFunc(job.Groups, func(it GroupReport) bool { return it.Name == group }); {
-		case at < 0 && job.Status == "cancelled":
-			return "cancelled", nil
-		case len(job.Groups) == 0 && job.Source == "message":
-			return "waiting", nil
-		case at >= 0 && job.Groups[at].State != "ended":
-			return job.Groups[at].State, nil
-		case at >= 0 && job.Groups[at].SkipReason != "other_group":
-			return cmp.Or(endings[job.Groups[at].Status], "unknown"), nil
-		}
-	}
-	return "unknown", err
+	entry, err := h.read(ctx, group)
+	return cmp.Or(entry.State, "unknown"), err
 }
 
-// Result is like the function [Result], and needs [Kind.ResultTTL]. The error is [ErrNotFound] if there is no such job.
+// Progress decodes the latest value of [Delivery.Progress] into value, and reports whether there is one.
+// A job that has ended has none.
+func (h *JobHandle[R]) Progress(ctx context.Context, group string, value any) (bool, error) {
+	entry, err := h.read(ctx, group)
+	if err != nil || entry.Progress == nil {
+		return false, err
+	}
+	return true, h.client.decode(entry.Progress, value)
+}
+
+// Result waits until ctx ends for the value that the handler returns, and needs [Kind.ResultTTL]. Concurrent calls share requests.
+// If the job has ended without a result, the error is [ErrJobFailed] with the code "failed", "cancelled", "replaced",
+// "expired" or "removed". It is [ErrNotFound] if there is no such job.
 func (h *JobHandle[R]) Result(ctx context.Context, group string) (value R, err error) {
-	if h.MessageID != "" {
-		return Result[R](ctx, h.client, h.Pushed, group)
+	wanted, err := h.prepareRead(ctx, group)
+	if err != nil {
+		return value, err
 	}
-	for hasExisted := h.Partition != ""; ; hasExisted = true {
-		found, err := h.send(ctx, http.MethodGet, url.Values{"consumerGroup": {group}})
-		switch {
-		case hasExisted && errors.Is(err, ErrNotFound):
-			return value, newError(ErrJobFailed, "the delayed job was cancelled, or replaced by a debounce").withCode("cancelled")
-		case err != nil:
-			return value, err
-		case !found.Scheduled:
-			return Result[R](ctx, h.client, found.Pushed, group)
-		}
-		short, cancel := context.WithTimeout(ctx, resolveInterval)
-		value, err = Result[R](short, h.client, Pushed{MessageID: found.MessageID}, group)
-		if cancel(); !errors.Is(err, context.DeadlineExceeded) || ctx.Err() != nil {
-			return value, err
-		}
+	wanted.WantsResult = true
+	entry, err := h.client.jobWaits.await(ctx, wanted)
+	h.learn(entry.Partition)
+	switch {
+	case err != nil:
+		return value, err
+	case entry.Code != "":
+		return value, newError(ErrJobFailed, "%s", entry.Error).withCode(entry.Code)
+	case entry.Result == nil:
+		return value, nil
 	}
+	return value, h.client.decode(entry.Result, &value)
 }
 
 // Cancel withdraws the job for all groups, also while it is delayed. The error is [ErrNotFound] if there is no such job.
 func (h *JobHandle[R]) Cancel(ctx context.Context) (Cancellation, error) {
-	found, err := h.send(ctx, http.MethodPost, url.Values{})
+	var response struct {
+		Cancellation
+		Partition string
+	}
+	if err := h.check(ctx, "the cancellation of a job"); err != nil {
+		return Cancellation{}, err
+	}
+	err := h.client.transport.post(ctx, "/api/v1/jobs/cancel", h.name(), &response, func() bool { return response.Partition != "" })
+	h.learn(response.Partition)
 	if errors.Is(err, ErrNotFound) && mayHaveTakenEffect(err) {
 		// The attempt whose response was lost has removed the timer.
 		err = nil
 	}
-	return found.Cancellation, err
+	return response.Cancellation, err
 }
 
-type foundJob struct {
-	Pushed
-	Cancellation
-	Scheduled bool
+func (h *JobHandle[R]) check(ctx context.Context, feature string) error {
+	if err := checkNames(h.Queue, h.ID); err != nil {
+		return err
+	}
+	return h.client.requireVersion(ctx, kindsVersion, feature)
 }
 
-// send resolves the ID with a GET, and cancels the job with a POST. It keeps the job's partition.
-func (h *JobHandle[R]) send(ctx context.Context, method string, query url.Values) (found foundJob, err error) {
-	fields := map[string]string{"queue": h.Queue, "transactionId": h.ID}
-	if partition := h.partition(); partition != "" {
-		fields["partition"] = partition
-	} else if h.key != "" {
-		fields["key"] = h.key
+func (h *JobHandle[R]) name() jobName {
+	found, _ := h.found.Load().(string)
+	name := jobName{Queue: h.Queue, ID: h.ID, Kind: h.kind, Key: h.key}
+	name.learn(cmp.Or(found, h.Partition))
+	return name
+}
+
+func (h *JobHandle[R]) learn(partition string) {
+	if partition != "" {
+		h.found.Store(partition)
 	}
-	for name, value := range fields {
-		query.Set(name, value)
+}
+
+func (h *JobHandle[R]) prepareRead(ctx context.Context, group string) (jobRead, error) {
+	wanted := jobRead{jobName: h.name(), Group: cmp.Or(group, h.group), MessageID: h.MessageID}
+	if h.hasOffset {
+		wanted.Offset = &h.Offset
 	}
-	call := request{path: "/api/v1/jobs/cancel", body: mustEncode(fields)}
-	if method == http.MethodGet {
-		call = request{method: method, path: "/api/v1/jobs/resolve?" + query.Encode()}
+	if wanted.Group == "" {
+		return wanted, noGroup(h.kind)
 	}
-	call.accept = into(&found, func() bool { return found.Partition != "" })
-	if _, err := h.client.transport.call(ctx, call); err != nil {
-		return found, err
+	if err := checkNames(wanted.Group); err != nil {
+		return wanted, err
 	}
-	h.found.Store(found.Partition)
-	return found, nil
+	return wanted, h.check(ctx, "the read of a job")
+}
+
+// read returns an empty entry for a job that is not found.
+func (h *JobHandle[R]) read(ctx context.Context, group string) (jobEntry, error) {
+	wanted, err := h.prepareRead(ctx, group)
+	if err != nil {
+		return jobEntry{}, err
+	}
+	entries, failure := h.client.transport.readJobs(ctx, []jobRead{wanted}, request{needsPermit: true})
+	if failure == nil {
+		if failure = entries[0].refusal(); failure == nil || failure.kind == ErrNotFound {
+			h.learn(entries[0].Partition)
+			return entries[0], nil
+		}
+	}
+	return jobEntry{}, failure
 }

@@ -136,30 +136,15 @@ func echo(_ context.Context, job *queen.Job[string]) (string, error) { return jo
 
 var atOnce queen.EnqueueOptions
 
-func TestEnqueuesShareTheCreationOfTheirQueue(t *testing.T) {
-	requests := &tap{}
-	client, queue, ctx := connect(t, queen.Options{Transport: requests})
-	kind := queen.Kind[string, any]{Name: "a", Queue: queue + "-new", Key: itself}
-	var callers sync.WaitGroup
-	for range 20 {
-		callers.Add(1)
-		go func() { defer callers.Done(); ok(t, second(kind.Enqueue(ctx, client, "acme", atOnce))) }()
-	}
-	callers.Wait()
-	expect(t, requests.count("/jobs/prepare"), 1)
-	pushed, err := client.Push(ctx, queen.Message{Queue: kind.Queue, Spread: true, Key: "acme", ID: "same"})
-	ok(t, err)
-	job := enqueue(ctx, t, client, kind, "acme", queen.EnqueueOptions{ID: "same"})
-	expect(t, []any{job.Partition, job.Duplicate}, []any{pushed.Partition, true})
-}
-
 func TestAKeyNeedsASeparator(t *testing.T) {
 	client, queue, ctx := connect(t, queen.Options{})
 	kind := queen.Kind[string, any]{Name: "a", Queue: queue, Key: itself, Partition: func(string) string { return "p" }}
+	// A queue that has messages keeps its options.
+	push(ctx, t, client, queue, "x")
 	expectError(t, second(kind.Enqueue(ctx, client, "acme", atOnce)), queen.ErrInvalid)
 	ok(t, client.ConfigureKeys(ctx, queue, queen.KeySettings{Separator: queen.LimitTo(":")}))
 	expect(t, enqueue(ctx, t, client, kind, "a/b", atOnce).Partition, "a/b:p")
-	for _, key := range []string{"a:b", ""} {
+	for _, key := range []string{"a:b", "", "\xff"} {
 		expectError(t, second(kind.Enqueue(ctx, client, key, atOnce)), queen.ErrInvalid)
 	}
 }
@@ -200,7 +185,7 @@ func TestAWorkerRoutesSkipsAndReturnsKinds(t *testing.T) {
 	job := enqueue(ctx, t, client, known, "x", atOnce)
 	runKinds(ctx, t, client, options, known.Handle(forward), next.Handle(echo))
 	awaitState(ctx, t, job, "completed")
-	expect(t, requests.count(job.MessageID), 0)
+	expect(t, requests.count("g/"+job.MessageID), 0)
 	expect(t, first(next.Job(client, "next", "").Result(ctx, "g")), "x")
 	expect(t, first(queen.Result[int](ctx, client, push(ctx, t, client, queue, 7), "g")), 7)
 	awaitState(ctx, t, enqueue(ctx, t, client, queen.Kind[string, any]{Name: "old", Queue: queue}, "x", atOnce), "completed")
@@ -242,12 +227,8 @@ func TestADelayedJobByItsID(t *testing.T) {
 }
 
 func TestADebounceHasALongestWaitAndAScheduleRunsNow(t *testing.T) {
-	requests := &tap{}
-	client, queue, ctx := connect(t, queen.Options{Transport: requests})
-	kind := queen.Kind[string, any]{Name: "a", Queue: queue, Debounce: itself, Delay: time.Minute}
-	enqueue(ctx, t, client, kind, "other", atOnce)
-	expect(t, requests.count(`"maxWaitMs":600000`), 1)
-	kind.Delay, kind.MaxWait = 2*time.Second, 2500*time.Millisecond
+	client, queue, ctx := connect(t, queen.Options{})
+	kind := queen.Kind[string, any]{Name: "a", Queue: queue, Debounce: itself, Delay: 2 * time.Second, MaxWait: 2500 * time.Millisecond}
 	eventually(ctx, t, func() bool {
 		enqueue(ctx, t, client, kind, "edit", atOnce)
 		return len(storedIn(ctx, t, client, queue)) > 0
@@ -305,18 +286,14 @@ func TestARepairForOneGroupLeavesTheStateAndResultOfAnother(t *testing.T) {
 
 func TestAClusterBeforeVersion14IsRefused(t *testing.T) {
 	requests := &tap{answer: func(request string) (int, string) {
-		switch {
-		case strings.HasPrefix(request, "/health"):
+		if strings.HasPrefix(request, "/health") {
 			return http.StatusOK, `{"raft":{"kinds":14,"clusterVersion":13}}`
-		case strings.Contains(request, "/jobs/"):
-			return http.StatusBadRequest, `{"error":"upgrade","code":"cluster_version"}`
 		}
 		return 0, ""
 	}}
 	client, queue, ctx := connect(t, queen.Options{Transport: requests})
-	kind, filter := queen.Kind[string, any]{Name: "a", Queue: queue}, queen.DeadLetterFilter{Queue: queue, Error: "x"}
+	filter := queen.DeadLetterFilter{Queue: queue, Error: "x"}
 	for index, err := range []error{
-		second(kind.Enqueue(ctx, client, "x", atOnce)), second(kind.Job(client, "id", "").State(ctx, "g")),
 		second(client.Debounce(ctx, "n", queen.After(time.Second).AtMost(time.Hour), queen.Message{Queue: queue})),
 		second(client.RunTimer(ctx, queue, "key")), client.Repair(ctx, "id", 1),
 		second(client.ReplayAll(ctx, filter)), second(client.DeleteDeadLetters(ctx, filter)),
@@ -326,6 +303,29 @@ func TestAClusterBeforeVersion14IsRefused(t *testing.T) {
 		}
 	}
 	expect(t, requests.count("/dlq")+requests.count("/transaction"), 0)
+}
+
+func TestAClusterBeforeVersion15IsRefusedForKinds(t *testing.T) {
+	requests := &tap{answer: func(request string) (int, string) {
+		if strings.HasPrefix(request, "/health") {
+			return http.StatusOK, `{"raft":{"kinds":15,"clusterVersion":14}}`
+		}
+		return 0, ""
+	}}
+	client, queue, ctx := connect(t, queen.Options{Transport: requests})
+	kind := queen.Kind[string, any]{Name: "a", Queue: queue, Group: "g"}
+	job := kind.Job(client, "id", "")
+	for _, err := range []error{
+		second(kind.Enqueue(ctx, client, "x", atOnce)), second(kind.Submit(ctx, client, "x", atOnce)),
+		kind.EnqueueTx(ctx, client.Begin(), "x", atOnce), second(kind.Schedule(ctx, client, "n", "0 0 1 1 *", "", "x")),
+		second(job.State(ctx, "")), second(job.Result(ctx, "")), second(job.Cancel(ctx)),
+		client.ReplayFresh(ctx, "id"), client.RepairFresh(ctx, "id", 1), second(client.ReplayAllFresh(ctx, queen.DeadLetterFilter{Queue: queue})),
+	} {
+		expectError(t, err, queen.ErrInvalid)
+		expect(t, codeOf(err), "cluster_version")
+	}
+	expect(t, requests.count("/dlq")+requests.count("/jobs/"), 0)
+	expectError(t, second(client.RunTimer(ctx, queue, "key")), queen.ErrNotFound)
 }
 
 // workOn pushes one job, and runs a worker until handle has been called so many times.

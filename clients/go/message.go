@@ -12,6 +12,8 @@ import (
 	"strings"
 	"time"
 	"unicode/utf8"
+
+	"queen.invalid/queen.git/clients/go/internal/bridge"
 )
 
 const (
@@ -47,23 +49,46 @@ type item struct {
 	Payload   any               `json:"payload"`
 }
 
-// prepare passes a message through the middleware. If it is spread, spreadBy or else its ID chooses the partition.
-// If it has no ID, it gets newID.
-func (c *Client) prepare(ctx context.Context, message Message, spreadBy, newID string) (item, error) {
-	if len(c.options.Middleware) > 0 {
-		// Only this copy moves to the heap, so a client without middleware allocates nothing here.
-		changed := message
-		changed.Headers = make(map[string]string, len(message.Headers))
-		maps.Copy(changed.Headers, message.Headers)
-		for _, middleware := range c.options.Middleware {
-			if middleware.Prepare != nil {
-				if err := middleware.Prepare(ctx, &changed); err != nil {
-					return item{}, err
-				}
+// applyPrepare passes a message through the middleware.
+func (c *Client) applyPrepare(ctx context.Context, message Message) (Message, error) {
+	if len(c.options.Middleware) == 0 {
+		return message, nil
+	}
+	// Only this copy moves to the heap, so a client without middleware allocates nothing here.
+	changed := message
+	changed.Headers = make(map[string]string, len(message.Headers))
+	maps.Copy(changed.Headers, message.Headers)
+	for _, middleware := range c.options.Middleware {
+		if middleware.Prepare != nil {
+			if err := middleware.Prepare(ctx, &changed); err != nil {
+				return Message{}, err
 			}
 		}
-		message = changed
 	}
+	return changed, nil
+}
+
+// applyPrepareToRecurring is for the message of a recurring timer, whose occurrences do not belong to the caller's trace.
+func (c *Client) applyPrepareToRecurring(ctx context.Context, message Message) (Message, error) {
+	changed, err := c.applyPrepare(context.WithValue(ctx, bridge.Recurring{}, true), message)
+	if changed.Headers["traceparent"] != message.Headers["traceparent"] {
+		delete(changed.Headers, "traceparent")
+		delete(changed.Headers, "tracestate")
+	}
+	return changed, err
+}
+
+// prepare passes a plain message through the middleware, and returns its item.
+func (c *Client) prepare(ctx context.Context, message Message, spreadBy, newID string) (item, error) {
+	message, err := c.applyPrepare(ctx, message)
+	if err != nil {
+		return item{}, err
+	}
+	return message.item(spreadBy, newID)
+}
+
+// item uses newID if the message has no ID. If it is spread, spreadBy or else its ID chooses the partition.
+func (message Message) item(spreadBy, newID string) (item, error) {
 	it := item{message.Queue, cmp.Or(message.Partition, "Default"), cmp.Or(message.ID, newID), message.Headers, message.Data}
 	switch {
 	case !message.Spread && (message.Key != "" || message.Partitions != 0):
@@ -80,12 +105,16 @@ func (c *Client) prepare(ctx context.Context, message Message, spreadBy, newID s
 	default:
 		it.Partition = spread(cmp.Or(spreadBy, it.ID), cmp.Or(message.Partitions, spreadPartitions))
 	}
-	for name, value := range it.Headers {
+	return it, cmp.Or(checkHeaders(it.Headers), checkNames(it.Queue, it.Partition, it.ID))
+}
+
+func checkHeaders(headers map[string]string) error {
+	for name, value := range headers {
 		if !utf8.ValidString(value) {
-			return it, invalid("the value of the header %q must be UTF-8", name)
+			return invalid("the value of the header %q must be UTF-8", name)
 		}
 	}
-	return it, checkNames(it.Queue, it.Partition, it.ID)
+	return nil
 }
 
 // checkNames refuses what the broker would read as an absent name, and what JSON would turn into another name.

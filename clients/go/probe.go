@@ -25,13 +25,13 @@ const noNode = -1
 var errNodeLeft = errors.New("another node has taken over")
 
 // leaderRoutes are the prefixes of the routes that a follower always forwards.
-var leaderRoutes = []string{pushPath, "/api/v1/pop/", "/api/v1/ack", transactionPath}
+var leaderRoutes = []string{pushPath, enqueuePath, "/api/v1/pop/", "/api/v1/ack", transactionPath}
 
 // node is what a client knows of one URL, to decide whether to leave it (rules R10 and R11).
 type node struct {
 	// status is from its last response to /health.
 	status atomic.Pointer[raftStatus]
-	// hasLed tells that it served its last push, pop, ack or commit without forwarding it.
+	// hasLed tells that it served its last push, enqueue, pop, ack or commit without forwarding it.
 	hasLed  atomic.Bool
 	contact contact
 	// isSupported tells that /health has shown a version that is high enough, and hidesVersion

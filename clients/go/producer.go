@@ -3,7 +3,6 @@ package queen
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"runtime"
 	"slices"
 	"sync"
@@ -11,7 +10,6 @@ import (
 )
 
 const (
-	pushPath        = "/api/v1/push"
 	requestBytesMax = 1 << 20
 	// A node is near for nearFor after it has responded to a push within nearWithin. A second request
 	// then costs more than it gains, until so many partitions wait or the first has lasted stallAfter.
@@ -21,6 +19,7 @@ const (
 	stallAfter       = 20 * time.Millisecond
 )
 
+// A partitionKey names the calls that keep their order. For a job, it is from [jobFields.orderKey].
 type partitionKey struct{ queue, partition string }
 
 // A Receipt is a push on its way to the broker.
@@ -36,6 +35,9 @@ type Receipt struct {
 	done   chan struct{}
 	pushed Pushed
 	err    error
+	// These complete pushed for a job.
+	hasOffset bool
+	timerKey  string
 	// markRead is set with the err of a submitted push.
 	markRead func()
 
@@ -55,8 +57,10 @@ type Receipt struct {
 }
 
 // producer buffers pushes, and sends them in shared requests (rules P1 to P10).
+// A client has one for plain messages and one for jobs, which differ only in their routes.
 type producer struct {
 	transport *transport
+	route     route
 
 	mu sync.Mutex
 	// drained is signalled when the last sender has ended.
@@ -78,8 +82,8 @@ type producer struct {
 	unread                unread
 }
 
-func newProducer(t *transport) *producer {
-	p := &producer{transport: t, buffered: map[partitionKey][]*Receipt{}}
+func newProducer(t *transport, route route) *producer {
+	p := &producer{transport: t, route: route, buffered: map[partitionKey][]*Receipt{}}
 	p.drained.L = &p.mu
 	p.pacer = pacer{mu: &p.mu, dispatch: p.dispatch, limit: stallAfter}
 	p.repeats = repeats[*Receipt]{
@@ -93,7 +97,6 @@ func newProducer(t *transport) *producer {
 // add waits for room in the buffer.
 func (p *producer) add(ctx context.Context, r *Receipt) error {
 	p.mu.Lock()
-	r.deadline = time.Now().Add(p.transport.Deadline)
 	switch {
 	case p.isClosed:
 		p.fail(r, newError(ErrClosed, "the client is closed"))
@@ -109,7 +112,7 @@ func (p *producer) add(ctx context.Context, r *Receipt) error {
 		p.waiting = append(p.waiting, r)
 	}
 	p.mu.Unlock()
-	timer := time.NewTimer(p.transport.Deadline)
+	timer := time.NewTimer(time.Until(r.deadline))
 	defer timer.Stop()
 	select {
 	case <-r.admitted:
@@ -176,6 +179,16 @@ func (p *producer) isRequestDue() bool {
 	isBusy := len(p.ready) >= secondPartitions || p.count >= p.transport.BatchSize || p.bytes >= requestBytesMax
 	isDistant := !p.pacer.startedAt.Before(p.nearUntil)
 	return p.requests == 0 || isBusy || isDistant || !p.pacer.holds()
+}
+
+// await returns the error of a push, which it withdraws if ctx ends first.
+func (p *producer) await(ctx context.Context, r *Receipt) error {
+	select {
+	case <-r.done:
+	case <-ctx.Done():
+		p.withdraw(r, ctx.Err())
+	}
+	return r.err
 }
 
 // withdraw gives r a result. A message that may have been stored is still repeated, so that no later one overtakes it.
@@ -326,14 +339,6 @@ func (p *producer) take() (batch []*Receipt, keys []partitionKey) {
 	return batch, keys
 }
 
-type itemResult struct {
-	Status, Code, Error string
-	MessageID           string `json:"message_id"`
-	Offset              uint64
-	// Room is the number of the partition's items that a cap would have taken.
-	Room int
-}
-
 // A shipment is a batch on its way, which may take several requests.
 type shipment struct {
 	batch  []*Receipt
@@ -385,16 +390,13 @@ func (p *producer) post(part []*Receipt, deadline time.Time, yields yielding) ([
 		r.attempt = attempt
 	}
 	var results []itemResult
-	isUnknown := func(it itemResult) bool {
-		return it.Status != "queued" && it.Status != "duplicate" && it.Status != "error"
-	}
-	call := request{path: pushPath, deadline: deadline, shared: attempt, yields: yields}
+	call := request{path: p.route.path, wantsItemErrors: true, deadline: deadline, shared: attempt, yields: yields}
 	if !slices.ContainsFunc(part, func(r *Receipt) bool { return r.hasHeaders }) {
 		call.check = checkNone
 	}
 	call.accept = func(text []byte) bool {
-		results = make([]itemResult, 0, len(part))
-		return json.Unmarshal(text, &results) == nil && len(results) == len(part) && !slices.ContainsFunc(results, isUnknown)
+		results = p.route.parse(text, part)
+		return results != nil
 	}
 	call.begin = func() bool {
 		p.mu.Lock()
@@ -413,7 +415,7 @@ func (p *producer) post(part []*Receipt, deadline time.Time, yields yielding) ([
 		}
 	}
 	p.mu.Unlock()
-	call.body = list(`{"items":[`, items, "]}")
+	call.body = list(p.route.bodyStart, items, "]}")
 	sent, err := p.transport.call(context.Background(), call)
 	p.mu.Lock()
 	for _, r := range part {
@@ -427,12 +429,13 @@ func (p *producer) resolve(part []*Receipt, results []itemResult, s shipment) (i
 	refused, reasons := map[partitionKey][]*Receipt{}, map[partitionKey]itemResult{}
 	for index, r := range part {
 		if it := results[index]; it.Status == "error" {
-			refused[r.key], reasons[r.key] = append(refused[r.key], r), it
+			// The broker refuses a partition's items together, and unordered jobs with different keys can share one.
+			key := partitionKey{r.key.queue, it.Partition}
+			refused[key], reasons[key] = append(refused[key], r), it
 		} else {
-			// Only a repetition of this call can have stored a generated ID.
-			isDuplicate := it.Status == "duplicate" && !r.isGenerated
 			p.settle(r)
-			r.resolve(Pushed{r.key.queue, r.key.partition, r.id, it.MessageID, it.Offset, isDuplicate}, nil)
+			r.hasOffset, r.timerKey = it.Offset != nil, it.TimerKey
+			r.resolve(it.pushed(r.key.queue, r.id), nil)
 		}
 	}
 	var fitting []*Receipt
@@ -445,8 +448,15 @@ func (p *producer) resolve(part []*Receipt, results []itemResult, s shipment) (i
 		// Each attempt has fewer messages than the one before.
 		room := max(min(reasons[key].Room, len(together)-1), 0)
 		fitting = append(fitting, together[:room]...)
-		p.failAll(together[room:], key, err)
-		p.failBehind(key, err, s.batch[slices.Index(s.batch, together[room]):])
+		blocked := map[partitionKey]bool{}
+		for _, r := range together[room:] {
+			p.fail(r, err)
+			blocked[r.key] = true
+		}
+		later := s.batch[slices.Index(s.batch, together[room]):]
+		for key := range blocked {
+			p.failBehind(key, err, later)
+		}
 	}
 	return isPaused || p.store(fitting, s)
 }

@@ -55,7 +55,7 @@ func (c *consumer) sendProgress(tickets []*ticket) {
 }
 
 func (c *consumer) postProgress(ctx context.Context, tickets []*ticket) *Error {
-	if failure := new(Error); errors.As(c.client.requireJobs(ctx, "progress"), &failure) {
+	if failure := new(Error); errors.As(c.client.requireVersion(ctx, jobsVersion, "progress"), &failure) {
 		return failure
 	}
 	if tickets = slices.DeleteFunc(slices.Clone(tickets), func(t *ticket) bool { return !t.isWanted() }); len(tickets) == 0 {

@@ -5,9 +5,10 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"time"
 )
 
-// Pushed is a durable message.
+// Pushed is a durable message or job.
 type Pushed struct {
 	Queue, Partition string
 	// ID is the caller's, or the generated one. MessageID is the broker's.
@@ -25,9 +26,24 @@ func (c *Client) Push(ctx context.Context, message Message) (Pushed, error) {
 		return c.push(ctx, message)
 	}
 	var pushed Pushed
+	err := c.aroundPush(ctx, message, func(ctx context.Context) (err error) {
+		pushed, err = c.push(ctx, message)
+		return err
+	})
+	if err != nil {
+		return Pushed{}, err
+	}
+	return pushed, nil
+}
+
+// aroundPush runs a push or an enqueue inside the middleware.
+func (c *Client) aroundPush(ctx context.Context, message Message, push func(context.Context) error) error {
+	if len(c.options.Middleware) == 0 {
+		return push(ctx)
+	}
 	var outcome error = invalid("a middleware did not call next, so nothing was pushed")
 	next := func(ctx context.Context) error {
-		pushed, outcome = c.push(ctx, message)
+		outcome = push(ctx)
 		return outcome
 	}
 	for _, middleware := range slices.Backward(c.options.Middleware) {
@@ -36,9 +52,9 @@ func (c *Client) Push(ctx context.Context, message Message) (Pushed, error) {
 		}
 	}
 	if err := next(ctx); err != nil {
-		return Pushed{}, err
+		return err
 	}
-	return pushed, outcome
+	return outcome
 }
 
 func (c *Client) push(ctx context.Context, message Message) (Pushed, error) {
@@ -46,12 +62,8 @@ func (c *Client) push(ctx context.Context, message Message) (Pushed, error) {
 	if err != nil {
 		return Pushed{}, err
 	}
-	select {
-	case <-receipt.done:
-	case <-ctx.Done():
-		c.producer.withdraw(receipt, ctx.Err())
-	}
-	return receipt.pushed, receipt.err
+	err = c.producer.await(ctx, receipt)
+	return receipt.pushed, err
 }
 
 // Submit is like [Client.Push], but waits only for room in the buffer. Use it to push quickly from one goroutine: a
@@ -72,6 +84,7 @@ func (c *Client) submit(ctx context.Context, message Message, isLogged bool) (*R
 	if receipt.json, err = encode(it); err != nil {
 		return nil, err
 	}
+	receipt.deadline = time.Now().Add(c.options.Deadline)
 	if err := c.producer.add(ctx, receipt); err != nil {
 		return nil, err
 	}

@@ -92,14 +92,10 @@ type JobEvent struct {
 // FindJob reports what has happened to each job with an ID. An empty result means that the job was
 // never pushed, or is no longer stored.
 func (c *Client) FindJob(ctx context.Context, wanted JobQuery) ([]JobReport, error) {
-	return c.findJob(ctx, wanted, url.Values{})
-}
-
-func (c *Client) findJob(ctx context.Context, wanted JobQuery, query url.Values) ([]JobReport, error) {
 	if err := checkNames(wanted.Queue, wanted.ID); err != nil {
 		return nil, err
 	}
-	query["queue"], query["transactionId"] = []string{wanted.Queue}, []string{wanted.ID}
+	query := url.Values{"queue": {wanted.Queue}, "transactionId": {wanted.ID}}
 	if wanted.Partition != "" {
 		query.Set("partition", wanted.Partition)
 	}

@@ -39,7 +39,7 @@ func (w writes) isResultRefused(err *Error) bool {
 		largestKey, others = max(largestKey, len(write.Value)), others+len(mustEncode(write))
 	}
 	for _, push := range w.pushes {
-		others += len(push)
+		others += len(push.json)
 	}
 	for _, timer := range w.timers {
 		others += len(timer.json)

@@ -6,8 +6,6 @@ import (
 	"encoding/json"
 	"strings"
 	"time"
-
-	"queen.invalid/queen.git/clients/go/internal/bridge"
 )
 
 // When tells when a timer fires, by the broker's clock. [After], [At] and [Cron] return one.
@@ -70,16 +68,15 @@ func (tx *Tx) later(ctx context.Context, when When, message Message, debounce st
 
 // Schedule sets a timer that pushes the message. It replaces the queue's timer with the same key.
 func (tx *Tx) Schedule(ctx context.Context, key string, when When, message Message) error {
-	id := newID()
+	id, apply := newID(), tx.client.applyPrepare
 	if when.cron != "" {
 		// A recurring timer derives its IDs from its key, so that scheduling it again changes nothing.
-		// Its occurrences do not belong to the caller's trace.
-		id, ctx = key, context.WithValue(ctx, bridge.Recurring{}, true)
+		id, apply = key, tx.client.applyPrepareToRecurring
 	}
-	it, err := tx.client.prepare(ctx, message, "", id)
-	if when.cron != "" && it.Headers["traceparent"] != message.Headers["traceparent"] {
-		delete(it.Headers, "traceparent")
-		delete(it.Headers, "tracestate")
+	var it item
+	message, err := apply(ctx, message)
+	if err == nil {
+		it, err = message.item("", id)
 	}
 	return tx.addTimer(ctx, key, when, it, cmp.Or(checkNames(key), err))
 }
@@ -91,7 +88,7 @@ func (tx *Tx) addTimer(ctx context.Context, key string, when When, it item, err 
 	if when.maxWaitMs != nil && (when.delayMs == nil || *when.maxWaitMs < *when.delayMs) {
 		err = invalid("AtMost needs a time from After, and must not be below its delay")
 	} else if when.maxWaitMs != nil && err == nil {
-		err = tx.client.requireJobs(ctx, "AtMost")
+		err = tx.client.requireVersion(ctx, jobsVersion, "AtMost")
 	}
 	timer := struct {
 		item
@@ -160,11 +157,12 @@ func (c *Client) CancelTimer(ctx context.Context, queue, key string) (bool, erro
 // RunTimer fires a timer now, and returns the ID of its message. A recurring one keeps its schedule.
 // The error is [ErrNotFound] if no such timer is pending.
 func (c *Client) RunTimer(ctx context.Context, queue, key string) (string, error) {
-	if err := cmp.Or(checkNames(queue, key), c.requireJobs(ctx, "RunTimer")); err != nil {
+	if err := cmp.Or(checkNames(queue, key), c.requireVersion(ctx, jobsVersion, "RunTimer")); err != nil {
 		return "", err
 	}
 	text := mustEncode(map[string]string{"op": "run", "queue": queue, "timerKey": key, "txn": newID()})
-	result, err := c.commitWrites(ctx, writes{timers: []timerWrite{{queue, key, text}}})
+	results, err := c.commitWrites(ctx, writes{timers: []timerWrite{{queue, key, text}}})
+	result := results.last()
 	if err == nil && result.Status != "due" {
 		return "", newError(ErrNotFound, "the queue %q has no pending timer %q", queue, key)
 	}

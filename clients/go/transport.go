@@ -84,6 +84,8 @@ type request struct {
 	takesSpares, mayWait bool
 	// checksGroup refuses to create a group that looks misspelt (rule W29).
 	checksGroup bool
+	// wantsItemErrors asks for the status 200 even if a cap refuses an item (rule P10).
+	wantsItemErrors bool
 	// isMinimal asks for a response without a document.
 	isMinimal bool
 	// isAside means that a timeout does not move the client.
@@ -482,8 +484,7 @@ func (t *transport) exchange(ctx context.Context, index int, r request, token *t
 		"User-Agent":       {"queen-client-go"},
 		"X-Queen-Consumer": {t.consumer},
 	}
-	if r.path == pushPath && r.begin != nil {
-		// Without it, the status is 429 if a cap refuses any item.
+	if r.wantsItemErrors {
 		call.Header["Queen-Item-Errors"] = []string{"true"}
 	}
 	if len(r.body) > continueAboveBytes {

@@ -32,7 +32,7 @@ type Tx struct {
 }
 
 type writes struct {
-	pushes [][]byte
+	pushes []pushWrite
 	keys   []keyWrite
 	timers []timerWrite
 	guards []*Lock
@@ -40,6 +40,31 @@ type writes struct {
 	// checkpoints counts those that have taken the earlier writes. step is set for the commit of one.
 	checkpoints int
 	step        *jobPlace
+}
+
+// A pushWrite is a plain message or a job. They share a list, so that a partition has the order of the calls.
+type pushWrite struct {
+	json []byte
+	// jobQueue is empty for a plain message.
+	jobQueue string
+}
+
+func (p pushWrite) isJob() bool { return p.jobQueue != "" }
+
+// pushOperations returns an operation for each run of messages or of jobs.
+func pushOperations(pushes []pushWrite) (operations []any) {
+	var run [][]byte
+	for index, it := range pushes {
+		if run = append(run, it.json); index+1 < len(pushes) && pushes[index+1].isJob() == it.isJob() {
+			continue
+		}
+		start := `{"type":"push","items":[`
+		if it.isJob() {
+			start = `{"type":"enqueue","jobs":[`
+		}
+		operations, run = append(operations, json.RawMessage(list(start, run, "]}"))), nil
+	}
+	return operations
 }
 
 // Begin returns an empty transaction for [Client.Commit]. It sends nothing.
@@ -52,7 +77,7 @@ func (tx *Tx) Push(ctx context.Context, message Message) error {
 	if err == nil {
 		text, err = encode(it)
 	}
-	return tx.add(err, func() { tx.pushes = append(tx.pushes, text) })
+	return tx.add(err, func() { tx.pushes = append(tx.pushes, pushWrite{json: text}) })
 }
 
 // Guard makes the transaction commit only while the lock is held. Otherwise the code is "kv_precondition".
@@ -133,9 +158,7 @@ func (w writes) body(ack *ack) []byte {
 	} else {
 		body.Operations = append(body.Operations, ack)
 	}
-	if len(w.pushes) > 0 {
-		body.Operations = append(body.Operations, json.RawMessage(list(`{"type":"push","items":[`, w.pushes, "]}")))
-	}
+	body.Operations = append(body.Operations, pushOperations(w.pushes)...)
 	for _, lock := range w.guards {
 		body.Keys = append(body.Keys, lock.permit.Load().Guard)
 	}
@@ -150,33 +173,43 @@ func (w writes) body(ack *ack) []byte {
 // Each call is a new transaction, so do not repeat one whose error has MayHaveTakenEffect.
 // Concurrent commits without a guard share requests, as do the client's writes of keys and timers.
 func (c *Client) Commit(ctx context.Context, tx *Tx) error {
-	if tx.isJob {
-		return invalid("a job's writes are committed with its ack, when its handler returns")
-	}
-	_, err := c.commitWrites(ctx, tx.snapshot())
+	_, err := c.CommitWithJobs(ctx, tx)
 	return err
 }
 
-// commitWrites returns the result of the last operation, if w has neither a guard nor a step.
-func (c *Client) commitWrites(ctx context.Context, w writes) (operationResult, error) {
+// CommitWithJobs is like [Client.Commit], and returns the jobs of [Kind.EnqueueTx] in the order of those calls.
+// Duplicate tells that the broker has skipped a job. A delayed one has no Offset.
+func (c *Client) CommitWithJobs(ctx context.Context, tx *Tx) ([]Pushed, error) {
+	if tx.isJob {
+		return nil, invalid("a job's writes are committed with its ack, when its handler returns")
+	}
+	w := tx.snapshot()
+	results, err := c.commitWrites(ctx, w)
+	if err != nil {
+		return nil, err
+	}
+	return results.jobs(w.pushes), nil
+}
+
+func (c *Client) commitWrites(ctx context.Context, w writes) (operationResults, error) {
 	if w.err != nil || (w.count() == 0 && w.step == nil) {
-		return operationResult{}, w.err
+		return nil, w.err
 	}
 	if len(w.guards) > 0 || w.step != nil {
-		return operationResult{}, c.commitAlone(ctx, w)
+		return c.commitAlone(ctx, w)
 	}
-	result, err := c.committer.commit(ctx, w)
+	results, err := c.committer.commit(ctx, w)
 	if err != nil {
-		return result, err
+		return nil, err
 	}
-	return result, nil
+	return results, nil
 }
 
 // commitAlone is for a transaction that races a lock or a lease, and so must not wait for others.
-func (c *Client) commitAlone(ctx context.Context, w writes) error {
+func (c *Client) commitAlone(ctx context.Context, w writes) (operationResults, error) {
 	giveBack, err := takeTurns(ctx, w.guards)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer giveBack()
 	var response decision
@@ -187,12 +220,13 @@ func (c *Client) commitAlone(ctx context.Context, w writes) error {
 	call := request{path: transactionPath, body: w.body(nil), accept: into(&response, isComplete), timeout: guardedTimeout(w.guards)}
 	call.check, call.needsPermit = checkStrict, true
 	if _, err := c.transport.send(ctx, call); err != nil {
-		return err
+		return nil, err
 	}
-	if _, err := response.result(); err != nil {
-		return err
+	results, failure := response.result()
+	if failure != nil {
+		return nil, failure
 	}
-	return nil
+	return results, nil
 }
 
 // commitOne commits the write that add makes.
@@ -201,5 +235,6 @@ func (c *Client) commitOne(ctx context.Context, add func(*Tx) error) (operationR
 	if err := add(tx); err != nil {
 		return operationResult{}, err
 	}
-	return c.commitWrites(ctx, tx.snapshot())
+	results, err := c.commitWrites(ctx, tx.snapshot())
+	return results.last(), err
 }

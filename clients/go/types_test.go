@@ -40,6 +40,7 @@ func TestWrongPayloadsAndResultsDoNotCompile(t *testing.T) {
 		`send.Enqueue(ctx, client, Mail{Too: "ada"}, options)`,
 		`send.Enqueue(ctx, client, Order{To: "ada"}, options)`,
 		`send.Enqueue(ctx, client, map[string]string{"To": "ada"}, options)`,
+		`send.Submit(ctx, client, Order{}, options)`,
 		`send.EnqueueTx(ctx, client.Begin(), Order{}, options)`,
 		`send.Schedule(ctx, client, "daily", "0 3 * * *", "UTC", Order{})`,
 		`send.Handle(func(context.Context, *queen.Job[Order]) (int, error) { return 0, nil })`,

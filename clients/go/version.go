@@ -5,31 +5,60 @@ import (
 	"context"
 	"encoding/json"
 	"net/http"
+	"sync/atomic"
+	"time"
 )
 
 // kindsMin is the raft.kinds of release 0.8.0.
 const kindsMin = 14
 
-// jobsVersion is the cluster version that has kinds of job.
+// jobsVersion is the cluster version that has progress, checkpoints, repairs and the longest wait of a timer.
 const jobsVersion = 14
+
+// kindsVersion is the cluster version in which the broker enqueues and reads the jobs of a kind.
+const kindsVersion = 15
 
 // ackPartsVersion is the cluster version in which the acks of several workers can share a request.
 const ackPartsVersion = 14
 
-// requireJobs refuses a cluster that would ignore a field of the feature. The job of a unit test has no cluster.
-func (c *Client) requireJobs(ctx context.Context, feature string) error {
-	if c.transport == nil || c.hasJobs.Load() {
+// clusterVersion is the highest version that the cluster has shown. A cluster never returns to a lower one.
+type clusterVersion struct {
+	known atomic.Int64
+	// turn is held during a request. The callers that wait for it use its response.
+	turn chan struct{}
+}
+
+// requireVersion refuses a cluster that would ignore a field of the feature. The job of a unit test has no cluster.
+func (c *Client) requireVersion(ctx context.Context, version int64, feature string) error {
+	if c.transport == nil || c.version.known.Load() >= version {
 		return nil
 	}
-	var body struct{ Raft *struct{ ClusterVersion int } }
-	call := request{method: http.MethodGet, path: "/health", accept: into(&body, func() bool { return body.Raft != nil }), needsPermit: true}
-	if _, err := c.transport.send(ctx, call); err != nil {
+	// The wait for the turn counts, so that an outage does not add up the callers' deadlines.
+	deadline := time.Now().Add(c.options.Deadline)
+	select {
+	case c.version.turn <- struct{}{}:
+		defer func() { <-c.version.turn }()
+	case <-ctx.Done():
+		err := notSent()
+		err.addEnd(ctx)
 		return err
 	}
-	if body.Raft.ClusterVersion < jobsVersion {
-		return invalid("%s needs cluster version %d: upgrade every node to 0.8.0 or later", feature, jobsVersion).withCode("cluster_version")
+	if c.version.known.Load() >= version {
+		return nil
 	}
-	c.hasJobs.Store(true)
+	var body struct {
+		Raft *struct{ ClusterVersion int64 }
+	}
+	call := request{method: http.MethodGet, path: "/health", accept: into(&body, func() bool { return body.Raft != nil }), deadline: deadline}
+	if _, err := c.transport.call(ctx, call); err != nil {
+		// Whatever became of this request, the caller's own has not been sent.
+		err.MayHaveTakenEffect = false
+		return err
+	}
+	shown := body.Raft.ClusterVersion
+	if c.version.known.Store(max(shown, c.version.known.Load())); shown < version {
+		return invalid("%s needs cluster version %d, but the cluster has %d: upgrade every node", feature, version, shown).withCode("cluster_version")
+	}
 	return nil
 }
 

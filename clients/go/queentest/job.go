@@ -29,12 +29,13 @@ func NewJob[T any](t testing.TB, message queen.Message) *queen.Job[T] {
 
 // Writes is what a handler has added to its job, including what its checkpoints would have committed.
 type Writes struct {
+	// Pushes has the plain messages. The jobs of a kind are only in Enqueued.
 	Pushes []Push
 	// Keys and Timers have the merged operations, with the fields of the HTTP API.
 	Keys, Timers []map[string]any
 	// Result is the value of SetResult, or null.
 	Result json.RawMessage
-	// Enqueued has the pushes and then the timers, as [NewClient] lists them.
+	// Enqueued has the pushes and jobs, and then the timers, as [NewClient] lists them.
 	Enqueued []Enqueued
 	// Progress and Checkpoints have the value of each call.
 	Progress, Checkpoints []json.RawMessage

@@ -16,20 +16,21 @@ import (
 )
 
 type command struct {
-	Op, Queue, Partition, ID, Debounce, Key string
-	N, Of, Callers                          int
-	Data                                    json.RawMessage
-	Spread, Alone, Guarded, Replay, Unread  bool
-	Timers                                  bool
-	WithdrawMs, TTLSeconds                  int
-	Seconds                                 float64
-	MessageID, Kind, Error                  string
-	DelayMs                                 *int
-	Partitions, PadBytes                    int
-	MaxInFlight, MaxBacklog                 *int
-	RatePerSecond                           *float64
-	Settings                                map[string]json.RawMessage
-	Options                                 map[string]any
+	Op, Queue, Partition, ID, Debounce, Key       string
+	Unique, Name                                  string
+	N, Of, Callers                                int
+	Data                                          json.RawMessage
+	Spread, Alone, Guarded, Replay, Unread        bool
+	Timers, InTransaction, Fresh                  bool
+	WithdrawMs, TTLSeconds, DebounceMs, MaxWaitMs int
+	Seconds                                       float64
+	MessageID, Kind, Error                        string
+	DelayMs                                       *int
+	Partitions, PadBytes                          int
+	MaxInFlight, MaxBacklog                       *int
+	RatePerSecond                                 *float64
+	Settings                                      map[string]json.RawMessage
+	Options                                       map[string]any
 }
 
 // pushed has the results of pushes, by the numbers of their commands.
@@ -44,7 +45,9 @@ func obey(pushes *sync.WaitGroup) {
 		must(input.Decode(&c))
 		if c.Op == "bench" {
 			c.bench()
-		} else if (c.Op == "enqueue" && !c.Alone) || c.Op == "schedule" || c.Op == "runTimer" {
+		} else if c.Op == "enqueue" && !c.Alone && !c.InTransaction && c.WithdrawMs == 0 {
+			c.submitJob(pushes)
+		} else if (c.InTransaction && !c.Alone) || c.Op == "schedule" || c.Op == "scheduleJob" || c.Op == "runTimer" {
 			// One at a time, so that a partition or a timer has the order of the commands.
 			c.report(c.call())
 		} else if c.Op != "push" || c.Alone || c.WithdrawMs > 0 {
@@ -122,11 +125,14 @@ func (c command) call() (fields, error) {
 		return c.stored(client.Push(ctx, c.message()))
 	case "enqueue":
 		return c.enqueue(ctx)
+	case "scheduleJob":
+		key, err := c.kind().Schedule(ctx, client, c.Name, "0 0 1 1 *", "", c.Data)
+		return fields{"key": key}, err
 	case "jobState":
-		state, err := c.job().State(ctx, given.Group)
+		state, err := c.job().State(ctx, "")
 		return fields{"state": state}, err
 	case "jobResult":
-		value, err := c.job().Result(ctx, given.Group)
+		value, err := c.job().Result(ctx, "")
 		return fields{"value": value}, err
 	case "jobCancel":
 		return c.cancelJob(ctx)
@@ -157,7 +163,11 @@ func (c command) call() (fields, error) {
 	case "letters":
 		return c.letters(ctx)
 	case "replayAll":
-		count, err := client.ReplayAll(ctx, queen.DeadLetterFilter{Queue: given.Queue, Group: given.Group, Key: c.Key})
+		replayAll := client.ReplayAll
+		if c.Fresh {
+			replayAll = client.ReplayAllFresh
+		}
+		count, err := replayAll(ctx, queen.DeadLetterFilter{Queue: given.Queue, Group: given.Group, Key: c.Key})
 		return fields{"count": count}, err
 	case "cancel":
 		cancelled, err := client.Cancel(ctx, given.Queue, c.Partition, c.ID)
@@ -229,10 +239,13 @@ func summary(job queen.JobReport) fields {
 }
 
 func (c command) letters(ctx context.Context) (fields, error) {
-	ids := []string{}
+	ids, replay := []string{}, client.Replay
+	if c.Fresh {
+		replay = client.ReplayFresh
+	}
 	for letter, err := range client.AllDeadLetters(ctx, queen.DeadLetterFilter{Queue: given.Queue, Group: given.Group, Key: c.Key}) {
 		if err == nil && c.Replay {
-			err = client.Replay(ctx, letter.LetterID)
+			err = replay(ctx, letter.LetterID)
 		}
 		if err != nil {
 			return nil, err

@@ -62,6 +62,10 @@ func (w write) addTo(ctx context.Context, tx *queen.Tx) (err error) {
 		return tx.Incr(key(w.Key), w.Delta, ttl)
 	case "push":
 		return tx.Push(ctx, queen.Message{Queue: given.Queue + "-out", ID: w.Key, Data: w.Value})
+	case "enqueue":
+		kind := queen.Kind[fields, any]{Name: defaultKind, Queue: given.Queue + "-out", Group: given.Group}
+		kind.Partition = func(fields) string { return "p" }
+		return kind.EnqueueTx(ctx, tx, fields{"n": w.Value}, queen.EnqueueOptions{ID: w.Key})
 	case "delete":
 		return tx.Delete(key(w.Key))
 	}

@@ -1,13 +1,20 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
+	"sync"
 	"time"
 
 	queen "queen.invalid/queen.git/clients/go"
 )
+
+const defaultKind = "mail.send"
+
+// handles has the handles of enqueues, by the numbers of their commands.
+var handles sync.Map
 
 var causes = map[error]string{
 	queen.ErrCancelled: "cancelled", queen.ErrStopTimeout: "stopped", queen.ErrAborted: "stopped",
@@ -17,13 +24,13 @@ var causes = map[error]string{
 func kindWorker(options queen.WorkerOptions) *queen.Worker {
 	var handlers []queen.KindHandler
 	for _, name := range given.Kinds {
-		kind := queen.Kind[orders, any]{Name: name, Queue: given.Queue, ResultTTL: options.ResultTTL}
+		kind := queen.Kind[orders, any]{Name: name, Queue: given.Queue, Group: given.Group, ResultTTL: options.ResultTTL}
 		handlers = append(handlers, kind.Handle(func(ctx context.Context, job *queen.Job[orders]) (any, error) {
 			return job.Data.result(), handle(ctx, []*queen.Job[orders]{job})
 		}))
 	}
 	options.ResultTTL = 0
-	return queen.NewKindWorker(client, given.Group, handlers, queen.KindWorkerOptions{WorkerOptions: options, Skip: given.SkipKinds})
+	return queen.NewKindWorker(client, "", handlers, queen.KindWorkerOptions{WorkerOptions: options, Skip: given.SkipKinds})
 }
 
 func constant(value string) func(json.RawMessage) string {
@@ -34,21 +41,63 @@ func constant(value string) func(json.RawMessage) string {
 }
 
 func (c command) kind() queen.Kind[json.RawMessage, any] {
-	return queen.Kind[json.RawMessage, any]{Name: c.Kind, Queue: given.Queue, Key: constant(c.Key), Partition: constant(c.Partition)}
+	kind := queen.Kind[json.RawMessage, any]{
+		Name: cmp.Or(c.Kind, defaultKind), Queue: given.Queue, Group: given.Group,
+		Key: constant(c.Key), Partition: constant(c.Partition), Unique: constant(c.Unique), Debounce: constant(c.Debounce),
+	}
+	if c.Debounce != "" {
+		kind.Delay = cmp.Or(time.Duration(c.DebounceMs)*time.Millisecond, time.Hour)
+		kind.MaxWait = time.Duration(c.MaxWaitMs) * time.Millisecond
+	}
+	return kind
 }
 
-func (c command) job() *queen.JobHandle[any] { return c.kind().Job(client, c.ID, c.Key) }
+func (c command) job() *queen.JobHandle[any] {
+	if job, isKnown := handles.Load(c.Of); isKnown && c.ID == "" {
+		return job.(*queen.JobHandle[any])
+	}
+	return c.kind().Job(client, c.ID, c.Key)
+}
 
-func (c command) enqueue(ctx context.Context) (fields, error) {
+func (c command) enqueueOptions() queen.EnqueueOptions {
 	options := queen.EnqueueOptions{ID: c.ID}
 	if c.DelayMs != nil {
 		options.When = queen.After(time.Duration(*c.DelayMs) * time.Millisecond)
 	}
-	job, err := c.kind().Enqueue(ctx, client, c.Data, options)
+	return options
+}
+
+func (c command) submitJob(pushes *sync.WaitGroup) {
+	if receipt, err := c.kind().Submit(context.Background(), client, c.Data, c.enqueueOptions()); err != nil {
+		c.report(nil, err)
+	} else {
+		start(pushes, func() { c.report(c.enqueued(receipt.Wait(context.Background()))) })
+	}
+}
+
+func (c command) enqueue(ctx context.Context) (fields, error) {
+	if !c.InTransaction {
+		return c.enqueued(c.kind().Enqueue(ctx, client, c.Data, c.enqueueOptions()))
+	}
+	tx := client.Begin()
+	if err := c.kind().EnqueueTx(ctx, tx, c.Data, c.enqueueOptions()); err != nil {
+		return nil, err
+	}
+	jobs, err := client.CommitWithJobs(ctx, tx)
 	if err != nil {
 		return nil, err
 	}
-	return fields{"partition": job.Partition, "id": job.ID}, nil
+	job := c.kind().Job(client, jobs[0].ID, c.Key)
+	job.Pushed = jobs[0]
+	return c.enqueued(job, nil)
+}
+
+func (c command) enqueued(job *queen.JobHandle[any], err error) (fields, error) {
+	if err != nil {
+		return nil, err
+	}
+	handles.Store(c.N, job)
+	return fields{"partition": job.Partition, "id": job.ID, "duplicate": job.Duplicate}, nil
 }
 
 func (c command) cancelJob(ctx context.Context) (fields, error) {
@@ -61,10 +110,13 @@ func (c command) cancelJob(ctx context.Context) (fields, error) {
 }
 
 func (c command) repair(ctx context.Context) (fields, error) {
-	count := 0
+	count, repair := 0, client.Repair
+	if c.Fresh {
+		repair = client.RepairFresh
+	}
 	for letter, err := range client.AllDeadLetters(ctx, queen.DeadLetterFilter{Queue: given.Queue, Group: given.Group, Error: c.Error}) {
 		if err == nil {
-			err = client.Repair(ctx, letter.LetterID, c.Data)
+			err = repair(ctx, letter.LetterID, c.Data)
 		}
 		if err != nil {
 			return nil, err
