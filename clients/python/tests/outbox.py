@@ -343,6 +343,22 @@ async def test_a_relay_that_is_killed_after_sending_part_of_a_batch(rig, client,
     assert await rig.arrived() == {"a": [1, 2], "b": [3]}
 
 
+async def test_a_row_with_a_kind_is_a_job_in_the_order_of_its_key(rig, client, url):
+    insert = "INSERT INTO outbox (queue, key, kind, payload) VALUES (%s, 'acme/ada', %s, %s)"
+    for n, kind in enumerate(["bill", None, "ship"]):
+        rig.database.execute(insert, [rig.queue, kind, Jsonb(n)])
+    rig.database.execute(insert, [f"{rig.queue}-new", "bill", Jsonb(3)])
+    with pytest.raises(psycopg.errors.CheckViolation):
+        rig.database.execute(insert, [rig.queue, "", Jsonb(4)])
+    rig.start(url)
+    await rig.drained()
+    assert await rig.arrived() == {"acme/ada": [0, 1, 2]}
+    messages = (await client.request("GET", "/api/v1/messages", query={"queue": rig.queue}))["messages"]
+    assert {it["data"]: it["headers"].get("kind") for it in messages} == {0: "bill", 1: None, 2: "ship"}
+    created = await client.request("POST", "/api/v1/configure", json={"queue": f"{rig.queue}-new", "options": {}})
+    assert created["options"]["preset"] == "jobs"
+
+
 async def test_numbers_keep_their_digits(rig, proxy):
     insert = "INSERT INTO outbox (queue, key, payload) VALUES (%s, 'a', %s)"
     rig.database.execute(insert, [rig.queue, '{"n": 1e4300, "price": 0.10000000000000000001}'])
@@ -378,24 +394,27 @@ async def test_rows_are_sent_beside_a_publication_of_all_tables(rig, url):
 
 @pytest.mark.parametrize("schema", [PREVIOUS_SCHEMA, SCHEMA], ids=["previous", "current"])
 async def test_running_the_schema_again_upgrades_it_and_keeps_its_state(rig, url):
-    relay = rig.start(url)
     rig.insert(rig.database, "a", 1)
-    await rig.drained()
-    kill(relay)
+    rig.database.execute("SELECT outbox_claim()")
     rig.insert(rig.database, "a", 2)
     rig.database.execute("CREATE PUBLICATION everything FOR ALL TABLES")
     state = "SELECT array_agg(outbox_state::text) FROM outbox_state"
     indexes = "SELECT array_agg(indexdef ORDER BY indexdef) FROM pg_indexes WHERE tablename LIKE 'outbox%'"
     before = rig.value(state), rig.value(indexes)
     with psycopg.connect(rig.dsn) as application:
-        # The upgrade must not wait for an open transaction, because later inserts would wait behind it.
+        # While the upgrade waits for an open transaction, other inserts must pass.
         rig.insert(application, "a", 3)
-        rig.database.execute("SET lock_timeout = '5s'")
-        rig.database.execute(SCHEMA.read_text())
+        upgrade = asyncio.create_task(asyncio.to_thread(rig.database.execute, SCHEMA.read_text()))
+        with psycopg.connect(rig.dsn, autocommit=True) as other:
+            pauses = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
+            await until(lambda: upgrade.done() or other.execute(pauses).fetchone()[0])
+            other.execute("SET lock_timeout = '5s'")
+            rig.insert(other, "b", 4)
+    await upgrade
     assert (rig.value(state), rig.value(indexes)) == before
     rig.start(url)
     await rig.drained()
-    assert await rig.arrived() == {"a": [1, 2, 3]}
+    assert await rig.arrived() == {"a": [1, 2, 3], "b": [4]}
 
 
 @pytest.mark.parametrize("moment", ["before its start", "while it is idle", "between its send and its delete"])

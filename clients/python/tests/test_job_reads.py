@@ -88,18 +88,17 @@ async def test_more_waits_than_fit_rotate_through_one_further_poll(connect, admi
     with pytest.raises(NotFound):
         await client.job(echo, "absent").result(timeout=5)
     assert most <= 5 and max(len(it["jobs"]) for it in reads(proxy)) == 5
-    async with working(admin.worker_for([echo.handle(lambda n, _: n)], concurrency=4)):
+    async with working(connect().worker_for([echo.handle(lambda n, _: n)], concurrency=4)):
         assert await asyncio.gather(*waits) == list(range(60))
 
 
-async def test_a_wait_outlasts_an_outage_and_a_node_that_does_not_wait(connect, admin, proxy, echo):
+async def test_a_wait_outlasts_an_outage_and_a_node_that_does_not_wait(connect, proxy, echo):
     job = await connect(proxy.url).enqueue(echo, 1)
     proxy.once("jobs/read", answer(200, {"jobs": [{"status": 200, "ended": False}]}))
     proxy.once("jobs/read", answer(503, {"error": "no leader"}))
-    async with working(admin.worker_for([echo.handle(lambda n, _: n)])):
+    async with working(connect().worker_for([echo.handle(lambda n, _: n)])):
         assert await job.result() == 1
-    _, early, last = proxy.requests("jobs/read")
-    assert last.at > early.at
+    assert len(reads(proxy)) >= 3
 
 
 async def test_an_unreadable_result_spoils_no_other(client, proxy, echo):

@@ -68,7 +68,7 @@ async def test_a_key_needs_a_separator_and_uses_the_queues_own(connect, admin, q
         await client.enqueue(ordered, Mail("acme", 1))
     await admin.configure_keys(queue, separator=":")
     assert (await client.enqueue(ordered, Mail("a/b", 1))).partition == "a/b:p"
-    with pytest.raises(Invalid, match="cannot contain ':'"):
+    with pytest.raises(Invalid, match='cannot contain ":"'):
         await client.enqueue(ordered, Mail("a:b", 1))
     writes = client.transaction()
     ids = [writes.enqueue(ordered, Mail("acme", 2)), writes.enqueue(ordered, Mail("acme", 3), delay=3600)]

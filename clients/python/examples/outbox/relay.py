@@ -13,7 +13,7 @@ from typing import Any
 import psycopg
 from psycopg.errors import ReadOnlySqlTransaction
 
-from queen_client import Client, Conflict, Forbidden, Full, Invalid, Json, Transaction, Unavailable
+from queen_client import Client, Conflict, Forbidden, Full, Invalid, JobKind, Json, Transaction, Unavailable
 
 NAMESPACE = "outbox"
 POLL_SECONDS = 0.1
@@ -21,8 +21,8 @@ PAUSE_SECONDS_MAX = 64
 
 # A queue and a key.
 Key = tuple[str, str]
-# An ID, its key and a payload as JSON text.
-Row = tuple[int, Key, str]
+# An ID, its key, a payload as JSON text, and its kind if it is a job.
+Row = tuple[int, Key, str, str | None]
 
 log = logging.getLogger("relay")
 
@@ -52,7 +52,7 @@ class Pauses:
 def parts_to_try(rows: list[Row]) -> Iterator[list[Row]]:
     """Yields the next part after each refusal. It has the first rows of each of its keys, so none overtakes another."""
     yield rows
-    keys = list(dict.fromkeys(key for _, key, _ in rows))
+    keys = list(dict.fromkeys(key for _, key, *_ in rows))
     if len(keys) > 1:
         for half in set(keys[: len(keys) // 2]), set(keys[len(keys) // 2 :]):
             yield from parts_to_try([row for row in rows if row[1] in half])
@@ -60,18 +60,27 @@ def parts_to_try(rows: list[Row]) -> Iterator[list[Row]]:
         yield from parts_to_try(rows[: len(rows) // 2])
 
 
+def add(writes: Transaction, row: Row) -> None:
+    row_id, (queue, key), payload, kind = row
+    headers = {"outbox-id": str(row_id)}
+    if kind is None:
+        writes.push(queue, Json(payload), partition=key, headers=headers)
+    else:
+        writes.enqueue(JobKind(kind, object, queue=queue, partition=lambda _: key), Json(payload), headers=headers)
+
+
 def send(queen: Client, rows: list[Row], name: str, claimed: dict[str, Any], version: int, pauses: Pauses) -> list[int]:
     """Commits the batch, or a part that is accepted. Returns the IDs of the other rows, which the marker has too."""
 
     def commit(part: list[Row]) -> list[int]:
         writes = Transaction()
-        for row_id, (queue, key), payload in part:
-            writes.push(queue, Json(payload), partition=key, headers={"outbox-id": str(row_id)})
+        for row in part:
+            add(writes, row)
         unsent = sorted({row[0] for row in rows} - {row[0] for row in part})
         # The messages are stored only together with the marker, and only if nobody has moved it since it was read.
         writes.put(NAMESPACE, name, claimed | {"unsent": unsent} if unsent else claimed, ttl=None, expect=version)
         queen.commit(writes)
-        pauses.update({key for _, key, _ in part}, refused)
+        pauses.update({key for _, key, *_ in part}, refused)
         return unsent
 
     refused: dict[Key, str] = {}
@@ -79,7 +88,7 @@ def send(queen: Client, rows: list[Row], name: str, claimed: dict[str, Any], ver
         try:
             return commit(part)
         except (Full, Invalid, Forbidden) as error:
-            if all(key == part[0][1] for _, key, _ in part):
+            if all(key == part[0][1] for _, key, *_ in part):
                 refused[part[0][1]] = str(error)
     # The marker alone closes the batch, so that no other relay can still send it.
     return commit([])
@@ -94,8 +103,8 @@ def relay_batch(database: psycopg.Connection[Any], queen: Client, name: str, pau
     names = [[queue for queue, _ in paused], [key for _, key in paused]]
     [(batch, token)] = database.execute("SELECT batch, token FROM outbox_claim(%s, %s)", names).fetchall()
     claimed = {"batch": batch, "token": token}
-    query = "SELECT id, queue, key, payload::text FROM outbox WHERE batch = %s ORDER BY position"
-    rows = [(row_id, (queue, key), payload) for row_id, queue, key, payload in database.execute(query, [batch])]
+    query = "SELECT id, queue, key, payload::text, kind FROM outbox WHERE batch = %s ORDER BY position"
+    rows = [(row[0], (row[1], row[2]), row[3], row[4]) for row in database.execute(query, [batch])]
 
     if rows and received["batch"] == batch - 1:
         try:

@@ -90,3 +90,16 @@ BEGIN
     END IF;
     RETURN state;
 END $$;
+
+-- The column `kind` makes a row a job of that kind. Adding it needs a moment in which no transaction uses the table.
+-- Inserts wait behind each attempt, so the attempts are short.
+DO $$ BEGIN
+    SET LOCAL lock_timeout = '50ms';
+    WHILE NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = 'outbox'::regclass AND attname = 'kind') LOOP
+        BEGIN
+            ALTER TABLE outbox ADD kind text CONSTRAINT valid_kind CHECK (octet_length(kind) BETWEEN 1 AND 200);
+        EXCEPTION WHEN lock_not_available THEN
+            PERFORM pg_sleep(0.5);
+        END;
+    END LOOP;
+END $$;
