@@ -59,8 +59,9 @@ export class JobHandle<Result = unknown> {
   }
 
   /**
-   * Waits for what the handler returns. The definition needs `resultTtlSeconds`. It rejects with a `JobFailedError` if the job has ended
-   * without a result, with a `NotFoundError` if there is no such job, and with a `NoResultError` after `timeoutMs`, by default a minute.
+   * Waits for what the handler returns, with `null` for `undefined`. The definition needs `resultTtlSeconds`. It rejects with a `JobFailedError`
+   * if the job has ended without a result, with a `NotFoundError` if there is no such job,
+   * and with a `NoResultError` after `timeoutMs`, by default a minute.
    */
   result(options?: { timeoutMs?: number }): Promise<Result>;
   result(group: string | undefined, options?: { timeoutMs?: number }): Promise<Result>;

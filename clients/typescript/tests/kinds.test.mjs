@@ -114,7 +114,7 @@ describe("a job by its ID", limits, () => {
     for (const definition of [bill, ship]) await client.enqueue(definition, 1, { id: "7" });
     assert.equal(await client.job(remind, "7").cancel(), null);
     void client.workerFor([bill.handle(() => 2n ** 60n), ship.handle(() => {})]).run();
-    assert.deepEqual([await client.job(bill, "7").result(), await client.job(ship, "7").result()], [2n ** 60n, undefined]);
+    assert.deepEqual([await client.job(bill, "7").result(), await client.job(ship, "7").result()], [2n ** 60n, null]);
   });
 
   it("shows its progress, and is replaced while an earlier job of its name runs", async (t) => {
