@@ -8,7 +8,7 @@ Usage: queen [--data-dir DIR] [--port PORT] [--config FILE]    run a broker
 
 Commands:
   Get started          dev, init, deploy, check
-  Send and receive     push, pop, ack, work, tail, search
+  Send and receive     push, enqueue, pop, ack, work, tail, search
   Set up queues        queue, group, limits, apply, quota
   Inspect              status, workers, queues, groups, keys, lag, job, usage
   Control delivery     pause, resume, pauses, unblock, dlq, demand

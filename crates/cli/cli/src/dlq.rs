@@ -12,11 +12,12 @@ use serde_json::value::RawValue;
 
 use super::confirm::Confirmation;
 use super::failure::Failure;
-use super::node::{Call, Connection, Node};
+use super::node::{Call, Connection, ENQUEUE_VERSION, Node};
 use super::output::{Output, print_line};
 use super::table::Column::{Number, Text};
 use super::table::{Table, or_dash};
 use super::{counted, names, note, payload};
+
 use filter::{Filter, FilterArgs};
 
 /// List, replay or purge.
@@ -96,6 +97,9 @@ struct Replay {
     text: bool,
     #[command(flatten)]
     recipients: Recipients,
+    /// Start the job without its checkpoint.
+    #[arg(long)]
+    fresh: bool,
 }
 
 #[derive(Debug, clap::Args)]
@@ -234,6 +238,8 @@ fn replay(args: &Replay, node: &Node) -> Result<(), Failure> {
         is_group_only: Option<bool>,
         #[serde(skip_serializing_if = "Option::is_none")]
         payload: Option<Box<RawValue>>,
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        fresh: bool,
     }
     #[derive(Debug, Deserialize)]
     #[serde(rename_all = "camelCase")]
@@ -253,6 +259,9 @@ fn replay(args: &Replay, node: &Node) -> Result<(), Failure> {
     if payload.is_some() {
         node.require_jobs("--payload")?;
     }
+    if args.fresh {
+        node.require_cluster(ENQUEUE_VERSION, "--fresh")?;
+    }
     // A replay creates its target queue, so a misspelt name can be detected only beforehand.
     names::warn_if_missing(node, args.queue.as_deref(), None);
     let to = To {
@@ -260,6 +269,7 @@ fn replay(args: &Replay, node: &Node) -> Result<(), Failure> {
         partition: args.partition.as_deref(),
         is_group_only: args.recipients.is_group_only(),
         payload,
+        fresh: args.fresh,
     };
     let call = Call::post(&["api", "v1", "dlq", &args.id, "replay"], &to)?;
     let reply = node.call(&call).map_err(|error| {

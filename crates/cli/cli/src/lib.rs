@@ -74,6 +74,8 @@ use failure::Failure;
 pub enum Command {
     /// Push messages: one from the command line, or many from JSON Lines, JSON or CSV.
     Push(push::Args),
+    /// Enqueue jobs of a kind: one from the command line, or many from JSON Lines, JSON or CSV.
+    Enqueue(push::job::Args),
     /// Pop messages, print them and acknowledge them.
     Pop(pop::Args),
     /// Acknowledge, fail or dead-letter messages.
@@ -113,6 +115,7 @@ pub fn run(command: &Command) -> ExitCode {
     let done = match command {
         Command::Backup(args) => return ended(backup::run(args)),
         Command::Push(args) => push::run(args),
+        Command::Enqueue(args) => push::job::run(args),
         Command::Pop(args) => pop::run(args),
         Command::Tail(args) => tail::run(args),
         Command::Queues(args) => queues::run(args),

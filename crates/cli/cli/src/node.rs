@@ -25,6 +25,7 @@ use super::failure::Failure;
 pub(super) use call::{Call, Reply};
 pub(super) use error::CallError;
 use health::{Health, Rank};
+pub(super) use release::ENQUEUE_VERSION;
 pub(super) use split::{Cut, Parts};
 use tls::TlsFiles;
 use transport::{Http, NodeTransport};
@@ -318,12 +319,15 @@ impl Node {
 
     /// For a request that a leader of 0.7.0 would not obey. A node of 0.8.0 can still have one.
     pub(super) fn require_jobs(&self, flag: &str) -> Result<(), Failure> {
-        if release::has_jobs(&self.health_body(call::TIMEOUT)?) {
+        self.require_cluster(release::JOBS_VERSION, flag)
+    }
+
+    pub(super) fn require_cluster(&self, version: u64, flag: &str) -> Result<(), Failure> {
+        if release::cluster_version(&self.health_body(call::TIMEOUT)?) >= Some(version) {
             return Ok(());
         }
         Err(Failure::said(format!(
-            "{flag} needs cluster version {}, which {}/health does not show: upgrade every node",
-            release::JOBS_VERSION,
+            "{flag} needs cluster version {version}, which {}/health does not show: upgrade every node",
             self.url()
         )))
     }

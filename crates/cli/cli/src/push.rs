@@ -5,6 +5,7 @@
 mod field;
 mod ids;
 mod interrupt;
+pub(crate) mod job;
 mod spellings;
 mod tally;
 
@@ -17,14 +18,14 @@ use std::path::PathBuf;
 
 use clap::ValueEnum;
 use clap::builder::NonEmptyStringValueParser;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use uuid::Uuid;
 
 use crate::failure::Failure;
 use crate::headers::HeaderArgs;
 use crate::input::{Batches, CsvArgs, Format, InputError, Row};
-use crate::node::{Call, CallError, Connection, Node, Parts, Reply};
+use crate::node::{Call, CallError, Connection, ENQUEUE_VERSION, Node, Parts, Reply};
 use crate::output::print_line;
 use crate::{counted, names, note, payload, queue};
 use ids::Ids;
@@ -57,16 +58,8 @@ pub struct Args {
     /// Queue name.
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     queue: String,
-    /// A JSON document. If omitted, messages are read from --file or standard input.
-    #[arg(allow_hyphen_values = true)]
-    payload: Option<String>,
-    /// Partition name; defaults to `Default`.
-    #[arg(long, value_parser = NonEmptyStringValueParser::new())]
-    partition: Option<String>,
-    /// Take each message's partition from this field; use a.b for a nested field.
-    #[arg(long, value_name = "FIELD", conflicts_with_all = ["partition", "text"],
-        value_parser = NonEmptyStringValueParser::new())]
-    partition_field: Option<String>,
+    #[command(flatten)]
+    messages: Messages,
     /// Choose one of many partitions by each message's transactionId, as the libraries do, for jobs that need no order.
     #[arg(long, conflicts_with_all = ["partition", "partition_field"])]
     spread: bool,
@@ -78,6 +71,21 @@ pub struct Args {
     #[arg(long, value_name = "N", requires = "spread",
         conflicts_with_all = ["partition", "partition_field"])]
     partitions: Option<NonZeroU32>,
+}
+
+/// The arguments that `queen push` and `queen enqueue` share.
+#[derive(Debug, clap::Args)]
+struct Messages {
+    /// A JSON document. If omitted, messages are read from --file or standard input.
+    #[arg(allow_hyphen_values = true)]
+    payload: Option<String>,
+    /// Partition name. A push defaults to `Default`, and a job without one is unordered.
+    #[arg(long, value_parser = NonEmptyStringValueParser::new())]
+    partition: Option<String>,
+    /// Take each message's partition from this field; use a.b for a nested field.
+    #[arg(long, value_name = "FIELD", conflicts_with_all = ["partition", "text"],
+        value_parser = NonEmptyStringValueParser::new())]
+    partition_field: Option<String>,
     /// The message's transactionId, used for deduplication within the partition.
     #[arg(long, value_name = "TRANSACTION_ID", requires = "payload",
         conflicts_with_all = ["file", "format"], value_parser = NonEmptyStringValueParser::new())]
@@ -123,14 +131,39 @@ fn key(text: &str) -> Result<String, &'static str> {
 }
 
 pub(super) fn run(args: &Args) -> Result<(), Failure> {
+    let spread = args.spread.then_some((args.key.as_deref(), args.partitions));
+    store(&args.queue, &args.messages, Form::Message { spread })
+}
+
+/// What each payload becomes.
+#[derive(Clone, Copy)]
+enum Form<'a> {
+    /// `spread` has the customer key and the number of partitions.
+    Message {
+        spread: Option<(Option<&'a str>, Option<NonZeroU32>)>,
+    },
+    Job(&'a job::Args),
+}
+
+impl Form<'_> {
+    fn verb(self) -> &'static str {
+        if matches!(self, Self::Job(_)) { "enqueued" } else { "pushed" }
+    }
+}
+
+fn store(queue: &str, args: &Messages, form: Form<'_>) -> Result<(), Failure> {
     if args.csv != CsvArgs::default() && args.format != Some(InputFormat::Csv) {
         return Err(Failure::said("the CSV options have no effect without --format csv: add it"));
     }
     let headers = &args.headers.by_name()?;
     let node = Node::new(&args.connection)?;
-    let ledger = Ledger::start()?;
+    if let Form::Job(_) = form {
+        node.require_cluster(ENQUEUE_VERSION, "`queen enqueue`")?;
+    }
+    let ledger = Ledger::start(form.verb())?;
     let (spellings, ids) = Default::default();
-    let mut push = Push { node: &node, args, headers, ledger: &ledger, spellings, ids };
+    let mut push =
+        Push { node: &node, queue, form, args, headers, ledger: &ledger, spellings, ids };
     let pushed = match &args.payload {
         Some(payload) => push.one(payload),
         None => push.all(&open(args)?),
@@ -152,7 +185,7 @@ pub(super) fn run(args: &Args) -> Result<(), Failure> {
     }
 }
 
-fn open(args: &Args) -> Result<File, Failure> {
+fn open(args: &Messages) -> Result<File, Failure> {
     if let Some(path) = &args.file {
         return File::open(path)
             .map_err(|error| Failure::said(format!("cannot open {}: {error}", path.display())));
@@ -170,24 +203,37 @@ struct Item<'a> {
     queue: &'a str,
     #[serde(skip_serializing_if = "Option::is_none")]
     partition: Option<String>,
+    /// A job without one gets its `idempotencyKey`.
+    #[serde(skip_serializing_if = "String::is_empty")]
     transaction_id: String,
     payload: Box<RawValue>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     headers: &'a BTreeMap<&'a str, &'a str>,
+    #[serde(flatten)]
+    job: Option<job::Fields<'a>>,
     /// Its line in the input.
     #[serde(skip)]
     line: Option<u64>,
 }
 
 #[derive(Debug, Serialize)]
-struct Body<'a> {
-    items: &'a [Item<'a>],
+#[serde(rename_all = "lowercase")]
+enum Body<'a> {
+    Items(&'a [Item<'a>]),
+    Jobs(&'a [Item<'a>]),
+}
+
+#[derive(Debug, Deserialize)]
+struct Enqueued {
+    jobs: Vec<Answer>,
 }
 
 /// A running push.
 struct Push<'a> {
     node: &'a Node,
-    args: &'a Args,
+    queue: &'a str,
+    form: Form<'a>,
+    args: &'a Messages,
     headers: &'a BTreeMap<&'a str, &'a str>,
     ledger: &'a Ledger,
     spellings: Spellings,
@@ -211,7 +257,8 @@ impl<'a> Push<'a> {
         };
         if input.metadata().map_err(InputError::Io)?.is_file() {
             let start = input.stream_position().map_err(InputError::Io)?;
-            let refused = |error| Failure::said(format!("{error} (nothing was pushed)"));
+            let verb = self.form.verb();
+            let refused = |error| Failure::said(format!("{error} (nothing was {verb})"));
             self.check(input, format).map_err(refused)?;
             input.seek(SeekFrom::Start(start)).map_err(InputError::Io)?;
         }
@@ -260,24 +307,33 @@ impl<'a> Push<'a> {
     }
 
     fn item(&mut self, payload: Box<RawValue>, line: Option<u64>) -> Result<Item<'a>, String> {
-        let Args { queue, partition, partition_field, id, id_field, .. } = self.args;
+        let Messages { partition, partition_field, id, id_field, .. } = self.args;
         let is_csv = self.args.format == Some(InputFormat::Csv);
         let field = if is_csv { field::column } else { field::text };
         let partition = match partition_field {
             Some(path) => Some(field(&payload, path, "--partition-field")?),
             None => partition.clone(),
         };
-        let transaction_id = match id_field {
-            Some(path) => field(&payload, path, "--id-field")?,
-            None => id.clone().unwrap_or_else(|| Uuid::now_v7().to_string()),
+        let own_id = match id_field {
+            Some(path) => Some(field(&payload, path, "--id-field")?),
+            None => id.clone(),
         };
-        let spread = self.args.spread.then(|| {
-            let key = self.args.key.as_deref();
-            queen_client::spread_partition(&transaction_id, key, self.args.partitions)
-        });
-        let partition = spread.or(partition);
-        let item = Item { queue, partition, transaction_id, payload, headers: self.headers, line };
-        if id_field.is_some() {
+        let new_id = || Uuid::now_v7().to_string();
+        let (transaction_id, partition, job) = match self.form {
+            Form::Message { spread } => {
+                let id = own_id.unwrap_or_else(new_id);
+                let spread =
+                    spread.map(|(key, count)| queen_client::spread_partition(&id, key, count));
+                (id, spread.or(partition), None)
+            }
+            Form::Job(job) => {
+                let fields = job.fields(new_id(), |path, flag| field(&payload, path, flag))?;
+                (own_id.unwrap_or_default(), partition, Some(fields))
+            }
+        };
+        let (queue, headers) = (self.queue, self.headers);
+        let item = Item { queue, partition, transaction_id, payload, headers, job, line };
+        if id_field.is_some() && !item.job.as_ref().is_some_and(job::Fields::replaces) {
             self.ids.check(&item)?;
         }
         Ok(item)
@@ -286,8 +342,11 @@ impl<'a> Push<'a> {
     fn send(&self, items: &[Item<'_>]) -> Result<(), Failure> {
         let request = |items: &[Item<'_>]| {
             self.ledger.begin(items.first().and_then(|item| item.line));
-            let call = Call::post(&["api", "v1", "push"], &Body { items })?.repeatable();
-            Ok(call.header("queen-item-errors", "true".to_owned()))
+            let call = match self.form {
+                Form::Message { .. } => Call::post(&["api", "v1", "push"], &Body::Items(items)),
+                Form::Job(_) => Call::post(&["api", "v1", "jobs", "enqueue"], &Body::Jobs(items)),
+            };
+            Ok(call?.repeatable().header("queen-item-errors", "true".to_owned()))
         };
         let mut parts = Parts::of(items);
         while let Some((items, reply)) = parts.send(self.node, request)? {
@@ -305,7 +364,10 @@ impl<'a> Push<'a> {
                 None => error.text,
             })
         })?;
-        let answers: Vec<Answer> = reply.read()?;
+        let answers: Vec<Answer> = match self.form {
+            Form::Message { .. } => reply.read()?,
+            Form::Job(_) => reply.read::<Enqueued>()?.jobs,
+        };
         if answers.len() != items.len() {
             return Err(Failure::said(format!(
                 "received {} results for {} messages: the server may not be a queen node",
@@ -319,12 +381,13 @@ impl<'a> Push<'a> {
 
     /// Points out likely mistakes after a successful push.
     fn warn(&self, tally: &Tally) {
-        let Args { queue, id_field, payload, .. } = self.args;
+        let (queue, Messages { id_field, payload, .. }) = (self.queue, self.args);
         let Tally { pushed, duplicates, first_offset, .. } = *tally;
         if let (Some(field), None, 1..) = (id_field, payload, duplicates) {
             note(&format!(
-                "skipped {} whose {field:?} was already pushed to the same partition",
-                counted(duplicates, "message")
+                "skipped {} whose {field:?} was already {} to the same partition",
+                counted(duplicates, "message"),
+                self.form.verb()
             ));
         }
         // Checked afterwards, and only for a new partition, so that other pushes stay one request.

@@ -109,12 +109,12 @@ struct Set {
 }
 
 #[derive(Clone, Debug)]
-enum Due {
+pub(crate) enum Due {
     Delay { ms: u64 },
     At(String),
 }
 
-fn due(text: &str) -> Result<Due, String> {
+pub(crate) fn due(text: &str) -> Result<Due, String> {
     // It also refuses a time in the past.
     let ms = time::millis_until(text)?;
     Ok(queen_time::parse(text).map_or(Due::Delay { ms }, |_| Due::At(text.to_owned())))

@@ -78,6 +78,9 @@ fn an_old_cluster_gets_no_flag_that_it_would_ignore() {
     ] {
         assert!(cli(line).failed().contains("needs cluster version 14"), "{line}");
     }
+    for line in ["enqueue q bill 1", "dlq replay 1 --fresh", "dlq redrive q --fresh -y"] {
+        assert!(cli(line).failed().contains("needs cluster version 15"), "{line}");
+    }
     assert!(relay.seen("/api").is_empty());
     assert_eq!(cli("cancel q --id 1 --partition acme -y").printed(), "cancelled 1 message\n");
 }
@@ -194,4 +197,81 @@ fn a_key_is_erased_in_queues_that_do_not_exist() {
     let line = advised.split(' ').skip(1).filter(|word| !word.starts_with("--url"));
     rig.cli(&format!("{} -y --wait", line.collect::<Vec<_>>().join(" ")));
     assert_eq!(timers(), 0);
+}
+
+#[test]
+fn jobs_are_enqueued_from_the_command_line_and_from_a_file() {
+    let rig = Fresh::new(&[]);
+    for (kind, counts) in
+        [("bill", "1, duplicates 0"), ("ship", "1, duplicates 0"), ("bill", "0, duplicates 1")]
+    {
+        let done = rig.cli(&format!("enqueue q {kind} 1 --key acme --partition p --id 7"));
+        assert_eq!(done.printed(), format!("enqueued {counts}\n"));
+    }
+    let popped = rig.pop_from("acme%2Fp", 1);
+    assert_eq!(popped["messages"][0]["headers"]["kind"], "bill");
+
+    let import = |rows: &str, flags: &str| {
+        let line = format!("enqueue mail send --format csv --key-field tenant {flags}");
+        run(
+            &rig.url(),
+            &line.split(' ').collect::<Vec<_>>(),
+            format!("tenant;id;to\r\n{rows}").as_bytes(),
+        )
+    };
+    let customers = import("acme;1;ada\r\nglobex;1;bob\r\n", "--id-field id --in 1h");
+    assert_eq!(customers.printed(), "enqueued 2, duplicates 0\n");
+    let clash = import("acme;2;ada\r\nacme;2;bob\r\n", "--id-field id");
+    assert!(clash.failed().contains("has the same ID"), "{clash:?}");
+    let edits = import("acme;3;ada\r\nacme;3;bob\r\n", "--debounce-field id --in 1h");
+    assert_eq!(edits.printed(), "enqueued 2, duplicates 0\n");
+    rig.cli("enqueue mail digest 1 --schedule nightly --cron @daily").printed();
+    assert_eq!(rig.node.get("/api/v1/timers/mail")["rows"].as_array().unwrap().len(), 4);
+
+    assert!(rig.cli("enqueue q bill 1 --key a/b").failed().contains("cannot contain"));
+    for flags in ["--debounce d", "--unique u --partition p", "--cron @daily"] {
+        assert_eq!(rig.cli(&format!("enqueue q bill 1 {flags}")).code, Some(2), "{flags}");
+    }
+}
+
+#[test]
+fn an_enqueue_whose_response_is_lost_stores_its_job_once() {
+    let rig = Fresh::new(&[]);
+    let relay = Relay::start(rig.node.address().parse().unwrap()).unwrap();
+    relay.on("/jobs/enqueue", 1..=1, Action::Drop);
+    let done = run(&relay.url(), &["enqueue", "q", "bill", "1", "--in", "1h"], b"");
+    assert_eq!((done.code, &*done.out), (Some(0), "enqueued 1, duplicates 0\n"));
+    assert_eq!(relay.seen("/jobs/enqueue").len(), 2);
+    assert_eq!(rig.node.get("/api/v1/timers/q")["rows"].as_array().unwrap().len(), 1);
+}
+
+#[test]
+fn a_replay_keeps_its_checkpoint_unless_it_is_fresh() {
+    let rig = Fresh::new(&[]);
+    rig.cli("enqueue q export 1 --partition p --id 7").printed();
+    let lines = [
+        ("dlq replay ID", 3.into()),
+        ("dlq replay ID --fresh", Value::Null),
+        ("dlq redrive q -y", 3.into()),
+        ("dlq redrive q -y --fresh", Value::Null),
+    ];
+    let mut job = rig.pop_from("p", 1)["messages"][0].take();
+    for (line, expected) in lines {
+        let note = json!({"queue": "q", "partition": "p", "consumerGroup": "g",
+            "offset": job["offset"], "leaseId": job["leaseId"], "checkpoint": 3});
+        let ack = json!({"transactionId": "7", "partitionId": job["partitionId"],
+            "leaseId": job["leaseId"], "consumerGroup": "g", "status": "dlq"});
+        assert_eq!(rig.node.post("/api/v1/transaction", &json!({"job": note}))["success"], true);
+        assert_eq!(rig.node.post("/api/v1/ack", &ack)[0]["dlq"], true);
+        let letters = rig.cli("dlq q --json").json();
+        rig.cli(&line.replace("ID", letters[0]["id"].as_str().unwrap())).printed();
+
+        job = rig.pop_from("p", 1)["messages"][0].take();
+        let entry =
+            json!({"queue": "q", "partition": "p", "consumerGroup": "g", "offset": job["offset"]});
+        let read = rig
+            .node
+            .post("/api/v1/jobs/running", &json!({"entries": [entry], "checkpoints": true}));
+        assert_eq!(read["entries"][0]["checkpoint"], expected, "{line}");
+    }
 }

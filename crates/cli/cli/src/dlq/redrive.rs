@@ -7,7 +7,7 @@ use serde::Deserialize;
 use super::filter::{Filter, FilterArgs};
 use crate::confirm::Confirmation;
 use crate::failure::Failure;
-use crate::node::{Call, Node};
+use crate::node::{Call, ENQUEUE_VERSION, Node};
 use crate::output::print_line;
 use crate::time::Time;
 use crate::{counted, names, note};
@@ -34,6 +34,9 @@ pub(super) struct Args {
     all: bool,
     #[command(flatten)]
     recipients: super::Recipients,
+    /// Start each job without its checkpoint.
+    #[arg(long)]
+    fresh: bool,
     /// Count the dead letters without replaying them.
     #[arg(long)]
     dry_run: bool,
@@ -51,12 +54,16 @@ struct Progress {
 }
 
 pub(super) fn run(args: &Args, node: &Node) -> Result<(), Failure> {
+    if args.fresh {
+        node.require_cluster(ENQUEUE_VERSION, "--fresh")?;
+    }
     let queue = args.name.as_deref().or(args.queue.as_deref());
     let mut filter = args.filter.resolve(node, queue)?;
     names::require(node, queue, None)?;
     let max = if args.all { u64::MAX } else { args.max };
     let request = |filter: &Filter<'_>, is_group_only: Option<bool>| {
         let call = filter.apply(Call::bare_post(&["api", "v1", "dlq", "replay"]));
+        let call = if args.fresh { call.query("fresh", true) } else { call };
         is_group_only.into_iter().fold(call, |call, value| call.query("failedGroupOnly", value))
     };
     let asked = args.recipients.is_group_only();

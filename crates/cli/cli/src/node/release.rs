@@ -7,6 +7,8 @@ use serde_json::Value;
 /// The `raft.kinds` of release 0.8.0.
 const KINDS_MIN: u64 = 14;
 pub(super) const JOBS_VERSION: u64 = 14;
+/// The cluster version from which the broker enqueues jobs, and keeps their checkpoints for a replay.
+pub(crate) const ENQUEUE_VERSION: u64 = 15;
 /// The code of the refusal.
 pub(super) const TOO_OLD: &str = "cluster_version";
 
@@ -29,9 +31,9 @@ pub(super) fn shows_version(url: &str, health: &[u8]) -> Result<bool, Error> {
     Err(error)
 }
 
-pub(super) fn has_jobs(health: &[u8]) -> bool {
+pub(super) fn cluster_version(health: &[u8]) -> Option<u64> {
     let health: Value = serde_json::from_slice(health).unwrap_or_default();
-    health.pointer("/raft/clusterVersion").and_then(Value::as_u64) >= Some(JOBS_VERSION)
+    health.pointer("/raft/clusterVersion").and_then(Value::as_u64)
 }
 
 #[cfg(test)]

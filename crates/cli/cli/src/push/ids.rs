@@ -24,8 +24,10 @@ impl Ids {
     pub(super) fn check(&mut self, item: &super::Item<'_>) -> Result<(), String> {
         let (id, partition) = (&item.transaction_id, item.partition.as_deref().unwrap_or_default());
         let mut hasher = Xxh3::new();
-        for part in [&partition.len().to_le_bytes(), partition.as_bytes(), id.as_bytes()] {
-            hasher.update(part);
+        let key = item.job.as_ref().and_then(|job| job.key.as_deref()).unwrap_or_default();
+        for part in [key, partition, id] {
+            hasher.update(&part.len().to_le_bytes());
+            hasher.update(part.as_bytes());
         }
         let (key, payload_hash) = (hasher.digest128(), xxh3_64(item.payload.get().as_bytes()));
         match self.0.get(&key) {

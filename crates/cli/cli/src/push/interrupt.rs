@@ -38,9 +38,9 @@ struct State {
 }
 
 impl Ledger {
-    pub(super) fn start() -> Result<Arc<Self>, Failure> {
+    pub(super) fn start(verb: &'static str) -> Result<Arc<Self>, Failure> {
         let state = State {
-            tally: Tally::default(),
+            tally: Tally { verb, ..Tally::default() },
             progress: Progress::new(),
             is_sending: false,
             line: None,

@@ -21,20 +21,22 @@ pub(super) struct Answer {
 /// What became of all messages so far.
 #[derive(Debug, Default)]
 pub(super) struct Tally {
+    /// `pushed` or `enqueued`.
+    pub(super) verb: &'static str,
     pub(super) pushed: u64,
     pub(super) duplicates: u64,
     /// The offset of the first stored message.
     pub(super) first_offset: Option<u64>,
-    refused: u64,
+    pub(super) refused: u64,
     /// What the node said to the first that it refused.
-    refusal: Option<String>,
+    pub(super) refusal: Option<String>,
 }
 
 impl Tally {
     /// Counts the result of the message on this input line.
     pub(super) fn count(&mut self, answer: Answer, line: Option<u64>) {
         match &*answer.status {
-            "queued" => {
+            "queued" | "stored" => {
                 self.pushed += 1;
                 self.first_offset = self.first_offset.or(answer.offset);
             }
@@ -51,7 +53,7 @@ impl Tally {
     }
 
     pub(super) fn summary(&self) -> String {
-        format!("pushed {}, duplicates {}", self.pushed, self.duplicates)
+        format!("{} {}, duplicates {}", self.verb, self.pushed, self.duplicates)
     }
 
     /// # Errors
@@ -81,7 +83,7 @@ impl Progress {
 
     pub(super) fn show(&mut self, tally: &Tally) {
         if self.is_shown && self.last.elapsed() >= PROGRESS_EVERY {
-            write(&format!("\rpushed {}", tally.pushed + tally.duplicates));
+            write(&format!("\r{} {}", tally.verb, tally.pushed + tally.duplicates));
             self.last = Instant::now();
             self.has_written = true;
         }

@@ -1,0 +1,121 @@
+//! `queen enqueue`: enqueues jobs of a kind. It reads its input as `queen push` does.
+
+use clap::ArgGroup;
+use clap::builder::NonEmptyStringValueParser as Text;
+use serde::Serialize;
+
+use super::{Form, Messages};
+use crate::failure::Failure;
+use crate::timer::{Due, due};
+
+/// The arguments of `queen enqueue`.
+#[derive(Debug, clap::Args)]
+#[command(group = ArgGroup::new("debounced").requires("due"), after_help = r#"Examples:
+  queen enqueue mail mail.send '{"to":"ada"}' --key acme --id welcome-ada
+  queen enqueue mail mail.send '{"to":"ada"}' --in 1h
+  queen enqueue search index '{"document":7}' --unique document-7
+  queen enqueue reports digest '{}' --schedule nightly --cron '0 3 * * *'
+  queen enqueue mail mail.send --key-field tenant --id-field id --format csv --file mails.csv
+
+The broker names each job's partition, and creates a new queue with the preset `jobs`. A job is a duplicate if another has
+its kind, customer key, partition and ID. Input is read, sent and retried as by `queen push`."#)]
+pub struct Args {
+    /// Queue name.
+    #[arg(value_parser = Text::new())]
+    queue: String,
+    /// The name of the jobs' kind.
+    #[arg(value_parser = Text::new())]
+    kind: String,
+    #[command(flatten)]
+    messages: Messages,
+    /// The customer key.
+    #[arg(long, value_parser = Text::new())]
+    key: Option<String>,
+    /// Take each job's customer key from this field.
+    #[arg(long, value_name = "FIELD", conflicts_with_all = ["key", "text"], value_parser = Text::new())]
+    key_field: Option<String>,
+    /// Of a customer's jobs with this name, at most one runs, and only the newest one waits.
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["partition", "partition_field"], value_parser = Text::new())]
+    unique: Option<String>,
+    /// Take each job's unique name from this field.
+    #[arg(long, value_name = "FIELD", conflicts_with_all = ["unique", "partition", "partition_field", "text"],
+        value_parser = Text::new())]
+    unique_field: Option<String>,
+    /// When the jobs may start: after a delay such as 30m, or at a time (UTC unless it has an offset).
+    #[arg(long = "in", visible_alias = "at", value_name = "DURATION|TIME", value_parser = due)]
+    due: Option<Due>,
+    /// With --in: replace the job with this name that is still delayed.
+    #[arg(long, value_name = "NAME", group = "debounced", value_parser = Text::new())]
+    debounce: Option<String>,
+    /// Take each job's debounce name from this field.
+    #[arg(long, value_name = "FIELD", group = "debounced", conflicts_with = "text", value_parser = Text::new())]
+    debounce_field: Option<String>,
+    /// Set or replace the recurring job with this name.
+    #[arg(long, value_name = "NAME", requires = "cron", conflicts_with_all = ["due", "id", "id_field"],
+        value_parser = Text::new())]
+    schedule: Option<String>,
+    /// The times of --schedule: five cron fields, six with seconds first, or a name such as @daily.
+    #[arg(long, value_name = "EXPRESSION", requires = "schedule")]
+    cron: Option<String>,
+    /// The IANA time zone of --cron, such as Europe/Rome; defaults to UTC.
+    #[arg(long, value_name = "ZONE", requires = "cron")]
+    timezone: Option<String>,
+}
+
+/// What a job has in a request beside its message. The broker takes null as absent.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Fields<'a> {
+    kind: &'a str,
+    idempotency_key: String,
+    pub(super) key: Option<String>,
+    unique: Option<String>,
+    debounce: Option<String>,
+    delay_ms: Option<u64>,
+    deliver_at: Option<&'a str>,
+    schedule: Option<&'a str>,
+    cron: Option<&'a str>,
+    timezone: Option<&'a str>,
+}
+
+pub(crate) fn run(args: &Args) -> Result<(), Failure> {
+    super::store(&args.queue, &args.messages, Form::Job(args))
+}
+
+impl Args {
+    /// `field` returns a field of the job's payload, given its path and the flag that names it.
+    pub(super) fn fields(
+        &self,
+        idempotency_key: String,
+        field: impl Fn(&str, &str) -> Result<String, String>,
+    ) -> Result<Fields<'_>, String> {
+        let value = |fixed: &Option<String>, path: &Option<String>, flag| match path {
+            Some(path) => field(path, flag).map(Some),
+            None => Ok(fixed.clone()),
+        };
+        let (delay_ms, deliver_at) = match &self.due {
+            Some(Due::Delay { ms }) => (Some(*ms), None),
+            Some(Due::At(time)) => (None, Some(&**time)),
+            None => (None, None),
+        };
+        Ok(Fields {
+            kind: &self.kind,
+            idempotency_key,
+            key: value(&self.key, &self.key_field, "--key-field")?,
+            unique: value(&self.unique, &self.unique_field, "--unique-field")?,
+            debounce: value(&self.debounce, &self.debounce_field, "--debounce-field")?,
+            delay_ms,
+            deliver_at,
+            schedule: self.schedule.as_deref(),
+            cron: self.cron.as_deref(),
+            timezone: self.timezone.as_deref(),
+        })
+    }
+}
+
+impl Fields<'_> {
+    /// Whether it replaces an earlier job, and so is never a duplicate.
+    pub(super) fn replaces(&self) -> bool {
+        self.unique.is_some() || self.debounce.is_some()
+    }
+}
