@@ -120,7 +120,8 @@ impl<'a> Search<'a> {
         } else {
             self.removed_state(log.as_ref())?
         };
-        Ok(state.map(removed))
+        // The row of a delayed job can have been overwritten by that of another with its ID.
+        Ok(state.map(removed).or_else(|| self.ended_timer().filter(|_| self.job.offset.is_none())))
     }
 
     fn found(&self, state: JobState, stamp: JobStamp) -> Found {

@@ -8,6 +8,7 @@ mod cases;
 mod checkpoints;
 mod compare;
 mod declarations;
+mod enqueues;
 mod events;
 mod handover;
 mod jobs;

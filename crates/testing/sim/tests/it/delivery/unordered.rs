@@ -1,7 +1,7 @@
 //! The model test of `unorderedSpread`: its own scripts and model, on the same node.
 
 mod acks;
-mod client;
+pub(super) mod client;
 mod late_acks;
 mod loads;
 mod model;

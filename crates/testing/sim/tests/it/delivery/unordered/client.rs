@@ -13,9 +13,12 @@ use crate::delivery::node::{Node, Pending};
 use crate::delivery::tenants::TENANTS;
 pub(super) use crate::delivery::world::QUEUE;
 
-pub(super) const TENANT: Tenant = TENANTS[0];
+pub(in crate::delivery) const TENANT: Tenant = TENANTS[0];
 
-pub(super) fn configure(node: &mut Node, options: &[(&str, OptionValue)]) -> Result<(), String> {
+pub(in crate::delivery) fn configure(
+    node: &mut Node,
+    options: &[(&str, OptionValue)],
+) -> Result<(), String> {
     let mut changes = OptionChanges::default();
     for (name, value) in options {
         changes.set(QueueOption::named(name).unwrap(), Patch::Set(value.clone())).unwrap();
@@ -53,7 +56,10 @@ pub(super) fn push(
 }
 
 /// A pop of one job that shares partitions and does not wait, unless `change` says otherwise.
-pub(super) fn pop_request(group: &str, change: impl FnOnce(&mut PopRequest)) -> PopRequest {
+pub(in crate::delivery) fn pop_request(
+    group: &str,
+    change: impl FnOnce(&mut PopRequest),
+) -> PopRequest {
     let target = PopTarget::Queue(QUEUE.into());
     let mut request = PopRequest {
         batch: Some(1),

@@ -1,0 +1,58 @@
+//! The model test of enqueued jobs: their identity, their repetitions, and their unique and debounce
+//! names. After each step, it reads the state of every job as a handle does.
+
+mod model;
+mod script;
+mod world;
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use parking_lot::Mutex;
+use script::Step;
+
+use super::{check_seeds, run_or_shrink, seeds_or};
+
+const SEEDS: Range<u64> = 0..1000;
+
+/// The cases that a run must reach, so that no check is idle.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Case {
+    DuplicateOfTimer,
+    DuplicateOfMessage,
+    StoredAfterCancel,
+    OwnSuccessor,
+    ReplacedTimer,
+    ReplacedMessage,
+    WaitsBehindRunning,
+    RepeatedAfterEnd,
+}
+
+fn run(steps: &[Step]) -> Result<BTreeSet<Case>, (usize, String)> {
+    let mut world = world::World::new();
+    for (at, step) in steps.iter().enumerate() {
+        let result = catch_unwind(AssertUnwindSafe(|| world.step(step)));
+        result.unwrap_or_else(|_| Err("panicked".to_owned())).map_err(|why| (at, why))?;
+    }
+    Ok(world.model.cases)
+}
+
+#[test]
+fn enqueued_jobs_agree_with_the_model() {
+    let seeds = seeds_or(SEEDS);
+    let cases = Mutex::new(BTreeSet::new());
+    check_seeds(&seeds, |seed| {
+        let reached = run_or_shrink(&script::generate(seed), run)?;
+        cases.lock().extend(reached);
+        Ok(())
+    });
+    if seeds.end - seeds.start >= SEEDS.end - SEEDS.start {
+        let cases = cases.into_inner();
+        assert_eq!(
+            cases.len(),
+            Case::RepeatedAfterEnd as usize + 1,
+            "the scripts reach only {cases:?}"
+        );
+    }
+}
