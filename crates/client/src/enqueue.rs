@@ -18,8 +18,6 @@ use crate::timers::When;
 use crate::transaction::Transaction;
 use crate::worker::job::Job;
 
-const NO_MAX_WAIT: Duration = Duration::from_hours(100 * 365 * 24);
-
 /// A job from [`JobKind::job`](crate::JobKind::job) that has yet to be enqueued.
 #[derive(Debug)]
 #[must_use]
@@ -155,29 +153,23 @@ impl Client {
         let stored =
             if is_delayed { self.store_timer(message).await } else { self.push(message).await }?;
         (target.queue, target.partition) = (stored.place.0.clone(), stored.place.1.clone().into());
-        target.offset = stored.timer_key.is_none().then_some(stored.offset);
+        target.offset = stored.has_offset.then_some(stored.offset);
         (target.id, target.message_id) = (stored.transaction_id, Some(stored.message_id));
         Ok(JobHandle::of(self, target, stored.is_duplicate))
     }
 
-    /// Sets or replaces the schedule of this name, usually with [`When::Cron`], and returns the key
+    /// Sets or replaces the schedule of this name, which needs [`When::Cron`], and returns the key
     /// of its timer. Each kind and each customer has its own. The kind's debounce and the job's own
-    /// delay do not apply.
+    /// delay and ID do not apply.
     pub async fn schedule_job<R>(
         &self,
         name: &str,
         when: &When,
         mut job: NewJob<R>,
     ) -> Result<String, Error> {
-        let (name, terms) =
-            (Some(name.to_owned()), Terms { when: Some(when.clone()), ..job.terms });
-        job.terms = if matches!(when, When::Cron { .. }) {
-            job.message.transaction_id = None;
-            Terms { schedule: name, debounce: None, ..terms }
-        } else {
-            // A job that runs once replaces the pending one, however long that has waited.
-            Terms { debounce: name, max_wait: Some(NO_MAX_WAIT), ..terms }
-        };
+        let (schedule, when) = (Some(name.to_owned()), Some(when.clone()));
+        job.terms = Terms { schedule, when, debounce: None, ..job.terms };
+        job.message.transaction_id = None;
         let key = self.store_timer(job.into_message()).await?.timer_key;
         key.ok_or_else(|| Error::no_response("the response to a schedule has no timer key"))
     }

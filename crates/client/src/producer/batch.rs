@@ -259,7 +259,7 @@ fn body(start: &str, items: &[Item]) -> String {
 fn resolve(part: Vec<Item>, results: Vec<ItemResult>) -> (Vec<Item>, BTreeMap<Key, Capped>) {
     let (is_alone, mut refused, mut capped) = (part.len() == 1, Vec::new(), BTreeMap::new());
     for (item, result) in part.into_iter().zip(results) {
-        if result.status != "error" && (result.offset.is_some() || result.timer_key.is_some()) {
+        if result.status != "error" && (result.offset.is_some() || result.partition.is_some()) {
             item.succeed(result);
             continue;
         }

@@ -85,6 +85,7 @@ impl Item {
             place: result.place(&self.key),
             transaction_id: self.id,
             offset: result.offset.unwrap_or(0),
+            has_offset: result.offset.is_some(),
             is_duplicate: result.status == "duplicate" && !self.is_id_generated,
             message_id: result.message_id.unwrap_or_default(),
             timer_key: result.timer_key,

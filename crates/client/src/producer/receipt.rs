@@ -24,7 +24,9 @@ pub struct Pushed {
     pub message_id: String,
     /// The queue and the partition.
     pub(crate) place: Arc<(String, String)>,
-    /// Present for a delayed job, which has no offset yet.
+    /// False for a job that is still delayed.
+    pub(crate) has_offset: bool,
+    /// Present for a recurring job.
     pub(crate) timer_key: Option<String>,
 }
 

@@ -158,7 +158,7 @@ async fn concurrent_jobs_share_their_requests_and_keep_their_order() {
     try_join_all(jobs).await.unwrap();
     assert_eq!(payloads(&node, "q"), json!((0..300).collect::<Vec<_>>()));
     let routes = routes.lock().unwrap();
-    assert_eq!(routes[..3], ["jobs/enqueue"; 3]);
+    assert_eq!(routes[..2], ["jobs/enqueue"; 2]);
     assert!(routes.len() < 30, "{routes:?}");
 }
 
