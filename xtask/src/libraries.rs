@@ -7,6 +7,7 @@ pub(crate) mod rust;
 pub(crate) mod scenarios;
 mod team;
 pub(crate) mod typescript;
+pub(crate) mod upgrade;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

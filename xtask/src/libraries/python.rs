@@ -46,7 +46,7 @@ pub(crate) fn with_library() -> Result<Command> {
     Ok(python)
 }
 
-fn search_first(python: &mut Command, packages: &Path) -> Result<()> {
+pub(super) fn search_first(python: &mut Command, packages: &Path) -> Result<()> {
     let tools = python.get_envs().find(|(name, _)| *name == "PYTHONPATH").and_then(|(_, it)| it);
     let paths = env::join_paths([packages.as_os_str()].into_iter().chain(tools))?;
     python.env("PYTHONPATH", paths);

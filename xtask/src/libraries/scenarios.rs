@@ -80,11 +80,11 @@ impl<'a> Stage<'a> {
     }
 }
 
-fn urls(addresses: &[SocketAddr]) -> Value {
+pub(super) fn urls(addresses: &[SocketAddr]) -> Value {
     json!({"urls": addresses.iter().map(|it| format!("http://{it}")).collect::<Vec<_>>()})
 }
 
-fn leader(cluster: &mut Cluster) -> Result<Client> {
+pub(super) fn leader(cluster: &mut Cluster) -> Result<Client> {
     let at = cluster.leader()?;
     Ok(Client::new(cluster.options(at)?.address, LIMIT))
 }

@@ -127,6 +127,10 @@ pub(super) fn table(is_slow: bool) -> Result<Vec<Check>> {
         row!(SetUp, built, Build, [], move |run| old(run, release).map(drop));
         row!(suite, format!("{way} upgrade from {}", release.commit), Deadlines(100), [BROKER, &built],
             move |run| chaos::upgrade::run(release.way(), &old(run, release)?, &run.binary, run.seed));
+        if release == LAST {
+            row!(Extended, "libraries, upgrade of a service", Deadlines(60), [BROKER, LIBRARIES, &built],
+                move |run| libraries::upgrade::run(&old(run, release)?, &run.binary));
+        }
         if release.commit == volumes::FILLING_RELEASE {
             row!(Slow, format!("small volumes, left by {}", release.commit), Deadlines(80), [BROKER, ROOT, &built],
                 move |run| Ok(volumes::run_takeovers(&run.binary, &old(run, release)?, "")));

@@ -6,6 +6,7 @@ mod erasure;
 mod faults;
 mod fence;
 mod groups;
+mod jobs;
 mod seed;
 mod site;
 mod switchover;

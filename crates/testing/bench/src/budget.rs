@@ -1,5 +1,6 @@
 //! What a push, a pop and an ack cost in each thread and layer, counted by callgrind, and the limits that CI checks.
 
+mod enqueue;
 mod keys;
 mod syncs;
 
@@ -16,7 +17,7 @@ use crate::options::beside;
 use crate::profile::{Counted, allocations, read, require_valgrind, wrapper};
 use crate::wire::{Item, Pad, Popped, Pusher, ack_body};
 
-/// Count the instructions and allocations of a push, a pop and an ack, and the syncs of an ack with its pop
+/// Count the instructions and allocations of a push, an enqueue, a pop and an ack, and the syncs of an ack with its pop
 ///
 /// Without --bin it measures the build that the tests use, and fails if a count is over its budget.
 #[derive(clap::Args)]
@@ -125,6 +126,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<bool> {
             is_within &= !is_checked || check(&name, &threads, messages);
         }
     }
+    is_within &= enqueue::measure(&node, &dumps, args.functions).await? || !is_checked;
     node.stop()?;
     Ok(is_within & (syncs::run(&broker).await? || !is_checked))
 }

@@ -2,6 +2,7 @@
 
 mod files;
 mod groups;
+mod jobs;
 mod outcomes;
 mod random;
 

@@ -3,6 +3,7 @@
 
 mod calls;
 mod identity;
+mod limits;
 mod losses;
 mod reads;
 mod repeats;

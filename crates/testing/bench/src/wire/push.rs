@@ -82,6 +82,22 @@ impl<'a> Pusher<'a> {
         Ok(())
     }
 
+    /// The body that enqueues these items as jobs of a kind, as a library sends them.
+    pub(crate) fn jobs(&mut self, out: &mut Vec<u8>, items: &[Item]) {
+        let Self { queue, prefix, .. } = self;
+        for item in items {
+            out.extend_from_slice(if out.is_empty() { b"{\"jobs\":[" } else { b"," });
+            let (key, count) = (item.lane, self.count);
+            write!(out, r#"{{"queue":"{queue}","kind":"work","key":"k{key}","partition":"p","#)
+                .unwrap();
+            write!(out, r#""idempotencyKey":"{prefix}-{count:x}","payload":"#).unwrap();
+            self.count += 1;
+            self.pad.payload(out, *item);
+            out.push(b'}');
+        }
+        out.extend_from_slice(b"]}");
+    }
+
     /// Appends a JSON array of items for some queue.
     pub(crate) fn items(&mut self, out: &mut Vec<u8>, queue: &str, items: &[Item]) {
         out.push(b'[');

@@ -1,0 +1,52 @@
+//! Enqueued jobs keep their rules on a standby that is promoted.
+
+use serde_json::{Value, json};
+
+use super::site::Site;
+use super::switchover::switch;
+use super::{linked, voters};
+use crate::client::rows;
+
+fn enqueue(site: &Site, jobs: &[Value]) -> Value {
+    site.ok("POST", "/api/v1/jobs/enqueue", &json!({"jobs": jobs}).to_string())["jobs"].take()
+}
+
+#[test]
+fn a_promoted_standby_knows_each_job_and_each_call() {
+    let (source, standby) = linked(voters(), &[]);
+    let forms = [
+        json!({"unique": "page"}),
+        json!({"unique": "page"}),
+        json!({"debounce": "other", "delayMs": 3_600_000}),
+        json!({"debounce": "other", "delayMs": 3_600_000}),
+        json!({"transactionId": "7", "delayMs": 3_600_000}),
+    ];
+    let job = |(n, mut job): (usize, Value)| {
+        (job["queue"], job["kind"], job["key"]) = ("work".into(), "index".into(), "acme".into());
+        (job["payload"], job["idempotencyKey"]) = (n.into(), format!("call-{n}").into());
+        job
+    };
+    let jobs: Vec<_> = forms.clone().into_iter().enumerate().map(job).collect();
+    let stored = enqueue(&source, &jobs);
+    switch(&source, &standby);
+
+    assert_eq!(enqueue(&standby, &jobs), stored);
+    assert_eq!(enqueue(&standby, &[job((9, forms[4].clone()))])[0]["status"], "duplicate");
+    let wanted = rows(&stored).map(|it| {
+        json!({"queue": "work", "consumerGroup": "g", "transactionId": it["transactionId"],
+            "partition": it["partition"], "messageId": it["messageId"]})
+    });
+    let popped = standby.ok(
+        "GET",
+        "/api/v1/pop/queue/work?consumerGroup=g&subscriptionMode=all&batch=9",
+        "",
+    );
+    assert_eq!(rows(&popped["messages"]).map(|it| &it["data"]).collect::<Vec<_>>(), [1]);
+    let read = standby.ok(
+        "POST",
+        "/api/v1/jobs/read",
+        &json!({"jobs": wanted.collect::<Value>()}).to_string(),
+    );
+    let states: Vec<_> = rows(&read["jobs"]).map(|it| &it["state"]).collect();
+    assert_eq!(states, ["replaced", "running", "replaced", "scheduled", "scheduled"]);
+}
