@@ -4,7 +4,7 @@
 //!
 //! ```text
 //!   node     requests and their errors      retry     repeating a request    names   "did you mean"
-//!   input    JSON, CSV and text input       time      times and durations    confirm --yes and the prompt
+//!   input    JSON, CSV and text input       time      times and durations
 //!   output   standard output                table     aligned columns        escape  text that is safe for a terminal
 //!   scope    --key, --partition, --prefix
 //! ```
@@ -19,7 +19,6 @@ mod apply;
 pub mod backup;
 mod check;
 mod cluster;
-mod confirm;
 mod delivery;
 mod dlq;
 pub mod fatal;
@@ -53,7 +52,6 @@ mod usage;
 pub mod watch;
 mod work;
 
-use std::io::Write;
 use std::process::ExitCode;
 
 pub use check::Check;
@@ -62,7 +60,8 @@ pub use delivery::DeliveryCommand;
 pub use job::JobCommand;
 pub use limits::LimitsCommand;
 use queen_input as input;
-use queen_terminal::{escape, failure, output, table};
+pub use queen_terminal::output::note;
+use queen_terminal::{confirm, escape, failure, output, table};
 pub use removal::{Export, RemovalCommand};
 pub use status::StatusCommand;
 pub use usage::UsageCommand;
@@ -75,7 +74,7 @@ pub enum Command {
     /// Push messages: one from the command line, or many from JSON Lines, JSON or CSV.
     Push(push::Args),
     /// Enqueue jobs of a kind: one from the command line, or many from JSON Lines, JSON or CSV.
-    Enqueue(push::job::Args),
+    Enqueue(Box<push::job::Args>),
     /// Pop messages, print them and acknowledge them.
     Pop(pop::Args),
     /// Acknowledge, fail or dead-letter messages.
@@ -146,13 +145,6 @@ pub fn ended(done: Result<ExitCode, Failure>) -> ExitCode {
             ExitCode::FAILURE
         }
     }
-}
-
-/// One line on standard error.
-pub fn note(text: &str) {
-    let line = format!("queen: {}\n", escape::text(text));
-    // Nobody reads standard error: then there is nobody to tell.
-    std::io::stderr().write_all(line.as_bytes()).unwrap_or_default();
 }
 
 /// A number of things: `1 message`, `2 messages`.

@@ -2,11 +2,9 @@
 //!
 //! Every message has its transactionId before the first attempt, so a batch that is sent again stores nothing twice.
 
-mod field;
 mod ids;
 mod interrupt;
 pub(crate) mod job;
-mod spellings;
 mod tally;
 
 use std::collections::BTreeMap;
@@ -24,13 +22,12 @@ use uuid::Uuid;
 
 use crate::failure::Failure;
 use crate::headers::HeaderArgs;
-use crate::input::{Batches, CsvArgs, Format, InputError, Row};
+use crate::input::{Batches, CsvArgs, Format, InputError, Row, Spellings, field};
 use crate::node::{Call, CallError, Connection, ENQUEUE_VERSION, Node, Parts, Reply};
 use crate::output::print_line;
 use crate::{counted, names, note, payload, queue};
 use ids::Ids;
 use interrupt::Ledger;
-use spellings::Spellings;
 use tally::{Answer, Tally};
 
 /// Messages of one request.
@@ -157,13 +154,24 @@ fn store(queue: &str, args: &Messages, form: Form<'_>) -> Result<(), Failure> {
     }
     let headers = &args.headers.by_name()?;
     let node = Node::new(&args.connection)?;
-    if let Form::Job(_) = form {
+    let mut separator = None;
+    if let Form::Job(job) = form {
         node.require_cluster(ENQUEUE_VERSION, "`queen enqueue`")?;
+        separator = job.separator(&node);
     }
     let ledger = Ledger::start(form.verb())?;
     let (spellings, ids) = Default::default();
-    let mut push =
-        Push { node: &node, queue, form, args, headers, ledger: &ledger, spellings, ids };
+    let mut push = Push {
+        node: &node,
+        queue,
+        form,
+        separator,
+        args,
+        headers,
+        ledger: &ledger,
+        spellings,
+        ids,
+    };
     let pushed = match &args.payload {
         Some(payload) => push.one(payload),
         None => push.all(&open(args)?),
@@ -233,6 +241,7 @@ struct Push<'a> {
     node: &'a Node,
     queue: &'a str,
     form: Form<'a>,
+    separator: Option<String>,
     args: &'a Messages,
     headers: &'a BTreeMap<&'a str, &'a str>,
     ledger: &'a Ledger,
@@ -296,8 +305,11 @@ impl<'a> Push<'a> {
             items.push(item.map_err(|problem| InputError::at(line, problem))?);
             Ok(())
         });
-        for item in items.iter().filter(|_| self.args.partition_field.is_some()) {
-            let name = item.partition.as_deref().unwrap_or_default();
+        for item in &items {
+            let key = item.job.as_ref().and_then(|job| job.key.as_deref());
+            let partition =
+                item.partition.as_deref().filter(|_| self.args.partition_field.is_some());
+            let Some(name) = partition.or(key) else { continue };
             self.spellings.check(name, item.line.unwrap_or(1)).iter().for_each(|it| note(it));
         }
         if !items.is_empty() {
@@ -328,6 +340,11 @@ impl<'a> Push<'a> {
             }
             Form::Job(job) => {
                 let fields = job.fields(new_id(), |path, flag| field(&payload, path, flag))?;
+                if let Some((key, separator)) = fields.key.as_ref().zip(self.separator.as_ref())
+                    && key.contains(separator)
+                {
+                    return Err(format!("has the key {key:?}, which cannot contain {separator:?}"));
+                }
                 (own_id.unwrap_or_default(), partition, Some(fields))
             }
         };

@@ -16,9 +16,11 @@ mod array;
 mod csv;
 pub mod durations;
 mod encoding;
+pub mod field;
 mod json;
 mod lines;
 pub mod payload;
+mod spellings;
 mod suggest;
 mod totals;
 
@@ -29,6 +31,7 @@ use serde_json::value::RawValue;
 pub use self::csv::{CsvArgs, column_named};
 pub use self::encoding::{Decoded, to_utf8};
 pub use self::lines::{Line, LineReader};
+pub use self::spellings::Spellings;
 pub use self::suggest::did_you_mean;
 use lines::Lines;
 

@@ -1,7 +1,8 @@
-//! What the commands print: lines, tables and failures, as text that is safe for a terminal.
+//! What the commands print: lines, tables, questions and failures, as text that is safe for a terminal.
 #![forbid(unsafe_code)]
 #![expect(clippy::missing_errors_doc, reason = "a `Failure` is a message for the user")]
 
+pub mod confirm;
 pub mod escape;
 pub mod failure;
 pub mod output;

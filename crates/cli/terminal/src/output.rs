@@ -83,6 +83,13 @@ pub fn print_line(line: &str) -> Result<(), Failure> {
     output.flush()
 }
 
+/// One line on standard error.
+pub fn note(text: &str) {
+    let line = format!("queen: {}\n", escape::text(text));
+    // Nobody reads standard error: then there is nobody to tell.
+    io::stderr().write_all(line.as_bytes()).unwrap_or_default();
+}
+
 /// Ends the program, with exit code 0, when whoever reads its standard output goes away: a command that waits for messages
 /// would write nothing and so never notice.
 pub fn end_without_reader() {

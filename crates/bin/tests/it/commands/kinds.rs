@@ -208,8 +208,8 @@ fn jobs_are_enqueued_from_the_command_line_and_from_a_file() {
         let done = rig.cli(&format!("enqueue q {kind} 1 --key acme --partition p --id 7"));
         assert_eq!(done.printed(), format!("enqueued {counts}\n"));
     }
-    let popped = rig.pop_from("acme%2Fp", 1);
-    assert_eq!(popped["messages"][0]["headers"]["kind"], "bill");
+    rig.cli("cancel q --id 7 --kind bill --partition acme/p -y").printed();
+    assert_eq!(rig.pop_from("acme%2Fp", 1)["messages"][0]["headers"]["kind"], "ship");
 
     let import = |rows: &str, flags: &str| {
         let line = format!("enqueue mail send --format csv --key-field tenant {flags}");
@@ -223,12 +223,16 @@ fn jobs_are_enqueued_from_the_command_line_and_from_a_file() {
     assert_eq!(customers.printed(), "enqueued 2, duplicates 0\n");
     let clash = import("acme;2;ada\r\nacme;2;bob\r\n", "--id-field id");
     assert!(clash.failed().contains("has the same ID"), "{clash:?}");
+    let slash = import("A/S Nord;2;ada\r\n", "--id-field id");
+    assert!(slash.failed().contains("line 2 has the key"), "{slash:?}");
     let edits = import("acme;3;ada\r\nacme;3;bob\r\n", "--debounce-field id --in 1h");
     assert_eq!(edits.printed(), "enqueued 2, duplicates 0\n");
     rig.cli("enqueue mail digest 1 --schedule nightly --cron @daily").printed();
     assert_eq!(rig.node.get("/api/v1/timers/mail")["rows"].as_array().unwrap().len(), 4);
 
     assert!(rig.cli("enqueue q bill 1 --key a/b").failed().contains("cannot contain"));
+    assert!(rig.cli("enqueue q bill 1 --header kind=ship").failed().contains("KIND"));
+    assert_eq!(rig.cli("enqueue q {}").code, Some(2));
     for flags in ["--debounce d", "--unique u --partition p", "--cron @daily"] {
         assert_eq!(rig.cli(&format!("enqueue q bill 1 {flags}")).code, Some(2), "{flags}");
     }

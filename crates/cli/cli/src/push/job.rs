@@ -6,6 +6,8 @@ use serde::Serialize;
 
 use super::{Form, Messages};
 use crate::failure::Failure;
+use crate::limits;
+use crate::node::Node;
 use crate::timer::{Due, due};
 
 /// The arguments of `queen enqueue`.
@@ -24,7 +26,7 @@ pub struct Args {
     #[arg(value_parser = Text::new())]
     queue: String,
     /// The name of the jobs' kind.
-    #[arg(value_parser = Text::new())]
+    #[arg(value_parser = kind)]
     kind: String,
     #[command(flatten)]
     messages: Messages,
@@ -78,11 +80,36 @@ pub(super) struct Fields<'a> {
     timezone: Option<&'a str>,
 }
 
+fn kind(text: &str) -> Result<String, &'static str> {
+    if text.is_empty() || text.starts_with(['{', '[', '"']) {
+        return Err("give the name of a kind before the payload");
+    }
+    Ok(text.to_owned())
+}
+
 pub(crate) fn run(args: &Args) -> Result<(), Failure> {
+    let Messages { payload, partition_field, headers, .. } = &args.messages;
+    if headers.by_name()?.contains_key("kind") {
+        return Err(Failure::said("the argument KIND sets the header kind: remove that --header"));
+    }
+    if args.schedule.is_some()
+        && [payload, partition_field, &args.key_field].iter().all(|it| it.is_none())
+    {
+        return Err(Failure::said(
+            "each row would replace the schedule: give one payload, or --key-field",
+        ));
+    }
     super::store(&args.queue, &args.messages, Form::Job(args))
 }
 
 impl Args {
+    /// What a key from a field must not contain. The broker would refuse it in the middle of a file.
+    pub(super) fn separator(&self, node: &Node) -> Option<String> {
+        self.key_field.as_ref()?;
+        // A new queue gets a slash. If the token may not read the limits, the broker decides.
+        Some(limits::separator(node, &self.queue).ok()?.unwrap_or_else(|| "/".to_owned()))
+    }
+
     /// `field` returns a field of the job's payload, given its path and the flag that names it.
     pub(super) fn fields(
         &self,

@@ -7,7 +7,7 @@ use serde_json::json;
 use crate::confirm::Confirmation;
 use crate::counted;
 use crate::failure::Failure;
-use crate::node::{Call, CallError, Connection, Node};
+use crate::node::{Call, CallError, Connection, ENQUEUE_VERSION, Node};
 use crate::output::print_line;
 use crate::scope::ScopeArgs;
 
@@ -31,6 +31,9 @@ pub struct Cancel {
     /// The job's transactionId.
     #[arg(long, value_parser = NonEmptyStringValueParser::new())]
     id: String,
+    /// Only the job of this kind. Without it, the jobs of all kinds with the ID are cancelled.
+    #[arg(long, value_parser = NonEmptyStringValueParser::new())]
+    kind: Option<String>,
     #[command(flatten)]
     confirmation: Confirmation,
     #[command(flatten)]
@@ -49,24 +52,32 @@ struct Cancelled {
 }
 
 pub(super) fn run(args: &Cancel) -> Result<(), Failure> {
-    let Cancel { queue, partition, key, id, confirmation, connection } = args;
+    let Cancel { queue, partition, key, id, kind, confirmation, connection } = args;
     let node = Node::new(connection)?;
-    if partition.is_none() {
+    if kind.is_some() {
+        node.require_cluster(ENQUEUE_VERSION, "--kind")?;
+    } else if partition.is_none() {
         node.require_jobs("a search for the job")?;
     }
     let scope = ScopeArgs { key: key.clone(), partition: partition.clone(), prefix: None };
     let place = scope.describe(queue, None);
-    confirmation.ask(&format!("this cancels job {id} in {place} for all groups"))?;
-    let body = scope.in_body(json!({"queue": queue, "transactionId": id}));
+    let mut body = scope.in_body(json!({"queue": queue, "transactionId": id}));
+    if let Some((fields, kind)) = body.as_object_mut().zip(kind.as_deref()) {
+        fields.insert("kind".into(), kind.into());
+    }
+    let job =
+        kind.as_ref().map_or_else(|| format!("job {id}"), |kind| format!("the {kind} job {id}"));
+    confirmation.ask(&format!("this cancels {job} in {place} for all groups"))?;
     let search = Call::post(&["api", "v1", "jobs", "cancel"], &body)?;
     let direct = Call::post(&["api", "v1", "cancel"], &body)?.repeatable();
     let is_missing = |error: &CallError| error.code.as_deref() == Some("message_not_found");
     // A node under memory pressure refuses a search, but not a direct cancel.
-    let reply = match scope.partition.as_ref().map(|_| node.call(&direct)) {
-        None => node.call(&search),
-        Some(Err(error)) if is_missing(&error) => node.call(&search),
-        Some(reply) => reply,
-    };
+    let reply =
+        match scope.partition.as_ref().filter(|_| kind.is_none()).map(|_| node.call(&direct)) {
+            None => node.call(&search),
+            Some(Err(error)) if is_missing(&error) => node.call(&search),
+            Some(reply) => reply,
+        };
     print_line(&reply.map_err(CallError::into_write_failure)?.read::<Cancelled>()?.line())
 }
 

@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::value::RawValue;
 
-use crate::input::column_named;
-use crate::names::did_you_mean;
+use crate::{column_named, did_you_mean};
 
 /// Field names that an error lists.
 const NAMES_SHOWN: usize = 20;
@@ -13,7 +12,7 @@ const NAMES_SHOWN: usize = 20;
 /// Returns a string field, or a number as it is written. `a.b` is nested unless a field has exactly that name.
 ///
 /// The error continues a sentence whose subject is the payload.
-pub(super) fn text(payload: &RawValue, path: &str, flag: &str) -> Result<String, String> {
+pub fn text(payload: &RawValue, path: &str, flag: &str) -> Result<String, String> {
     let value = find(payload, path)
         .map_err(|advice| format!("has no field {path:?} for {flag}: {advice}"))?
         .get();
@@ -32,7 +31,7 @@ pub(super) fn text(payload: &RawValue, path: &str, flag: &str) -> Result<String,
 }
 
 /// As [`text`] for a row of CSV. All rows have the same columns, so a name that differs only in case has one meaning.
-pub(super) fn column(row: &RawValue, name: &str, flag: &str) -> Result<String, String> {
+pub fn column(row: &RawValue, name: &str, flag: &str) -> Result<String, String> {
     text(row, name, flag).or_else(|error| {
         let Ok(fields) = serde_json::from_str::<BTreeMap<String, &RawValue>>(row.get()) else {
             return Err(error);

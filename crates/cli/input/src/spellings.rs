@@ -19,7 +19,7 @@ struct First {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Spellings {
+pub struct Spellings {
     /// By the hash of the normalized value.
     seen: BTreeMap<u64, First>,
     /// The hashes of the spellings that had a warning.
@@ -28,7 +28,7 @@ pub(super) struct Spellings {
 
 impl Spellings {
     /// Returns a warning for the first use of a suspicious spelling.
-    pub(super) fn check(&mut self, value: &str, line: u64) -> Option<String> {
+    pub fn check(&mut self, value: &str, line: u64) -> Option<String> {
         if self.warned.len() > WARNINGS_MAX {
             return None;
         }

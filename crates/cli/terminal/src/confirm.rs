@@ -7,29 +7,29 @@ use crate::failure::Failure;
 
 /// The `--yes` flag.
 #[derive(Debug, clap::Args)]
-pub(crate) struct Confirmation {
+pub struct Confirmation {
     /// Do not ask for confirmation; required without a terminal.
     #[arg(long, short)]
-    pub(crate) yes: bool,
+    pub yes: bool,
 }
 
 /// With any stream redirected, a script may be capturing the question and would wait forever.
-pub(crate) fn is_interactive() -> bool {
+pub fn is_interactive() -> bool {
     io::stdin().is_terminal() && io::stdout().is_terminal() && io::stderr().is_terminal()
 }
 
 impl Confirmation {
     /// Asks on a terminal, and otherwise warns. It is for commands that scripts run without `--yes`.
-    pub(crate) fn ask_or_warn(&self, effect: &str) -> Result<(), Failure> {
+    pub fn ask_or_warn(&self, effect: &str) -> Result<(), Failure> {
         if is_interactive() && !self.yes {
             return self.ask(effect);
         }
-        crate::note(&format!("warning: {effect}"));
+        crate::output::note(&format!("warning: {effect}"));
         Ok(())
     }
 
     /// Shows `effect` and asks whether to continue, unless `--yes` was given. Without a terminal it refuses.
-    pub(crate) fn ask(&self, effect: &str) -> Result<(), Failure> {
+    pub fn ask(&self, effect: &str) -> Result<(), Failure> {
         if self.yes {
             return Ok(());
         }
