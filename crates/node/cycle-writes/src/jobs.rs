@@ -21,8 +21,8 @@ use queen_ops::enqueue::JobStart;
 use queen_ops::enqueue::{JobTerms, TimerVerdict};
 use queen_planner::consume::Passes;
 use queen_planner_ingest::overlay::Original;
-use queen_planner_ingest::push::Namesakes;
 use queen_planner_ingest::push::{HashQuestion, PushFacts, PushJudged, PushPart, PushVerdict};
+use queen_planner_ingest::push::{Namesakes, Place};
 use queen_record::ids::{Micros, Offset, PartitionId, Uuid};
 
 use crate::flags;
@@ -104,7 +104,7 @@ impl JudgedPart {
         mut self,
         round: &Round<'_>,
         timers: &Timers,
-        (part, facts): (&PushPart, &PushFacts),
+        (part, place, facts): (&PushPart, Place, &PushFacts),
         own: &Passes,
     ) -> Result<Self, Undecided> {
         let namesakes = Namesakes::new(
@@ -112,7 +112,7 @@ impl JudgedPart {
             round.overlay,
             round.hashes.filter(),
             round.now,
-            part,
+            place,
             facts,
         );
         let judge = duplicates::Judge { round, timers, part, namesakes, own };
@@ -165,11 +165,11 @@ impl JudgedPart {
         &self,
         round: &mut Round<'_>,
         timers: &mut Timers,
-        part: &PushPart,
+        (part, place): (&PushPart, Place),
     ) -> Vec<PushVerdict> {
         let (mut context, draft) = round.ingest();
         #[expect(clippy::disallowed_methods, reason = "the caller has checked the caps")]
-        let mut verdicts = context.carry_out(draft, part, &self.stored);
+        let mut verdicts = context.carry_out_in(place, draft, part, &self.stored);
         for decision in &self.decisions {
             let first = |at: usize| verdicts.get(at).cloned();
             let verdict = decision.carry_out(round, timers, part, first);

@@ -315,15 +315,16 @@ fn plan_jobs(
     mut exempt: impl FnMut(usize, PushVerdict),
 ) -> PushPlan {
     let now = round.now;
-    let judged = JudgedPart::of(round.push_context().judge(now, part, facts));
+    let place = round.push_context().known_place(part);
+    let judged = JudgedPart::of(round.push_context().judge_in(place, now, part, facts));
     let plan = match judged
-        .and_then(|it| it.with_jobs(round, timers, (part, facts), &Passes::new()))
+        .and_then(|it| it.with_jobs(round, timers, (part, place, facts), &Passes::new()))
     {
         Err(Undecided::NeedLog(id, questions)) => PushPlan::NeedLog(id, questions),
         Err(Undecided::Refused(refusal)) => PushPlan::Refused(refusal),
         Ok(judged) => {
             match round.push_context().check_caps(part, &judged.stored, &mut Earlier::default()) {
-                Ok(()) => PushPlan::Done(judged.carry_out(round, timers, part)),
+                Ok(()) => PushPlan::Done(judged.carry_out(round, timers, (part, place))),
                 Err(refusal) => {
                     for (item, verdict) in judged.carry_out_without_messages(round, timers, part) {
                         exempt(item, verdict);

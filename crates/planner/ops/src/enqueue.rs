@@ -127,10 +127,10 @@ pub struct JobCall {
 impl JobCall {
     /// A message ID with the time of `id`, by which this call recognizes its message.
     pub fn mark(&self, mut id: Uuid) -> Uuid {
+        let [_, _, _, _, _, _, _, _, first, rest @ ..] = self.digest.0;
+        let [_, _, _, _, _, _, _, _, variant, tail @ ..] = &mut id.0;
         // The first two of these 64 bits are the variant of the UUID.
-        for (at, (byte, own)) in id.0.iter_mut().zip(self.digest.0).enumerate().skip(8) {
-            *byte = if at == 8 { 0x80 | own & 0x3f } else { own };
-        }
+        (*variant, *tail) = (0x80 | first & 0x3f, rest);
         id
     }
 }

@@ -211,7 +211,7 @@ pub enum PushJudged {
 }
 
 /// The queue and the partition of a part, as far as they exist.
-type Place = (Option<QueueView>, Option<PartitionId>);
+pub type Place = (Option<QueueView>, Option<PartitionId>);
 /// A list with an element for each message of a part, which mostly has one.
 type PerMessage<T> = SmallVec<[T; 1]>;
 
@@ -260,6 +260,7 @@ impl PushContext<'_> {
         match judged {
             PushJudged::Refused(refusal) => PushPlan::Refused(refusal),
             PushJudged::NeedLog(id, questions) => PushPlan::NeedLog(id, questions),
+            #[expect(clippy::disallowed_methods, reason = "the caps are checked above")]
             PushJudged::Decided(stored) => {
                 PushPlan::Done(self.carry_out_in(place, draft, part, &stored))
             }
@@ -282,7 +283,8 @@ impl PushContext<'_> {
         self.judge_in(self.known_place(part), now, part, facts)
     }
 
-    fn judge_in(
+    /// As [`PushContext::judge`], for a part whose place is known.
+    pub fn judge_in(
         &self,
         (queue, partition): Place,
         now: Micros,
@@ -306,6 +308,7 @@ impl PushContext<'_> {
     }
 
     /// Appends what is not stored; `stored` is what `judge` found in this same plan.
+    #[expect(clippy::disallowed_methods, reason = "its callers have the same duty")]
     pub fn carry_out(
         &mut self,
         draft: &mut Draft<'_>,
@@ -315,7 +318,8 @@ impl PushContext<'_> {
         self.carry_out_in(self.known_place(part), draft, part, stored)
     }
 
-    fn carry_out_in(
+    /// As [`PushContext::carry_out`], for a part whose place is known.
+    pub fn carry_out_in(
         &mut self,
         (queue, partition): Place,
         draft: &mut Draft<'_>,
@@ -343,7 +347,8 @@ impl PushContext<'_> {
         verdicts(part, stored, &survivors, &written)
     }
 
-    fn known_place(&self, part: &PushPart) -> Place {
+    /// It holds until something else is planned.
+    pub fn known_place(&self, part: &PushPart) -> Place {
         self.place_of(part.tenant, &part.queue, &part.partition)
     }
 

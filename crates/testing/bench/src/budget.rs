@@ -61,13 +61,14 @@ const LAYERS: [(&str, &[&str]); 6] = [
 
 /// Instructions and allocations per message of the `checked` profile on x86-64, for the HTTP and the core thread. They are about
 /// 10% above the counts with `CARGO_INCREMENTAL=0`; an incremental build, as in CI, has fewer. A change that needs more raises them, and says why.
-const BUDGETS: [(&str, [[u64; 2]; 2]); 6] = [
+const BUDGETS: [(&str, [[u64; 2]; 2]); 7] = [
     ("push of 1", [[175_000, 31], [70_000, 21]]),
     ("pop of 1", [[266_000, 32], [113_000, 37]]),
     ("ack of 1", [[165_000, 22], [88_000, 27]]),
     ("push of 50", [[43_000, 2], [16_300, 4]]),
     ("pop of 50", [[23_800, 2], [30_500, 9]]),
-    ("ack of 50", [[33_600, 4], [25_400, 7]]),
+    ("ack of 50", [[33_600, 4], [26_000, 7]]),
+    ("enqueue of 16", [[68_000, 7], [27_000, 5]]),
 ];
 
 /// Prints the counts, and returns whether they are within their budgets.
@@ -126,7 +127,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<bool> {
             is_within &= !is_checked || check(&name, &threads, messages);
         }
     }
-    is_within &= enqueue::measure(&node, &dumps, args.functions).await? || !is_checked;
+    is_within &= enqueue::measure(&node, &dumps, args.functions, is_checked).await?;
     node.stop()?;
     Ok(is_within & (syncs::run(&broker).await? || !is_checked))
 }

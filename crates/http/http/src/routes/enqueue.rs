@@ -103,7 +103,7 @@ pub(super) fn result_json_max(job: &NewMessage<'_>) -> u64 {
 /// Writes the fields of an [`EnqueueResult`].
 pub(super) fn write_result(json: &mut Json, job: &NewMessage<'_>, answer: &PushAnswer) {
     json.field("transactionId").string(job.transaction_id.unwrap_or_default());
-    json.field("partition").string(job.partition).field("status");
+    json.raw(r#","partition":"#).string(job.partition).raw(r#","status":"#);
     match &answer.status {
         PushStatus::Queued(offset) => json.raw(r#""stored","offset":"#).u64(offset.0),
         PushStatus::Duplicate(offset) => json.raw(r#""duplicate","offset":"#).u64(offset.0),
@@ -121,7 +121,7 @@ pub(super) fn write_result(json: &mut Json, job: &NewMessage<'_>, answer: &PushA
             return;
         }
     };
-    json.field("messageId").uuid(&answer.message_id);
+    json.raw(r#","messageId":"#).uuid(&answer.message_id);
 }
 
 #[derive(Debug, Deserialize, ToSchema)]

@@ -77,7 +77,8 @@ pub(super) fn carry_out_transaction(
     let mut parts = Vec::with_capacity(pending.parts.len());
     for (at, (part, _)) in (0_u32..).zip(&pending.parts) {
         let verdicts = if let Some(judged) = duplicates.get(at as usize) {
-            judged.carry_out(round, participants.timers, part)
+            let place = round.push_context().known_place(part);
+            judged.carry_out(round, participants.timers, (part, place))
         } else {
             let (mut context, draft) = round.ingest();
             #[expect(clippy::disallowed_methods, reason = "`pushes::judge` has checked it")]

@@ -117,7 +117,9 @@ impl Judge<'_> {
             };
             let mut judged = JudgedPart::of(judged);
             if !part.jobs.is_empty() {
-                judged = judged.and_then(|it| it.with_jobs(round, timers, (part, facts), own));
+                let place = context.known_place(part);
+                judged =
+                    judged.and_then(|it| it.with_jobs(round, timers, (part, place, facts), own));
             }
             let judged = match judged {
                 Ok(judged) => judged,

@@ -5,7 +5,7 @@ use queen_record::hash::KindHash;
 use queen_record::ids::{Micros, PartitionId, TxHash};
 use queen_state::State;
 
-use super::{HashQuestion, PushContext, PushFacts, PushPart};
+use super::{HashQuestion, Place, PushContext, PushFacts};
 use crate::draft::{Draft, Route};
 use crate::filter::DuplicateFilter;
 use crate::overlay::Overlay;
@@ -23,19 +23,15 @@ pub struct Namesakes<'a> {
 }
 
 impl<'a> Namesakes<'a> {
-    /// For the partition of a part, in a plan with the time `now`.
+    /// For a partition, in a plan with the time `now`.
     pub fn new(
         state: &State,
         overlay: &'a Overlay,
         filter: &'a DuplicateFilter,
         now: Micros,
-        part: &PushPart,
+        (queue, partition): Place,
         facts: &'a PushFacts,
     ) -> Self {
-        let queue = overlay.queue(state, part.tenant, &part.queue);
-        let partition = queue.and_then(|view| {
-            overlay.partition(state, part.tenant, &part.queue, &view, &part.partition)
-        });
         // A queue that does not exist yet will have the default window, and has no message.
         let window_us = queue.map_or(1, |queue| queue.dedup_window_us);
         let since = (window_us > 0).then(|| state.timestamp_at(Micros(now.0 - window_us)));

@@ -82,15 +82,22 @@ impl<'a> Pusher<'a> {
         Ok(())
     }
 
-    /// The body that enqueues these items as jobs of a kind, as a library sends them.
-    pub(crate) fn jobs(&mut self, out: &mut Vec<u8>, items: &[Item]) {
+    /// The body that stores these items as jobs of a kind: by an enqueue, or else by a push with
+    /// the same partitions and headers.
+    pub(crate) fn jobs(&mut self, out: &mut Vec<u8>, items: &[Item], is_enqueue: bool) {
         let Self { queue, prefix, .. } = self;
+        write!(out, r#"{{"{}":["#, if is_enqueue { "jobs" } else { "items" }).unwrap();
         for item in items {
-            out.extend_from_slice(if out.is_empty() { b"{\"jobs\":[" } else { b"," });
             let (key, count) = (item.lane, self.count);
-            write!(out, r#"{{"queue":"{queue}","kind":"work","key":"k{key}","partition":"p","#)
-                .unwrap();
-            write!(out, r#""idempotencyKey":"{prefix}-{count:x}","payload":"#).unwrap();
+            let comma = if out.ends_with(b"[") { "" } else { "," };
+            write!(out, r#"{comma}{{"queue":"{queue}","#).unwrap();
+            if is_enqueue {
+                write!(out, r#""kind":"work","key":"k{key}","partition":"p","idempotencyKey""#)
+            } else {
+                write!(out, r#""headers":{{"kind":"work"}},"partition":"k{key}/p","transactionId""#)
+            }
+            .unwrap();
+            write!(out, r#":"{prefix}-{count:x}","payload":"#).unwrap();
             self.count += 1;
             self.pad.payload(out, *item);
             out.push(b'}');

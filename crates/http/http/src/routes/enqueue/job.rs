@@ -223,9 +223,14 @@ pub(crate) async fn place<'a>(
     let mut placed = call.api()?.place_jobs(call.tenant, &new_jobs, call.deadline()).await?;
     if let Origin::Enqueue = origin {
         let (owner, mut digests) = (Tenant(Uuid(key::owner(call))), Digests::default());
-        for (at, ((job, id), placed)) in jobs.iter().zip(&ids).zip(&mut placed).enumerate() {
-            let digest =
-                digests.of(&[&key_of(at, job), &job.queue.0, &job.kind.0, &placed.partition, id]);
+        for (at, (job, placed)) in jobs.iter().zip(&mut placed).enumerate() {
+            let digest = digests.of(&[
+                &key_of(at, job),
+                &job.queue.0,
+                &job.kind.0,
+                &placed.partition,
+                job.own_id().unwrap_or_default(),
+            ]);
             let (owns_id, is_internal) = (job.own_id().is_none(), job.idempotency_key.is_none());
             placed.terms.call = Some(JobCall { digest, owner, bytes_max: 0, owns_id, is_internal });
         }
