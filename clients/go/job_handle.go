@@ -78,7 +78,11 @@ func (h *JobHandle[R]) Cancel(ctx context.Context) (Cancellation, error) {
 	if err := h.check(ctx, "the cancellation of a job"); err != nil {
 		return Cancellation{}, err
 	}
-	err := h.client.transport.post(ctx, "/api/v1/jobs/cancel", h.name(), &response, func() bool { return response.Partition != "" })
+	request := struct {
+		jobName
+		MessageID string `json:"messageId,omitempty"`
+	}{h.name(), h.MessageID}
+	err := h.client.transport.post(ctx, "/api/v1/jobs/cancel", request, &response, func() bool { return response.Partition != "" })
 	h.learn(response.Partition)
 	if errors.Is(err, ErrNotFound) && mayHaveTakenEffect(err) {
 		// The attempt whose response was lost has removed the timer.

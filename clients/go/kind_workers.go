@@ -76,7 +76,7 @@ func NewKindWorker(client *Client, group string, handlers []KindHandler, options
 		if other := w.parts[it.queue].group; own == "" {
 			it.err = cmp.Or(it.err, noGroup(it.name))
 		} else if own != other {
-			it.err = invalid("the kinds of the queue %q name the groups %q and %q: use a worker for each group, or pass one group", it.queue, other, own)
+			it.err = invalid("the kinds of the queue %q name the groups %q and %q: use a worker for each group that skips the other's kinds, or pass one group", it.queue, other, own)
 		}
 		if _, isTaken := w.parts[it.queue].kinds[it.name]; isTaken || slices.Contains(options.Skip, it.name) {
 			it.err = invalid("the kind %q has two handlers, or is also skipped: remove one", it.name)

@@ -77,7 +77,7 @@ export class JobHandle<Result = unknown> {
   async cancel(): Promise<Cancellation | null> {
     if (this.#origin.kind !== undefined) await requireVersion(this.#transport, 15, "cancelling a job of a kind");
     try {
-      const call = { path: "/api/v1/jobs/cancel", body: JSON.stringify(this.#name()), accepts: having("partition") };
+      const call = { path: "/api/v1/jobs/cancel", body: JSON.stringify({ ...this.#name(), messageId: this.#origin.messageId }), accepts: having("partition") };
       const { partition, completedBy, heldBy } = (await this.#transport.send<Cancellation & { partition: string }>(call)).body;
       this.partition = partition;
       return { completedBy, heldBy };

@@ -25,7 +25,7 @@ export function groupOf(queue: string, all: readonly KindHandler[]): string {
   const groups = [...new Set(handlers.map(({ group }) => group!))];
   if (groups.length === 1) return groups[0]!;
   const names = groups.map((group) => JSON.stringify(group)).join(" and ");
-  throw new InvalidError(`the kinds of queue ${JSON.stringify(queue)} name the groups ${names}: use a worker for each, or pass a group to workerFor`);
+  throw new InvalidError(`the kinds of queue ${JSON.stringify(queue)} name the groups ${names}: use a worker for each that skips the other's kinds, or pass a group`);
 }
 
 /** @internal */

@@ -127,6 +127,7 @@ impl Target {
         for (field, value) in scope.into_iter().chain(self.kind.as_deref().map(|it| ("kind", it))) {
             set(&mut name, field, value);
         }
+        set(&mut name, "messageId", self.message_id.as_deref().filter(|it| !it.is_empty()));
         name
     }
 
@@ -135,7 +136,7 @@ impl Target {
         let mut job = self.name();
         set(&mut job, "consumerGroup", group);
         set(&mut job, "result", wants_result);
-        set(&mut job, "messageId", self.message_id.as_deref().filter(|it| !it.is_empty()));
+
         set(&mut job, "offset", self.offset);
         job
     }

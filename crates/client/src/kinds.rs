@@ -64,7 +64,7 @@ impl<P: 'static, R> JobKind<P, R> {
     /// Jobs with the same key and partition run in order. By default they are spread.
     pub fn partition(self, partition: impl Fn(&P) -> String + Send + Sync + 'static) -> Self {
         self.with(move |payload, job| {
-            (job.message.partition, job.message.is_spread) = (partition(payload), false)
+            (job.message.partition, job.message.is_spread) = (partition(payload), false);
         })
     }
 

@@ -78,5 +78,5 @@ def _groups(handlers: Sequence[KindHandler]) -> dict[str, str]:
             raise Invalid(f"the kind {kind.name} names no group: give it `group`, or pass a group to worker_for")
         if (other := groups.setdefault(kind.queue, kind.group)) != kind.group:
             problem = f"the kinds of the queue {kind.queue!r} name different groups, {other!r} and {kind.group!r}"
-            raise Invalid(f"{problem}: use a worker for each, or pass a group to worker_for")
+            raise Invalid(f"{problem}: use a worker for each that skips the other's kinds, or pass a group")
     return groups

@@ -49,10 +49,10 @@ class JobAddress:
     def name_fields(self) -> dict[str, Any]:
         key = None if self.partition or self.key is None else name("key", self.key)
         fields = {"queue": name("queue", self.queue), "transactionId": name("id", self.id)}
-        return fields | present(kind=self.kind, key=key, partition=self.partition)
+        return fields | present(kind=self.kind, key=key, partition=self.partition, messageId=self.message_id)
 
     def read_fields(self, group: str) -> dict[str, Any]:
-        return self.name_fields() | present(consumerGroup=group, messageId=self.message_id, offset=self.offset)
+        return self.name_fields() | present(consumerGroup=group, offset=self.offset)
 
     def learn(self, entry: dict[str, Any]) -> None:
         """Keeps the partition that a read has found, which saves the next one a search."""

@@ -52,6 +52,8 @@ pub struct JobName {
     pub partition: Option<String>,
     /// Leaves out the replays and the dead letters of other groups.
     pub group: Option<String>,
+    /// Only the job with this message ID, and the copies that its replays have made.
+    pub message_id: Option<Uuid>,
 }
 
 /// The result of a search by [`JobName`].
@@ -76,6 +78,8 @@ pub struct ResolvedJob {
     pub stamp: JobStamp,
     /// The keys of the pending timers with its ID.
     pub timer_keys: Vec<String>,
+    /// The message IDs of all its timers and messages.
+    pub message_ids: Vec<Uuid>,
 }
 
 /// What the cancellation of a job by its ID has done.

@@ -38,12 +38,14 @@ pub struct CancelRequest {
     pub transaction_id: String,
     /// Only the jobs of this kind.
     pub kind: Option<String>,
+    /// Only the messages with these message IDs.
+    pub message_ids: Option<Vec<Uuid>>,
 }
 
 impl CancelRequest {
     /// The arguments are the fields of the same names.
     pub fn new(tenant: Tenant, queue: String, partition: String, transaction_id: String) -> Self {
-        Self { tenant, queue, partition, transaction_id, kind: None }
+        Self { tenant, queue, partition, transaction_id, kind: None, message_ids: None }
     }
 }
 

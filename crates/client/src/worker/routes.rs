@@ -79,7 +79,7 @@ impl Options {
             };
             if let Some(other) = queues.insert(&**queue, group).filter(|it| *it != group) {
                 let text = format!(
-                    "the kinds of the queue {queue:?} name the groups {other:?} and {group:?}: use a worker for each"
+                    "the kinds of the queue {queue:?} name the groups {other:?} and {group:?}: use a worker for each, which must `skip` the other's kinds"
                 );
                 return Err(Error::invalid(text));
             }

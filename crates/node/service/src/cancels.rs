@@ -69,10 +69,14 @@ fn find(
                 || state.hidden_in(id, *it..Offset(it.0 + 1)).next().is_none()
         });
     }
-    if let Some(kind) = &request.kind {
-        let mut of_kind = Vec::new();
+    let CancelRequest { kind, message_ids, .. } = request;
+    if kind.is_some() || message_ids.is_some() {
+        let mut named = Vec::new();
         let read = data.reader.read_frames(log, id, &offsets, |offset, frame| {
-            of_kind.extend((frame.headers.get(KIND_HEADER) == Some(kind)).then_some(offset));
+            let has_kind =
+                kind.as_deref().is_none_or(|it| frame.headers.get(KIND_HEADER) == Some(it));
+            let has_id = message_ids.as_ref().is_none_or(|ids| ids.contains(&frame.id));
+            named.extend((has_kind && has_id).then_some(offset));
             true
         });
         if read.is_err() && known.is_overtaken(&data.state.read()) {
@@ -80,7 +84,7 @@ fn find(
             return find(data, request);
         }
         read.map_err(|error| data.damaged(&error))?;
-        offsets = of_kind;
+        offsets = named;
     }
     Ok(Some((id, offsets)))
 }

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use queen_api::{
-    CallError, CancelRequest, CancelledJob, JobMatch, JobName, JobPlace, JobQuery, LimitScope,
-    QueueChange, ReadFilter, RequestId, Resolution, ResolvedJob, RunningState, TimerChange,
-    TimerResult,
+    CallError, CancelRequest, CancelledJob, DeliveryStatus, JobMatch, JobName, JobPlace, JobQuery,
+    LimitScope, QueueChange, ReadFilter, RequestId, Resolution, ResolvedJob, RunningState,
+    TimerChange, TimerResult,
 };
 use queen_model::{DeliveryLimits, OptionChanges, Partitions, Refusal};
 use queen_record::ids::Tenant;
@@ -57,6 +57,22 @@ fn has_name(job: &JobMatch, JobName { id, kind, .. }: &JobName) -> bool {
     }
 }
 
+/// With a message ID, leaves out the other jobs that have had the same ID.
+fn of_instance(mut jobs: Vec<JobMatch>, name: &JobName) -> Vec<JobMatch> {
+    let Some(own_id) = name.message_id else { return jobs };
+    let own_status =
+        jobs.iter().find(|job| job.stamp.message_id == Some(own_id)).map(|job| job.status);
+    // Once the original is removed, only a copy for one group shows that it is a replay.
+    let is_copy = |job: &JobMatch| match own_status {
+        Some(status) => status == Some(DeliveryStatus::Replayed) && job.timer.is_none(),
+        None => job.replay_for.is_some(),
+    };
+    jobs.retain(|job| {
+        job.stamp.message_id == Some(own_id) || job.stamp.message_id > Some(own_id) && is_copy(job)
+    });
+    jobs
+}
+
 impl Scoped<'_> {
     /// Gives a queue that is new or unused the preset `jobs`, and returns its separator. Needs
     /// `produce` on the partition, with which a push would create the queue too.
@@ -100,7 +116,8 @@ impl Scoped<'_> {
             Resolution::Missing => return Ok(Resolution::Missing),
             Resolution::Ambiguous(names) => return Ok(Resolution::Ambiguous(names)),
         };
-        let JobName { tenant, queue, id, kind, .. } = name;
+        let JobName { tenant, queue, id, kind, message_id, .. } = name;
+        let message_ids = message_id.map(|_| job.message_ids);
         let mut timers = 0;
         // The timers go first, so that one which fires meanwhile is found as a message.
         if !job.timer_keys.is_empty() {
@@ -109,8 +126,11 @@ impl Scoped<'_> {
             let results = self.api.state.change_timers(tenant, ops, request, deadline).await?;
             timers = results.iter().filter(|result| **result != TimerResult::Absent).count();
         }
-        let request =
-            CancelRequest { kind, ..CancelRequest::new(tenant, queue, job.partition.clone(), id) };
+        let request = CancelRequest {
+            kind,
+            message_ids,
+            ..CancelRequest::new(tenant, queue, job.partition.clone(), id)
+        };
         let messages = self.api.tenants.cancel(request, deadline).await?;
         if timers == 0 && messages.is_none() {
             return Ok(Resolution::Missing);
@@ -139,7 +159,7 @@ impl Scoped<'_> {
                 || is_own && self.allows(Produce, partition)
         };
         let (allowed, others): (Vec<_>, Vec<_>) =
-            self.jobs_with_id(name).await?.into_iter().partition(is_allowed);
+            of_instance(self.jobs_with_id(name).await?, name).into_iter().partition(is_allowed);
         let not_own = || {
             let text =
                 format!("another subject has pushed this job, and the token may not {action} it");
@@ -161,6 +181,7 @@ impl Scoped<'_> {
             offset: first.offset,
             stamp: first.stamp.clone(),
             timer_keys: timer_keys.collect(),
+            message_ids: allowed.iter().filter_map(|job| job.stamp.message_id).collect(),
         }))
     }
 

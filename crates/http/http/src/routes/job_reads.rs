@@ -9,7 +9,7 @@ use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::read::{self, List};
 use queen_http_core::routes;
 use queen_http_core::wire::{Id, Payload};
-use queen_record::ids::{Offset, Uuid};
+use queen_record::ids::Offset;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -78,11 +78,11 @@ async fn read_jobs(call: &Call<'_>, body: &[u8]) -> Handled {
 }
 
 async fn locate(call: &Call<'_>, job: WantedJobRequest) -> Result<JobRead, ApiError> {
-    let WantedJobRequest { queue, transaction_id, kind, key, partition, .. } = job;
-    let name = JobNameRequest { queue, transaction_id, kind, key, partition }.checked(call)?;
+    let WantedJobRequest { queue, transaction_id, kind, key, partition, message_id, .. } = job;
+    let name =
+        JobNameRequest { queue, transaction_id, kind, key, partition, message_id }.checked(call)?;
     let name = JobName { group: Some(filled("consumerGroup", job.consumer_group)?), ..name };
-    let invalid = || ApiError::bad_request("messageId must be a UUID");
-    let message_id = job.message_id.map(|id| Uuid::parse(&id).ok_or_else(invalid)).transpose()?;
+    let message_id = name.message_id;
     // Only a search is a heavy read.
     let _slot = if name.partition.is_none() { call.guard.heavy_read().await? } else { None };
     let wanted =

@@ -13,6 +13,7 @@ use queen_http_core::shared::{self, wide};
 use queen_http_core::warning::quoted;
 use queen_http_core::wire::{self, ErrorResponse, Id, Payload};
 use queen_record::ids::Offset;
+use queen_record::ids::Uuid;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -99,6 +100,7 @@ async fn resolve(call: &Call<'_>) -> Handled {
         kind: owned("kind")?,
         key: owned("key")?,
         partition: owned("partition")?,
+        message_id: None,
     };
     let group = call.query.filled("consumerGroup")?.map(Cow::into_owned);
     let name = JobName { group, ..name.checked(call)? };
@@ -134,7 +136,8 @@ pub(crate) struct ResolvedJobResponse<'a> {
 /// Cancel a job by its ID.
 ///
 /// Removes the job's pending timers, and [cancels its messages](removing.md#cancel-a-message). A recurring timer does not match.
-/// The waiting jobs that a unique job has replaced are cancelled with it.
+/// The waiting jobs that a unique job has replaced are cancelled with it. Several jobs can have had one ID: to cancel only one, send the
+/// `messageId` of its enqueue.
 ///
 /// It needs `manage` on the job's partition, or `produce` if the token's subject has pushed the job.
 #[utoipa::path(
@@ -170,6 +173,8 @@ pub(crate) struct JobNameRequest {
     pub(super) kind: Option<String>,
     pub(super) key: Option<String>,
     pub(super) partition: Option<String>,
+    /// Only the job for which an enqueue has returned this, and its replays.
+    pub(super) message_id: Option<String>,
 }
 
 impl JobNameRequest {
@@ -178,7 +183,12 @@ impl JobNameRequest {
             return Err(ApiError::bad_request("give only one of key and partition"));
         }
         queen_http_core::item::check_named_id(&self.transaction_id)?;
+        let invalid = || ApiError::bad_request("messageId must be a UUID");
         Ok(JobName {
+            message_id: self
+                .message_id
+                .map(|id| Uuid::parse(&id).ok_or_else(invalid))
+                .transpose()?,
             tenant: call.tenant,
             group: None,
             queue: filled("queue", self.queue)?,

@@ -229,7 +229,7 @@ fn duplicate_of_a_handler(case: &mut Case<'_>) -> Result<()> {
 fn unique(case: &mut Case<'_>) -> Result<()> {
     let options = json!({"kinds": ["mail.send"], "resultTtlSeconds": 600, "concurrency": 4});
     let mut worker = case.worker(options)?;
-    let job = command(json!({"unique": "index", "key": "acme"}));
+    let job = command(json!({"unique": "index", "key": "acme", "id": "page"}));
     worker.call(with(job.clone(), json!({"data": {"n": 1, "waitFor": case.file()}})))?;
     worker.event("start", 1)?;
     let edits = buffered(&mut worker, vec![job; 4])?;
@@ -237,6 +237,8 @@ fn unique(case: &mut Case<'_>) -> Result<()> {
     has(&worker.call(of("jobState", edits[0]))?, &json!({"state": "replaced"}))?;
     let replaced = json!({"type": "jobFailed", "code": "replaced"});
     has(&worker.call(of("jobResult", edits[1]))?, &replaced)?;
+    // All have one ID, and a handle cancels only its own.
+    worker.call(of("jobCancel", edits[2]))?;
     case.create_file()?;
     has(&worker.call(of("jobResult", edits[3]))?, &json!({"value": edits[3]}))?;
     same(starts(&mut worker)?, [[1, 1], [edits[3], 1]])

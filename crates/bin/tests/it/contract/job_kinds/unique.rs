@@ -106,3 +106,29 @@ fn a_name_whose_jobs_have_ended_leaves_no_partition() {
     });
     assert_eq!(rig.state_of(&waiting), "waiting");
 }
+
+#[test]
+fn a_handle_cancels_only_its_own_job_of_several_with_one_id() {
+    for form in [json!({"unique": "u"}), json!({"debounce": "d", "delayMs": HOUR_MS})] {
+        let mut rig = Rig::new();
+        let job = with(form, &json!({"transactionId": "7"}));
+        let (old, new) = (rig.add(&job), rig.add(&job));
+        for (enqueued, has_ended) in [(&old, false), (&new, true)] {
+            let body = json!({"queue": "q", "kind": "bill", "transactionId": "7",
+                "partition": enqueued["partition"], "messageId": enqueued["messageId"]});
+            rig.client.send("POST", "/api/v1/jobs/cancel", &body.to_string());
+            assert_eq!(rig.state_of(&new) == "cancelled", has_ended, "{job}");
+        }
+    }
+}
+
+#[test]
+fn a_handle_cancels_the_replay_of_its_job() {
+    let mut rig = Rig::new();
+    let (enqueued, running) = (rig.add(&json!({"transactionId": "7"})), rig.take());
+    rig.end(&running, "dlq");
+    rig.client.post("/api/v1/dlq/replay?queue=q", &json!({}));
+    let body = json!({"queue": "q", "transactionId": "7", "messageId": enqueued["messageId"]});
+    rig.client.post("/api/v1/jobs/cancel", &body);
+    assert_eq!(rig.work_off().len(), 0);
+}

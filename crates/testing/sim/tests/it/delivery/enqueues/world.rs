@@ -114,7 +114,7 @@ impl World {
 
     fn new_call(&mut self, spec: Spec, way: Way) -> Call {
         self.counter += 1;
-        let digest = Uuid(u128::from(self.counter).to_be_bytes());
+        let digest = Uuid((u128::from(self.counter) << 72).to_le_bytes());
         let (owns_id, bytes_max) = (spec.id.is_none(), u64::MAX);
         let repetition = JobCall { digest, owner: TENANT, bytes_max, owns_id, is_internal: false };
         let id = spec.id.map_or_else(|| digest.to_string(), str::to_owned);
