@@ -1,12 +1,12 @@
 //! JSON payloads given as arguments.
 
-pub(crate) use queen_input::payload::{describe, parse, reason};
+pub use queen_input::payload::{describe, parse, reason};
 use serde_json::value::RawValue;
 
 use crate::failure::Failure;
 
 /// Parses an argument. `name` says what it is in the error.
-pub(crate) fn argument(name: &str, text: &str, is_text: bool) -> Result<Box<RawValue>, Failure> {
+pub fn argument(name: &str, text: &str, is_text: bool) -> Result<Box<RawValue>, Failure> {
     parse(text, is_text).map_err(|error| {
         Failure::said(format!(
             "the {name} is not valid JSON ({}): use --text to send it as a string",

@@ -6,7 +6,7 @@ use crate::failure::Failure;
 
 /// The node validates names and sizes.
 #[derive(Debug, clap::Args)]
-pub(crate) struct HeaderArgs {
+pub struct HeaderArgs {
     /// Add a message header; can be repeated.
     #[arg(long = "header", value_name = "NAME=VALUE", value_parser = header)]
     headers: Vec<(String, String)>,
@@ -18,7 +18,8 @@ fn header(text: &str) -> Result<(String, String), &'static str> {
 }
 
 impl HeaderArgs {
-    pub(crate) fn by_name(&self) -> Result<BTreeMap<&str, &str>, Failure> {
+    /// Fails if a name is repeated.
+    pub fn by_name(&self) -> Result<BTreeMap<&str, &str>, Failure> {
         let mut headers = BTreeMap::new();
         for (name, value) in &self.headers {
             if headers.insert(name.as_str(), value.as_str()).is_some() {
