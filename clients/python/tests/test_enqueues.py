@@ -70,7 +70,7 @@ async def test_the_jobs_of_one_name_keep_their_order(client, proxy, plain):
     second = asyncio.ensure_future(client.enqueue(unique, 2))
     await client.enqueue(unique, 1)
     gate.open.set()
-    assert [await (await it).state() for it in (first, second)] == ["replaced", "waiting"]
+    assert [await it.state() for it in await asyncio.gather(first, second)] == ["replaced", "waiting"]
     assert [[job["payload"] for job in it] for it in sent(proxy)] == [[0], [1], [2]]
 
 

@@ -128,7 +128,7 @@ pub(super) fn table(is_slow: bool) -> Result<Vec<Check>> {
         row!(suite, format!("{way} upgrade from {}", release.commit), Deadlines(100), [BROKER, &built],
             move |run| chaos::upgrade::run(release.way(), &old(run, release)?, &run.binary, run.seed));
         if release == LAST {
-            row!(Extended, "libraries, upgrade of a service", Deadlines(60), [BROKER, LIBRARIES, &built],
+            row!(Extended, "libraries, service of the last release", Deadlines(60), [BROKER, LIBRARIES, &built],
                 move |run| libraries::upgrade::run(&old(run, release)?, &run.binary));
         }
         if release.commit == volumes::FILLING_RELEASE {

@@ -84,7 +84,7 @@ async fn one_worker_serves_the_kinds_of_two_queues() -> Result<(), Error> {
     .await;
     control.stop();
     soon(running).await.unwrap()?;
-    assert_eq!(stored(&node, "mail").len(), 3);
+    assert_eq!(node.get("/api/v1/resources/queues/mail")["totals"]["total"], 3);
     Ok(())
 }
 
