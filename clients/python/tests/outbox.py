@@ -356,7 +356,7 @@ async def test_a_row_with_a_kind_is_a_job_in_the_order_of_its_key(rig, client, u
     messages = (await client.request("GET", "/api/v1/messages", query={"queue": rig.queue}))["messages"]
     assert {it["data"]: it["headers"].get("kind") for it in messages} == {0: "bill", 1: None, 2: "ship"}
     created = await client.request("POST", "/api/v1/configure", json={"queue": f"{rig.queue}-new", "options": {}})
-    assert created["options"]["preset"] == "jobs"
+    assert created["options"]["unorderedSpread"]
 
 
 async def test_numbers_keep_their_digits(rig, proxy):
