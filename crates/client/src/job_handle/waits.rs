@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use tokio::sync::oneshot;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::{Entry, Response, Target};
 use crate::clock::{self, Moment};
@@ -90,7 +90,6 @@ impl Waits {
 
     /// Reads jobs, for up to `time` if none has ended. Returns the waits that go on.
     async fn read(&self, waits: Vec<Wait>, time: Duration) -> Vec<Wait> {
-        let time = waits.iter().map(|it| it.until.remaining()).fold(time, Duration::min);
         let jobs: Value = waits.iter().map(|it| it.target.wanted(&it.group, true)).collect();
         let body = json!({"jobs": jobs, "waitMs": clock::millis(time)});
         let request = Request { poll_length: time, ..Request::post(&["jobs", "read"]).json(&body) };
@@ -132,7 +131,13 @@ impl Reader {
     async fn run(mut self) {
         let mut open = Vec::new();
         while let Some((waits, time)) = self.next(open) {
-            open = self.waits.read(waits, time).await;
+            let first_limit = waits.iter().map(|it| it.until.remaining()).fold(time, Duration::min);
+            let (count, earliest) = (waits.len(), Moment::now().plus(first_limit.min(ROUND)));
+            open = self.waits.read(waits, first_limit).await;
+            // A node that is stopping, or has too many waits, responds at once.
+            if open.len() == count {
+                sleep(earliest.remaining()).await;
+            }
         }
     }
 
@@ -178,5 +183,37 @@ impl Drop for Reader {
                 state.idle.clear();
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+
+    use super::*;
+    use crate::{Attempt, BoxFuture, Client, ClientOptions, JobHandle, Transport};
+
+    /// A node that holds no read. It counts its requests.
+    struct Immediate(Arc<AtomicUsize>);
+
+    impl Transport for Immediate {
+        fn send<'a>(&'a self, _: Attempt<'a>) -> BoxFuture<'a, Result<Vec<u8>, Error>> {
+            self.0.fetch_add(1, SeqCst);
+            let body = json!({"raft": {"kinds": 15, "clusterVersion": 15},
+                "jobs": [{"status": 200, "state": "waiting", "ended": false}]});
+            Box::pin(std::future::ready(Ok(body.to_string().into_bytes())))
+        }
+    }
+
+    #[tokio::test]
+    async fn a_node_that_responds_at_once_is_not_asked_in_a_tight_loop() {
+        let requests = Arc::<AtomicUsize>::default();
+        let node = Immediate(Arc::clone(&requests));
+        let client =
+            Client::with_transport(["http://node"], ClientOptions::default(), node).unwrap();
+        let job = JobHandle::<()>::new(&client, "q", "7");
+        let error = job.result("g", Duration::from_millis(300)).await.unwrap_err();
+        assert_eq!(error.kind, ErrorKind::NoResult);
+        assert!(requests.load(SeqCst) < 20, "{requests:?}");
     }
 }
