@@ -6,6 +6,7 @@ import type { AckPool } from "./ack-pool.js";
 import type { Plan, Router } from "./consumer.js";
 import { copy, describe, InvalidError, type QueenError, refusal, rejection, UnauthorizedError, UnavailableError } from "./errors.js";
 import type { Outcome } from "./handler.js";
+import { jobName } from "./input.js";
 import { type Message, Payloads } from "./job.js";
 import { keyWrite } from "./kv.js";
 import type { Lane } from "./lease.js";
@@ -283,7 +284,7 @@ export class Acks {
       const options = { ttlSeconds: this.#router.resultTtlSeconds(message)! };
       await commitAlone(this.#transport, bodyOf("kv", keyWrite("put", RESULTS, resultKey(this.#group, message.id), { error }, options)));
     } catch (cause) {
-      this.#transport.log(`cannot store the failure of message ${JSON.stringify(message.transactionId)} as its result: ${describe(cause)}`);
+      this.#transport.log(`cannot store the failure of ${jobName(message)} as its result: ${describe(cause)}`);
     }
   }
 

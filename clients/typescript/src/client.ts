@@ -1,6 +1,9 @@
 // The entry point of the library.
 
 import { AckPool } from "./ack-pool.js";
+import { type BatchOptions, finishingDraft } from "./batch-fields.js";
+import { BatchHandle } from "./batch-handle.js";
+import { Batch } from "./batch.js";
 import { CancelWatch } from "./cancel-watch.js";
 import { Commits } from "./commits.js";
 import { Consumer, type Shared } from "./consumer.js";
@@ -61,6 +64,14 @@ export interface Cancellation {
 export interface Committed {
   /** A handle for each call of the transaction's `enqueue`, in order. */
   jobs: JobHandle[];
+}
+
+/** What a handle knows about a job that the caller names. */
+function originOf(call: string, source: { name: string; queue: string; group?: string } | string, id: string, options: { key?: string }): Origin {
+  checkOptions(call, options, new Set(["key"]));
+  const key = options.key === undefined ? undefined : text("key", options.key);
+  const about = typeof source === "string" ? { queue: source } : { queue: source?.queue, kind: source?.name, group: source?.group };
+  return { ...about, queue: text("queue", about.queue), id: text("id", id), key };
 }
 
 /** A connection to one broker or cluster. Share one client, so that concurrent calls can share requests. */
@@ -148,10 +159,24 @@ export class Client {
 
   /** A job by its ID, also one that another process has enqueued. With the name of a queue, it matches any kind. `key` shortens the search. It sends nothing. */
   job<Payload, Result, Data>(source: JobDefinition<Payload, Result, Data> | string, id: string, options: { key?: string } = {}): JobHandle<Result> {
-    checkOptions("job", options, new Set(["key"]));
-    const key = options.key === undefined ? undefined : text("key", options.key);
-    const about = typeof source === "string" ? { queue: source } : { queue: source?.queue, kind: source?.name, group: source?.group };
-    return this.#handle({ ...about, queue: text("queue", about.queue), id: text("id", id), key });
+    return this.#handle(originOf("job", source, id, options));
+  }
+
+  /**
+   * Opens a batch, calls `fill` to add its parts, and then seals it. When every part has ended, the broker enqueues one job of this
+   * kind, which has `job.batch`. If `fill` fails, the batch stays open, and a second call with the same IDs completes it.
+   * It rejects with a `ConflictError` whose `code` is `batch_ended` if the batch is cancelled, erased or at its deadline meanwhile.
+   */
+  async batch<Payload, Result, Data>(definition: JobDefinition<Payload, Result, Data>, payload: NoInfer<Payload>, options: BatchOptions, fill: (batch: Batch<Result>) => unknown): Promise<Batch<Result>> {
+    if (this.#isClosed) throw new InvalidError("the client is closed");
+    const draft = finishingDraft(this.#transport.settings, definition, payload, options, fill);
+    return this.#track(Batch.run(this.#transport, this.#jobReads, draft, options, fill));
+  }
+
+  /** A batch by the kind and ID of its finishing job, and its `key` if the kind has one. It sends nothing. */
+  batchOf<Payload, Result, Data>(definition: JobDefinition<Payload, Result, Data>, id: string, options: { key?: string } = {}): BatchHandle<Result> {
+    text("definition's name", definition?.name);
+    return new BatchHandle(this.#transport, this.#jobReads, originOf("batchOf", definition, id, options));
   }
 
   /**
@@ -334,7 +359,7 @@ export class Client {
     return (await this.#transport.send<T>({ method, path: withQuery(path.replace(/[^!-~]+/g, encodeURIComponent), query), body, accepts: () => true, repeat })).body;
   }
 
-  /** Stops the client's workers, and waits for them and for the buffered pushes and enqueues. A handler must therefore not await it. */
+  /** Stops the client's workers, and waits for them, for the buffered pushes and enqueues, and for calls of `batch`. A handler must therefore not await it. */
   async close(): Promise<void> {
     this.#isClosing = true;
     for (const worker of this.#workers.keys()) worker.stop();

@@ -7,6 +7,7 @@ import { type Ack, type AckResult, Acks, isPopped, type Next, type Owner, type P
 import type { CancelWatch } from "./cancel-watch.js";
 import { ConflictError, describe, ForbiddenError, FullError, type QueenError, UnavailableError } from "./errors.js";
 import { type BatchHandler, COMPLETED, failure, type Handler, invoke, type Outcome, UNSTORABLE } from "./handler.js";
+import { jobName } from "./input.js";
 import { Delivery, type Message, Payloads, type Workplace } from "./job.js";
 import { Lane, Lease } from "./lease.js";
 import { POP_PARTITIONS_MAX } from "./line.js";
@@ -44,6 +45,9 @@ export interface Router {
   /** The outcome of a job that gets no handler. */
   bypass(message: Message): Outcome | undefined;
   resultTtlSeconds(message: Message): number | undefined;
+  timeLimitMs(message: Message): number | undefined;
+  /** The shortest limit that a job can have, or infinity. */
+  timeLimitMinMs: number;
 }
 
 /** What the workers of one client share. */
@@ -129,13 +133,13 @@ export class Consumer<T> implements Owner {
     this.#context = new AsyncResource("QueenWorker");
     // Lets the worker register with its client first.
     await Promise.resolve();
-    const { concurrency, leaseMs, timeLimitMs = Infinity } = this.#plan;
+    const { concurrency, leaseMs, timeLimitMs = Infinity, router } = this.#plan;
     if (this.#transport.allowsReserve && this.#stoppedAt === undefined) {
       const leasesMax = Math.min(4 * concurrency + POP_PARTITIONS_MAX, RESERVE_LEASES_MAX);
       this.#reserve = new Reserve(this.#transport, leasesMax, leaseMs, timeLimitMs + LIMIT_GRACE_MS);
       if (this.#plan.spareLeases) this.#slots.offers = this.#reserve.offers(leasesMax, this.#plan.queue, this.#plan.group);
     }
-    const sweeps = setInterval(() => this.#sweep(), Math.min(leaseMs / 20, timeLimitMs / 10, 250));
+    const sweeps = setInterval(() => this.#sweep(), Math.min(leaseMs / 20, router.timeLimitMinMs / 10, 250));
     const unwatch = this.#cancelWatch.add(this.#workplace, () => [...this.#lanes.values()].flat());
     this.#ackPool.workers += 1;
     while (this.#stoppedAt === undefined || (this.#laneCount + this.#releases > 0 && !this.#ended.signal.aborted)) {
@@ -183,6 +187,7 @@ export class Consumer<T> implements Owner {
     this.#report(message, "has a handler that is still running after the stop timeout, so it returns when its lease expires");
     this.hasLeftWork = lane.lease.isAbandoned = writes.isClosed = true;
     lane.running = undefined;
+    this.#countRunning(message, -1);
     // They stay leased.
     lane.next = lane.messages.length;
     for (const lock of writes.locks ?? []) void lock.leave(writes);
@@ -243,14 +248,21 @@ export class Consumer<T> implements Owner {
       if (lease.isEnded || this.#stoppedAt !== undefined) this.#resume(lease);
       if (lease.lanes.size > 0) this.#releaseDue(lease, time);
       if (this.#plan.pipelineAcks) for (const lane of lease.lanes) this.#flush(lane);
-      if (this.#plan.timeLimitMs) for (const lane of lease.lanes) this.#enforceLimit(lane, this.#plan.timeLimitMs, time);
+      if (this.#plan.router.timeLimitMinMs < Infinity) for (const lane of lease.lanes) this.#enforceLimit(lane, time);
     }
     this.#changed();
   }
 
-  #enforceLimit(lane: Lane, limitMs: number, time: number): void {
+  /** Tells the renewal thread how long the running handlers may block the event loop. */
+  #countRunning(message: Message, change: 1 | -1): void {
+    const { router } = this.#plan;
+    if (router.timeLimitMinMs < Infinity) this.#reserve?.countJob((router.timeLimitMs(message) ?? Infinity) + LIMIT_GRACE_MS, change);
+  }
+
+  #enforceLimit(lane: Lane, time: number): void {
     const delivery = lane.running;
-    if (!delivery || this.#isStopOverdue || time < delivery.beganAt + limitMs) return;
+    const limitMs = delivery && this.#plan.router.timeLimitMs(delivery.message);
+    if (!delivery || !limitMs || this.#isStopOverdue || time < delivery.beganAt + limitMs) return;
     if (delivery.overTimeAt === undefined) delivery.abort(new DOMException(overTime(limitMs), "TimeoutError"), "timeLimit");
     delivery.overTimeAt ??= time;
     if (time < delivery.overTimeAt + Math.min(limitMs, LIMIT_GRACE_MS)) return;
@@ -383,6 +395,7 @@ export class Consumer<T> implements Owner {
       const [{ router, isBatch }, message] = [this.#plan, lane.messages[lane.next]!];
       const followers = isBatch ? this.#followers(lane, message) : undefined;
       const delivery = (lane.running = new Delivery(message, this.#workplace, (own) => leasedSteps(this.#transport, this.#progress, lane, own), time, followers));
+      this.#countRunning(message, 1);
       const bypass = router.bypass(message);
       if (bypass) return queueMicrotask(() => this.#handled(lane, delivery, bypass));
       // `AsyncLocalStorage.enterWith` changes the current resource, so each job has its own.
@@ -415,6 +428,7 @@ export class Consumer<T> implements Owner {
     if (lane.running !== delivery) return;
     lane.running = undefined;
     const { message, writes, beganAt, followers } = delivery;
+    this.#countRunning(message, -1);
     if (writes.locks?.length) lane.guarded = writes;
     const hasWrites = writes.messages.length + writes.keys.length > 0 || writes.timers !== undefined;
     if (hasWrites || lane.guarded) this.#slots.beCareful(lane);
@@ -422,7 +436,7 @@ export class Consumer<T> implements Owner {
     this.#reserve?.collect();
     const isWithdrawn = lane.hasWithdrawn(delivery);
     if (isWithdrawn && !followers?.length) return this.#passWithdrawn(lane);
-    const { timeLimitMs } = this.#plan;
+    const timeLimitMs = this.#plan.router.timeLimitMs(message);
     // A handler that blocks the event loop returns before its signal can be aborted.
     const outcome = timeLimitMs && now() >= beganAt + timeLimitMs ? failure(overTime(timeLimitMs, reported.error)) : reported;
     // A cancelled handler may have returned before the end of its work.
@@ -602,8 +616,8 @@ export class Consumer<T> implements Owner {
     this.#changed();
   }
 
-  #report({ transactionId, partition }: Message, event: string): void {
-    const [id, queue, name] = [transactionId, this.#plan.queue, partition].map((name) => JSON.stringify(name));
-    this.#transport.log(`message ${id} of queue ${queue}, partition ${name}, ${event}`);
+  #report(message: Message, event: string): void {
+    const [queue, name] = [this.#plan.queue, message.partition].map((name) => JSON.stringify(name));
+    this.#transport.log(`${jobName(message)} of queue ${queue}, partition ${name}, ${event}`);
   }
 }

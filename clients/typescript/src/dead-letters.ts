@@ -88,10 +88,13 @@ function justAfter(time: string): string {
 
 export class DeadLetters {
   readonly #transport: Transport;
+  /** The broker's name of the batch to which the lists and `replayAll` are limited. */
+  readonly #batch: string | undefined;
 
   /** @internal */
-  constructor(transport: Transport) {
+  constructor(transport: Transport, batch?: string) {
     this.#transport = transport;
+    this.#batch = batch;
   }
 
   /** One page, with the most recent failure first. `limit` is 100 by default. */
@@ -149,7 +152,7 @@ export class DeadLetters {
   }
 
   async #page<T>(query: Query): Promise<Page<T>> {
-    const path = withQuery("/api/v1/dlq", query);
+    const path = withQuery("/api/v1/dlq", { ...query, batch: this.#batch });
     const call = { method: "GET", path, accepts: having("messages") };
     const { body, text: response } = await this.#transport.send<{ messages: DeadLetterEntry<T>[]; total: number }>(call);
     const [texts, { decode }] = [payloadTexts(response), this.#transport.settings];
@@ -191,7 +194,7 @@ export class DeadLetters {
     const filter = await queryOf(this.#transport, queue, options);
     const fresh = await freshOf(this.#transport, options);
     const send = async (more: Query) => {
-      const query = { ...filter, failedGroupOnly: options.failedGroupOnly, fresh, ...more };
+      const query = { ...filter, batch: this.#batch, failedGroupOnly: options.failedGroupOnly, fresh, ...more };
       const call = { path: withQuery("/api/v1/dlq/replay", query), accepts: having("remaining") };
       return (await this.#transport.send<{ matched: number; remaining: number; to: string }>(call)).body;
     };

@@ -15,7 +15,12 @@ const OPTIONS = {
   enqueue: new Set(["delayMs", "at", "id", "signal"]),
   write: new Set(["delayMs", "at", "id"]),
   schedule: new Set(["name", "cron", "timezone"]),
+  batch: new Set(["id", "deadlineMs"]),
+  part: new Set(["id"]),
+  addPart: new Set(["id"]),
 };
+
+type Call = keyof typeof OPTIONS;
 
 /** `id` replaces the definition's ID, and `delayMs` or `at` the delay of its debounce. */
 export type EnqueueOptions = { delayMs?: number; at?: Date; id?: string };
@@ -38,6 +43,11 @@ export interface JobFields {
   schedule?: string;
   cron?: string;
   timezone?: string;
+  consumerGroup?: string;
+  onFailure?: string;
+  expiryMs?: number;
+  priority?: string;
+  partOf?: string;
   headers?: MessageHeaders;
 }
 
@@ -45,10 +55,10 @@ export interface JobFields {
 export type Draft = { fields: JobFields; group: string | undefined; payload: unknown; encoded: string | undefined; validation: Promise<unknown> | undefined };
 
 /** An encoded job, with what its handle needs. @internal */
-export type JobItem = Item & { kind: string; group: string | undefined };
+export type JobItem = Item & { kind: string; key: string | undefined; group: string | undefined };
 
-/** `write` is an enqueue in a transaction. The broker has the defaults and the rules for the fields. @internal */
-export function draftOf<Payload, Data>(settings: Settings, call: keyof typeof OPTIONS, definition: JobSettings<Payload, Data>, payload: Payload, options: EnqueueOptions & Partial<RecurringOptions>): Draft {
+/** `write` is an enqueue in a transaction, and `batch` a finishing job. The broker has the defaults and the rules for the fields. @internal */
+export function draftOf<Payload, Data>(settings: Settings, call: Call, definition: JobSettings<Payload, Data>, payload: Payload, options: EnqueueOptions & Partial<RecurringOptions>): Draft {
   checkOptions(call === "write" ? "enqueue" : call, options, OPTIONS[call], false);
   const kind = text("definition's name", definition?.name);
   const { encoded, validation } = definition.schema ? checkPayload(settings, definition, payload) : {};
@@ -62,7 +72,7 @@ export function draftOf<Payload, Data>(settings: Settings, call: keyof typeof OP
       throw new InvalidError(`the payload for ${kind} gives no ${part}: ${reason}`, { cause: revealsValue(cause, payload) ? undefined : cause, code: "invalid_payload" });
     }
   };
-  const { queue, group, debounce } = definition;
+  const { queue, group, debounce, onFailure, expiryMs, priority } = definition;
   const { id, delayMs, at } = options;
   const fields: JobFields = { queue, kind, key: read("key", definition.key), partition: read("partition", definition.partition), unique: read("unique name", definition.unique) };
   if (call === "schedule") {
@@ -76,9 +86,32 @@ export function draftOf<Payload, Data>(settings: Settings, call: keyof typeof OP
     fields.deliverAt = at === undefined ? undefined : time("at", at);
     fields.maxWaitMs = debounce?.maxWaitMs;
   }
-  if (call !== "write") fields.idempotencyKey = randomUUID();
+  if (priority !== "normal") fields.priority = priority;
+  if (onFailure || expiryMs) Object.assign(fields, { consumerGroup: group, onFailure: onFailure?.name, expiryMs });
+  if (call === "part" || call === "addPart") fields.consumerGroup = requireGroup(definition, "a part of a batch");
+  if (call === "batch" || call === "part" || call === "addPart") checkForBatch(call, fields);
+  if (call === "enqueue" || call === "schedule") fields.idempotencyKey = randomUUID();
   // The caller may change the payload while the job waits for its turn. Middleware must still get the object.
   return { fields, group, payload, encoded: settings.pushMiddleware.length > 0 ? undefined : (encoded ?? encodePayload(settings, payload)), validation };
+}
+
+/** Returns the group that the kind names. @internal */
+export function requireGroup({ name, group }: { name: string; group?: string }, feature: string): string {
+  if (group !== undefined) return group;
+  throw new InvalidError(`${feature} needs a group: set group in the definition of ${JSON.stringify(name)}`);
+}
+
+/** The broker would refuse such a job only later, together with the other jobs of its request. */
+function checkForBatch(call: Call, { kind, transactionId, unique, debounce }: JobFields): void {
+  const subject = call === "batch" ? "a batch's finishing job" : "a part of a batch";
+  if ((unique ?? debounce) !== undefined) throw new InvalidError(`${subject} cannot be unique or debounced: use another kind than ${JSON.stringify(kind)}`);
+  if (call !== "addPart" && transactionId === undefined) throw new InvalidError(`${subject} needs an ID: pass id, or set id in the definition of ${JSON.stringify(kind)}`);
+}
+
+/** Calls `add` with a job that is sent later, once its schema has passed it. @internal */
+export function encodeJob<T>(settings: Settings, draft: Draft, add: (item: JobItem) => T): T | Promise<T> {
+  const encode = (): T | Promise<T> => enqueuing(settings, draft, add, false);
+  return draft.validation ? draft.validation.then(encode) : encode();
 }
 
 /** Calls `add` with the job, inside the middleware. Without middleware it does so at once. With `isSent`, `add` resolves when it is durable. @internal */
@@ -92,8 +125,8 @@ export function enqueuing<T>(settings: Settings, draft: Draft, add: (item: JobIt
     const { kind = fields.kind, ...headers } = messageHeaders(message.headers, tracing) ?? {};
     const queue = text("queue", message.queue);
     const sent = { ...fields, queue, kind, key: message.key, partition: message.partition || undefined, headers: Object.keys(headers).length > 0 ? headers : undefined };
-    const encoded = `${json("an option", sent).slice(0, -1)},"payload":${draft.encoded ?? encodePayload(settings, message.data)}}`;
-    return add({ queue, kind, group: draft.group, transactionId, orderKey: orderKeyOf(sent, transactionId), json: encoded });
+    const body = `${json("an option", sent).slice(0, -1)},"payload":${draft.encoded ?? encodePayload(settings, message.data)}}`;
+    return add({ queue, kind, key: sent.key, group: draft.group, transactionId, orderKey: orderKeyOf(sent, transactionId), json: body });
   };
   if (!isSent || !isTraced(tracing)) return around(settings, message, encodeAndAdd);
   return around(settings, message, () => inProducerSpan({ ...message, transactionId }, encodeAndAdd) as T);

@@ -135,6 +135,6 @@ async function finishPushes(writes: Writes): Promise<void> {
 /** Returning an outcome instead of throwing it must not complete the message. */
 function orOutcome(returned: unknown): unknown {
   if (isOutcome(returned, Retry) || isOutcome(returned, DeadLetter)) throw returned;
-  if (typeof returned === "object" && types.isGeneratorObject(returned)) throw new InvalidError(GENERATOR);
+  if (typeof returned === "object" && types.isGeneratorObject(returned)) throw new InvalidError(`invalid handler: ${GENERATOR}`);
   return returned;
 }

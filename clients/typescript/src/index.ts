@@ -1,5 +1,8 @@
 // The public API of the package.
 
+export type { BatchOptions, PartOptions } from "./batch-fields.js";
+export type { BatchCounts, BatchHandle, BatchOutcome, BatchReason, BatchReport, BatchStatus } from "./batch-handle.js";
+export type { Batch } from "./batch.js";
 export { type Cancellation, Client, type Committed, type RequestOptions } from "./client.js";
 export type { DeadLetterEntry, DeadLetterFilter, DeadLetters, ReplayOptions } from "./dead-letters.js";
 export type { EnqueueOptions, RecurringOptions } from "./enqueue.js";
@@ -20,9 +23,9 @@ export {
 export type { BatchHandler, Handler } from "./handler.js";
 export type { MessageHeaders, PushOptions } from "./input.js";
 export type { JobHandle, JobState } from "./job-handle.js";
-export type { CancelCause, Job } from "./job.js";
+export type { CancelCause, Job, JobBatch, JobFailure } from "./job.js";
 export type { KeyBacklog, KeyLimits, KeyOptions, KeySettings, Purged, PurgeOptions } from "./keys.js";
-export { defineJob, type JobDefinition, type JobSettings, type KindHandler } from "./kinds.js";
+export { defineJob, type JobDefinition, type JobSettings, type KindHandler, type Priority } from "./kinds.js";
 export type { Schema } from "./schemas.js";
 export type { DeleteOptions, Expiry, IncrOptions, KeyValue, Kv, PutOptions, Written } from "./kv.js";
 export type { Lock, LockOptions, Locks } from "./locks.js";

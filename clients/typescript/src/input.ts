@@ -5,7 +5,7 @@ import { describe, InvalidError } from "./errors.js";
 import { stringifyExact } from "./exact-json.js";
 import { withTraceContext } from "./tracing.js";
 
-export const GENERATOR = "invalid handler: the body of a generator does not run when it is called, so use a plain or an async function";
+export const GENERATOR = "the body of a generator does not run when it is called, so use a plain or an async function";
 
 export type MessageHeaders = Record<string, string>;
 export type Query = Record<string, string | number | boolean | Date | undefined>;
@@ -37,9 +37,18 @@ export function integer(name: string, value: number, min: number, max = Number.M
   throw new InvalidError(`invalid ${name} ${value}: use an integer from ${min} to ${max}`);
 }
 
-export function checkHandler(handler: unknown): void {
-  if (typeof handler !== "function") throw new InvalidError("invalid handler: use a function");
-  if (types.isGeneratorFunction(handler)) throw new InvalidError(GENERATOR);
+export function checkHandler(handler: unknown, name = "handler"): void {
+  if (typeof handler !== "function") throw new InvalidError(`invalid ${name}: use a function`);
+  if (types.isGeneratorFunction(handler)) throw new InvalidError(`invalid ${name}: ${GENERATOR}`);
+}
+
+/** How a log line names a job. */
+export function jobName({ transactionId, headers }: { transactionId: string; headers?: MessageHeaders }): string {
+  return `message ${JSON.stringify(transactionId)}${kindNote(headers)}`;
+}
+
+export function kindNote(headers: MessageHeaders | undefined): string {
+  return headers?.kind === undefined ? "" : ` (kind ${JSON.stringify(headers.kind)})`;
 }
 
 /** One percent-encoded segment of a path. */

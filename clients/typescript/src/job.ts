@@ -1,7 +1,11 @@
 // A message as its handler sees it, and the writes that commit with its ack.
 
+import { type BatchOptions, FILL_ENDED, finishingDraft, type PartOptions } from "./batch-fields.js";
+import type { BatchOutcome } from "./batch-handle.js";
+import { draftOf } from "./enqueue.js";
 import { type FullError, InvalidError } from "./errors.js";
-import { json, type MessageHeaders } from "./input.js";
+import { jobName, json, type MessageHeaders } from "./input.js";
+import type { JobDefinition } from "./kinds.js";
 import type { Settings } from "./options.js";
 import { payloadTexts } from "./payloads.js";
 import { withoutValues } from "./redaction.js";
@@ -12,6 +16,22 @@ const VALUE_BYTES_MAX = { progress: 4096, checkpoint: 65_536 };
 
 /** Why a job's signal was aborted: `stopped` is its worker's stop timeout. */
 export type CancelCause = "cancelled" | "stopped" | "timeLimit" | "leaseLost";
+
+/** What a failure job is told about the job that has failed. */
+export interface JobFailure {
+  kind: string;
+  error: string;
+  /** Whether it did not start within its kind's `expiryMs`. */
+  expired: boolean;
+  /** The argument of `deadLetters.replay`. */
+  deadLetterId: string;
+}
+
+/** The batch of `job.openBatch`. */
+export interface JobBatch {
+  /** Adds a part, which needs an ID and a kind that names its group. It is stored with the next checkpoint or the commit. */
+  enqueue<Payload, Result, Data>(definition: JobDefinition<Payload, Result, Data>, payload: NoInfer<Payload>, options?: PartOptions): void;
+}
 
 /** Stores one job's progress and checkpoints, which are JSON text. @internal */
 export interface Steps {
@@ -49,6 +69,11 @@ export interface Message {
   deliveryAttempt: number;
   offset: number;
   createdAt: string;
+  /** Only if it was delayed. */
+  enqueuedAt?: string;
+  failure?: JobFailure;
+  batch?: BatchOutcome;
+  partOf?: string;
   /** Whether other leases may hold other messages of its partition. */
   unordered?: boolean;
   source: { payloads: Payloads; index: number };
@@ -142,6 +167,21 @@ export class Job<T = unknown> extends Transaction {
     return !isClosed && Boolean(locks?.length);
   }
 
+  /** When the job was enqueued. For a delayed job, that is before `createdAt`. */
+  get enqueuedAt(): Date {
+    return new Date(this.#message.enqueuedAt ?? this.#message.createdAt);
+  }
+
+  /** Only a failure job has it: see `onFailure` of a definition. */
+  get failure(): JobFailure | undefined {
+    return this.#message.failure;
+  }
+
+  /** Only a batch's finishing job has it. */
+  get batch(): BatchOutcome | undefined {
+    return this.#message.batch;
+  }
+
   /** The payload's exact text. */
   get json(): string {
     const { payloads, index } = this.#message.source;
@@ -160,6 +200,37 @@ export class Job<T = unknown> extends Transaction {
   /** Why the signal was aborted, or `undefined` while it is not. */
   get cancelCause(): CancelCause | undefined {
     return this.#context.cancelCause;
+  }
+
+  /** Adds a part to the batch of which this job is a part, with the next checkpoint or the commit. `enqueue` adds an ordinary job. */
+  addPart<Payload, Result, Data>(definition: JobDefinition<Payload, Result, Data>, payload: NoInfer<Payload>, options: PartOptions = {}): void {
+    const { partOf } = this.#message;
+    if (partOf === undefined) throw new InvalidError(`${jobName(this)} is not a part of a batch: use enqueue or openBatch`);
+    const draft = draftOf(this.#context.workplace.settings, "addPart", definition, payload, options);
+    draft.fields.partOf = partOf;
+    this.addJob(draft);
+  }
+
+  /**
+   * Like `client.batch`, but the parts and the seal are stored with the next checkpoint or the commit. Each of those takes at most
+   * 10,000 parts, so `fill` may call `checkpoint`. If the batch is sealed already, its parts are skipped and the other writes are applied.
+   */
+  async openBatch<Payload, Result, Data>(definition: JobDefinition<Payload, Result, Data>, payload: NoInfer<Payload>, options: BatchOptions, fill: (batch: JobBatch) => unknown): Promise<void> {
+    const { settings } = this.#context.workplace;
+    const opening = this.addJob(finishingDraft(settings, definition, payload, options, fill));
+    const of = { opening, deadlineMs: options.deadlineMs };
+    opening.batch = { of, step: "open" };
+    let isFilling = true;
+    const enqueue: JobBatch["enqueue"] = (kind, data, partOptions = {}) => {
+      if (!isFilling) throw new InvalidError(FILL_ENDED);
+      this.addJob(draftOf(settings, "part", kind, data, partOptions)).batch = { of, step: "part" };
+    };
+    try {
+      await fill({ enqueue });
+    } finally {
+      isFilling = false;
+    }
+    this.open().messages.push({ type: "enqueue", json: "", batch: { of, step: "seal" } });
   }
 
   /** Shows a value of up to 4,096 bytes in the job's lookup. The newest is written once a second, and a failure is only logged. */

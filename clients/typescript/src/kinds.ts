@@ -1,5 +1,6 @@
 // Kinds of job: the definitions that producers and handlers share.
 
+import { requireGroup } from "./enqueue.js";
 import { InvalidError } from "./errors.js";
 import type { Handler } from "./handler.js";
 import { checkHandler, integer, text } from "./input.js";
@@ -7,7 +8,13 @@ import type { Job } from "./job.js";
 import { checkOptions } from "./known-options.js";
 import { type Schema, validated } from "./schemas.js";
 
-const OPTIONS = new Set(["name", "queue", "group", "key", "partition", "id", "unique", "debounce", "schema", "resultTtlSeconds"]);
+const OPTIONS = new Set([
+  ...["name", "queue", "group", "key", "partition", "id", "unique", "debounce", "schema", "resultTtlSeconds"],
+  ...["onFailure", "expiryMs", "priority", "timeLimitMs"],
+]);
+const PRIORITIES = ["high", "normal", "low"] as const;
+
+export type Priority = (typeof PRIORITIES)[number];
 
 export interface JobSettings<Payload, Data = Payload> {
   /** The kind, which each job has as its header `kind`. */
@@ -29,6 +36,14 @@ export interface JobSettings<Payload, Data = Payload> {
   schema?: Schema<Payload, Data>;
   /** Stores what the handler returns for this long. Default: it is not stored. */
   resultTtlSeconds?: number;
+  /** The broker enqueues one job of that kind for each dead letter, with the same payload and with `job.failure`. Both kinds must name one queue and one group. */
+  onFailure?: JobSettings<Payload, unknown>;
+  /** This long after a job became ready, it is no longer started or retried, unless it has a checkpoint. It becomes a dead letter. The kind needs `group`. */
+  expiryMs?: number;
+  /** Among the jobs of one customer, more urgent ones mostly run first. It cannot be combined with `partition`. Default: `normal`. */
+  priority?: Priority;
+  /** Replaces the worker's `timeLimitMs` for this kind. */
+  timeLimitMs?: number;
 }
 
 export interface JobDefinition<Payload, Result = unknown, Data = Payload> extends Readonly<JobSettings<Payload, Data>> {
@@ -37,22 +52,44 @@ export interface JobDefinition<Payload, Result = unknown, Data = Payload> extend
 }
 
 /** Its `run` validates the payload, and calls the handler. */
-export type KindHandler = Readonly<{ kind: string; queue: string; group?: string; resultTtlSeconds: number | undefined; run: Handler }>;
+export type KindHandler = Readonly<{ kind: string; queue: string; group?: string; resultTtlSeconds: number | undefined; timeLimitMs?: number; run: Handler }>;
 
 /** Defines a kind of job. It sends nothing. */
 export function defineJob<Payload, Result = unknown, Data = Payload>(settings: JobSettings<Payload, Data>): JobDefinition<Payload, Result, Data> {
   checkOptions("defineJob", settings, OPTIONS, false);
-  const { group, debounce, schema, resultTtlSeconds } = settings;
-  const about = { kind: text("name", settings.name), queue: text("queue", settings.queue), group, resultTtlSeconds };
+  const { group, debounce, schema, resultTtlSeconds, timeLimitMs } = settings;
+  const about = { kind: text("name", settings.name), queue: text("queue", settings.queue), group, resultTtlSeconds, timeLimitMs };
   if (group !== undefined) text("group", group);
   if (schema && !schema["~standard"]) throw new InvalidError("invalid schema: use a Standard Schema");
   if (resultTtlSeconds !== undefined) integer("resultTtlSeconds", resultTtlSeconds, 1);
   if (debounce) checkOptions("debounce", debounce, new Set(["name", "delayMs", "maxWaitMs"]), false);
+  if (timeLimitMs !== undefined) integer("timeLimitMs", timeLimitMs, 1);
+  checkPriority(settings);
+  checkEndings(settings);
   const handle = (handler: Handler<Data>): KindHandler => {
     checkHandler(handler);
     return { ...about, run: schema ? (job) => runValidated(settings, handler, job) : (handler as Handler) };
   };
   return Object.freeze({ ...settings, handle });
+}
+
+function checkPriority<Payload, Data>({ name, priority, partition }: JobSettings<Payload, Data>): void {
+  if (priority === undefined) return;
+  if (!PRIORITIES.includes(priority)) throw new InvalidError(`invalid priority ${JSON.stringify(priority)}: use "high", "normal" or "low"`);
+  if (partition) throw new InvalidError(`the jobs of kind ${JSON.stringify(name)} run in order, so they cannot have a priority: remove priority or partition`);
+}
+
+function checkEndings<Payload, Data>(settings: JobSettings<Payload, Data>): void {
+  const { queue, onFailure, expiryMs } = settings;
+  if (expiryMs !== undefined) {
+    integer("expiryMs", expiryMs, 1);
+    requireGroup(settings, "expiryMs");
+  }
+  if (onFailure === undefined) return;
+  if (typeof onFailure?.name !== "string") throw new InvalidError("invalid onFailure: use a definition from defineJob");
+  const group = requireGroup(settings, "onFailure");
+  if (onFailure.queue === queue && onFailure.group === group) return;
+  throw new InvalidError(`invalid onFailure ${JSON.stringify(onFailure.name)}: use a kind with the queue ${JSON.stringify(queue)} and the group ${JSON.stringify(group)}`);
 }
 
 async function runValidated<Payload, Data>(settings: JobSettings<Payload, Data>, handler: Handler<Data>, job: { data: unknown }): Promise<unknown> {

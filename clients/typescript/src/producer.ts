@@ -8,7 +8,7 @@ import { detached } from "./tracing.js";
 import { listOf, Paused, type Progress, type Transport, unavailable, type Yielding } from "./transport.js";
 import type { VersionCheck } from "./version.js";
 
-const REQUEST_BYTES_MAX = 1 << 20;
+export const REQUEST_BYTES_MAX = 1 << 20;
 /** Without it, the status is 429 if a cap refuses any item. */
 const ITEM_ERRORS = { "queen-item-errors": "true" };
 

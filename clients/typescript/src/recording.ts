@@ -4,55 +4,10 @@ import { randomUUID } from "node:crypto";
 import { Client } from "./client.js";
 import { parseExact } from "./exact-json.js";
 import type { ClientOptions } from "./options.js";
-import { spreadPartition } from "./outgoing.js";
+import { type EnqueuedJob, type Operation, partitionOf, Recorded, type RecordedBatch, statusOf } from "./recorded-jobs.js";
 
-/** A field that does not apply is absent, such as the kind of a plain push. */
-export interface EnqueuedJob {
-  kind?: string;
-  queue: string;
-  /** For a plain message, the part of the partition before its first slash. */
-  key?: string;
-  /** It begins with the key and a slash. For an unordered job, the rest is `spread-N`, and a broker may choose another name. */
-  partition: string;
-  id?: string;
-  unique?: string;
-  delayMs?: number;
-  at?: Date;
-  cron?: string;
-  payload: unknown;
-}
-
-/** A job, an item of a push, or an operation on a timer. Only a job has `kind`. @internal */
-export type Operation = Omit<EnqueuedJob, "partition"> & {
-  partition?: string;
-  op?: string;
-  headers?: { kind?: string };
-  transactionId?: string;
-  idempotencyKey?: string;
-  txn?: string;
-  schedule?: string;
-  deliverAt?: string;
-};
 type Lists = { items?: Operation[]; jobs?: Operation[] };
 type Body = Lists & { operations?: Lists[]; timers?: Operation[]; transactions?: Body[] };
-
-/** @internal */
-export function enqueuedOf(operations: Operation[]): EnqueuedJob[] {
-  return operations.filter(({ op }) => !op || op === "schedule").map((operation) => {
-    const { headers, kind = headers?.kind, queue, transactionId, txn, idempotencyKey, schedule, unique, delayMs, deliverAt, cron, payload } = operation;
-    const id = transactionId ?? txn ?? (schedule === undefined ? idempotencyKey : undefined);
-    const partition = partitionOf(operation);
-    const key = operation.key ?? /^(.*?)\//s.exec(partition)?.[1];
-    const job = { kind, queue, key, partition, id, unique, delayMs, at: deliverAt && new Date(deliverAt), cron, payload };
-    return Object.fromEntries(Object.entries(job).filter(([, value]) => value !== undefined)) as unknown as EnqueuedJob;
-  });
-}
-
-/** Stands in for the name that a broker gives. */
-function partitionOf({ key, partition, schedule, unique, transactionId, idempotencyKey }: Operation): string {
-  const name = partition ?? spreadPartition(schedule ?? unique ?? transactionId ?? idempotencyKey ?? "", key);
-  return key === undefined ? name : `${key}/${name}`;
-}
 
 function resultOf(job: Operation): object {
   const { key, schedule, transactionId = schedule ?? job.idempotencyKey ?? randomUUID() } = job;
@@ -62,10 +17,13 @@ function resultOf(job: Operation): object {
   return { type: "enqueue", status: "stored", transactionId, partition, messageId: randomUUID(), timerKey };
 }
 
-/** Enqueues, pushes, timers and commits succeed, and writes of keys are dropped. Any other call rejects with an `InvalidError`. */
+/** Enqueues, pushes, timers, commits and the calls of batches succeed, and writes of keys are dropped. Any other call rejects with an `InvalidError`. */
 export class RecordingClient extends Client {
-  /** Every job so far, also those that a broker would drop as duplicates, or replace by a newer one. */
-  readonly enqueued: EnqueuedJob[] = [];
+  readonly #recorded = new Recorded();
+  /** Every job so far, also those that a broker would drop as duplicates, or replace by a newer one. A batch's parts are listed once. */
+  readonly enqueued: EnqueuedJob[] = this.#recorded.enqueued;
+  /** Every batch so far. Opening a sealed one again reports `duplicate`. */
+  readonly batches: RecordedBatch[] = this.#recorded.batches;
 
   constructor(options: Pick<ClientOptions, "middleware" | "encode" | "decode" | "logger"> = {}) {
     super("http://recording.invalid", { ...options, fetch: (url, init) => Promise.resolve(this.#respond(url as string, init?.body as string | undefined)) });
@@ -73,15 +31,33 @@ export class RecordingClient extends Client {
 
   #respond(url: string, body = "{}"): Response {
     if (url.endsWith("/health")) return Response.json({ raft: { kinds: 15, clusterVersion: 15 } });
+    const batchRoute = /\/v1\/jobs\/batch(?:\/(read|cancel))?$/.exec(url);
+    if (batchRoute) return this.#respondForBatch(batchRoute[1], parseExact(body) as Operation);
     if (!/\/v1\/(push|jobs\/enqueue|transaction|transaction\/batch)$/.test(url)) return Response.json({ error: "a recording client only stores jobs: use startBroker" }, { status: 400 });
     return Response.json(this.#record(parseExact(body) as Body));
+  }
+
+  #respondForBatch(action: string | undefined, job: Operation): Response {
+    // Without queues, the batch has no dead letters.
+    const report = (batch: RecordedBatch): object => ({ ...statusOf(batch), id: batch.id, queues: [] });
+    const known = this.#recorded.find(job);
+    if (action === undefined) {
+      const status = known?.sealed ? "duplicate" : "stored";
+      const before = known?.parts.length ?? 0;
+      this.#recorded.add([job]);
+      const batch = this.#recorded.find(job)!;
+      return Response.json({ ...resultOf(job), status, added: batch.parts.length - before, batch: report(batch) });
+    }
+    if (!known) return Response.json({ error: "this recording client has opened no such batch", code: "batch_not_found" }, { status: 404 });
+    if (action === "cancel" && statusOf(known).state !== "finished") known.cancelled = known.sealed = true;
+    return Response.json(report(known));
   }
 
   /** Returns what a broker would respond. */
   #record({ items, jobs, operations = [], timers = [], transactions }: Body): unknown {
     if (transactions) return transactions.map((transaction) => ({ status: 200, body: this.#record(transaction) }));
     const messages = items ?? jobs ?? operations.flatMap((operation) => operation.items ?? operation.jobs ?? []);
-    for (const job of enqueuedOf([...messages, ...timers])) this.enqueued.push(job);
+    this.#recorded.add([...messages, ...timers]);
     if (items) return items.map((_, offset) => ({ status: "queued", message_id: randomUUID(), offset }));
     if (jobs) return { jobs: jobs.map(resultOf) };
     const results = operations.flatMap((operation) => operation.jobs ?? []).map(resultOf);

@@ -1,7 +1,8 @@
 // Looks up what has happened to a job, and adds traces to its timeline (rules J1 and J2).
 
+import type { BatchReport } from "./batch-handle.js";
 import { describe } from "./errors.js";
-import { json, text, withQuery } from "./input.js";
+import { jobName, json, text, withQuery } from "./input.js";
 import type { Job } from "./job.js";
 import { checkOptions } from "./known-options.js";
 import { CONSUMER_NAME, having, type Transport } from "./transport.js";
@@ -28,6 +29,8 @@ export interface JobReport {
   /** The oldest entry first. After a replay, it continues in the copy. */
   timeline: JobEvent[];
   timelineEnabled: boolean;
+  /** Only a finishing job or a part has it. */
+  batch?: BatchReport | null;
 }
 
 /** A job's state in one consumer group. */
@@ -132,7 +135,7 @@ export async function trace(transport: Transport, job: Job, eventType: string, d
     await transport.send({ path: "/api/v1/traces", body, accepts: having("traceId"), repeat: "unsent", needsPermit: true });
     return true;
   } catch (error) {
-    transport.log(`cannot record a trace of message ${JSON.stringify(transactionId)}: ${describe(error)}`);
+    transport.log(`cannot record a trace of ${jobName(job)}: ${describe(error)}`);
     return false;
   }
 }

@@ -8,8 +8,8 @@ import { Offers, WATCH_OFFERS } from "./offers.js";
 import { now } from "./time.js";
 import type { Route, Transport } from "./transport.js";
 
-/** A table has the time of the event loop's last turn, and then a lease's ID or a zero byte in each slot. */
-const HEADER_BYTES = 8;
+/** A table has the time of the event loop's last turn, the longest stall that its running jobs allow or 0, and then a lease's ID or a zero byte in each slot. */
+const HEADER_BYTES = 16;
 const ID_BYTES = 36;
 
 /** Text, because a bundler or a coverage tool would rewrite a function, and would not copy a file. */
@@ -38,7 +38,7 @@ port.on("message", ({ key, table, route, addresses, lengthMs, stallMaxMs, names 
     post(index, path).on("error", failed).on("response", (it) => it.on("error", failed).resume().statusCode >= 500 && failed()).end(JSON.stringify(body));
   };
   if (names) return void watches.set(key, watchOffers(table, names, release));
-  const [turn, bytes] = [new Float64Array(table, 0, 1), Buffer.from(table)];
+  const [turn, bytes] = [new Float64Array(table, 0, 2), Buffer.from(table)];
   let [first, renewedAt] = [0, 0];
   const renew = (id, index) => {
     const sentAt = now();
@@ -63,7 +63,7 @@ port.on("message", ({ key, table, route, addresses, lengthMs, stallMaxMs, names 
   };
   watches.set(key, setInterval(() => {
     const stall = now() - turn[0];
-    if (stall < lengthMs / 8 || stall > stallMaxMs || now() - renewedAt < lengthMs / 4) return;
+    if (stall < lengthMs / 8 || stall > (turn[1] || stallMaxMs) || now() - renewedAt < lengthMs / 4) return;
     renewedAt = now();
     for (let at = ${HEADER_BYTES}; at < bytes.length; at += ${ID_BYTES}) {
       if (bytes[at] !== 0) renew(encodeURIComponent(bytes.toString("latin1", at, at + ${ID_BYTES})), first);
@@ -103,15 +103,17 @@ export class Reserve {
   readonly #bytes: Buffer;
   readonly #free: number[];
   readonly #slots = new Map<Lease, number>();
+  /** How many running jobs allow each length of a stall. */
+  readonly #jobs = new Map<number, number>();
   #route: Route | undefined;
   #addresses: Addresses | undefined;
 
-  /** It gives up on an event loop that has been blocked for `stallMaxMs`. */
+  /** It gives up on an event loop that has been blocked for `stallMaxMs`, unless `countJob` sets another limit. */
   constructor(transport: Transport, leasesMax: number, lengthMs: number, stallMaxMs: number) {
     const table = new SharedArrayBuffer(HEADER_BYTES + leasesMax * ID_BYTES);
     this.#transport = transport;
     this.#limits = { lengthMs, stallMaxMs };
-    this.#turn = new Float64Array(table, 0, 1);
+    this.#turn = new Float64Array(table, 0, 2);
     this.#bytes = Buffer.from(table);
     this.#free = Array.from({ length: leasesMax }, (_, index) => HEADER_BYTES + index * ID_BYTES);
     shared ??= start((message) => transport.log(message));
@@ -141,6 +143,14 @@ export class Reserve {
     this.#slots.delete(lease);
     this.#bytes[at] = 0;
     this.#free.push(at);
+  }
+
+  /** Any running job may be the one that blocks, so the longest of their limits applies. */
+  countJob(stallMaxMs: number, change: 1 | -1): void {
+    const count = (this.#jobs.get(stallMaxMs) ?? 0) + change;
+    if (count > 0) this.#jobs.set(stallMaxMs, count);
+    else this.#jobs.delete(stallMaxMs);
+    this.#turn[1] = Math.max(0, ...this.#jobs.keys());
   }
 
   /** Tells the thread that the event loop is running, and where to send its requests. */

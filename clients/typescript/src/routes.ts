@@ -30,7 +30,7 @@ export function groupOf(queue: string, all: readonly KindHandler[]): string {
 
 /** @internal */
 export function routerOf(queue: string, all: readonly KindHandler[], options: KindWorkerOptions, settings: Settings): Router & { run: Handler } {
-  const { skip = [], withoutKind, resultTtlSeconds } = options;
+  const { skip = [], withoutKind, resultTtlSeconds, timeLimitMs } = options;
   if (!Array.isArray(skip)) throw new InvalidError("invalid skip: use a list of the names of kinds");
   if (!withoutKind && resultTtlSeconds !== undefined) throw new InvalidError("resultTtlSeconds is only for withoutKind: set it in each definition");
   if (withoutKind !== undefined) checkHandler(withoutKind);
@@ -44,6 +44,8 @@ export function routerOf(queue: string, all: readonly KindHandler[], options: Ki
   return {
     run: (job) => handlers.get(job.headers.kind ?? "")!.run(job),
     resultTtlSeconds: ({ headers }) => handlers.get(headers?.kind ?? "")?.resultTtlSeconds,
+    timeLimitMs: ({ headers }) => handlers.get(headers?.kind ?? "")?.timeLimitMs ?? timeLimitMs,
+    timeLimitMinMs: Math.min(timeLimitMs ?? Infinity, ...[...handlers.values()].map((handler) => handler.timeLimitMs ?? Infinity)),
     bypass({ headers }) {
       const kind = headers?.kind ?? "";
       if (handlers.has(kind)) return undefined;

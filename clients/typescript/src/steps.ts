@@ -3,6 +3,7 @@
 import { randomUUID } from "node:crypto";
 import { describe, FullError, type QueenError } from "./errors.js";
 import { requireVersion } from "./features.js";
+import { kindNote } from "./input.js";
 import type { Delivery, Message, Steps, Workplace } from "./job.js";
 import type { Lane } from "./lease.js";
 import { Lock } from "./locks.js";
@@ -28,7 +29,10 @@ export function leasedSteps(transport: Transport, writer: ProgressWriter, lane: 
   const { workplace, message, writes: open } = delivery;
   const place = placeOf(workplace, message);
   const field = (name: string, value: string): string => `"job":${JSON.stringify({ ...place, leaseId: lane.lease.id }).slice(0, -1)},"${name}":${value}}`;
-  const refuseProgress = (error: unknown): void => transport.settings.warnOnce(`cannot store the progress of a job: ${describe(error)}`);
+  const refuseProgress = (error: unknown): void => {
+    // Without the ID, all jobs of a kind share one warning.
+    transport.settings.warnOnce(`cannot store the progress of a job${kindNote(message.headers)}: ${describe(error)}`);
+  };
   let newest: string;
   let writing: Promise<void> | undefined;
   const writeProgress = async (): Promise<void> => {

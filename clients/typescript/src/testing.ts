@@ -6,22 +6,27 @@ import { randomUUID } from "node:crypto";
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import type { BatchOutcome } from "./batch-handle.js";
 import { InvalidError } from "./errors.js";
 import { parseExact } from "./exact-json.js";
-import { json, type MessageHeaders } from "./input.js";
-import { type CancelCause, Delivery, Job, Payloads, type Steps } from "./job.js";
+import { json, type MessageHeaders, time } from "./input.js";
+import { type CancelCause, Delivery, Job, type JobFailure, type Message, Payloads, type Steps } from "./job.js";
 import { checkOptions } from "./known-options.js";
 import { settingsOf } from "./options.js";
 import type { OutgoingMessage } from "./outgoing.js";
-import { type EnqueuedJob, enqueuedOf, type Operation } from "./recording.js";
+import { type EnqueuedJob, type Operation, Recorded, type RecordedBatch } from "./recorded-jobs.js";
 import { now } from "./time.js";
-import type { Writes } from "./writes.js";
+import { foldBatches, type Writes } from "./writes.js";
 
-export { type EnqueuedJob, RecordingClient } from "./recording.js";
+export type { EnqueuedJob, RecordedBatch } from "./recorded-jobs.js";
+export { RecordingClient } from "./recording.js";
 
 const START_TIMEOUT_MS = 60_000;
 const LOG_LENGTH_MAX = 2000;
-const JOB_OPTIONS = new Set(["queue", "group", "partition", "attempt", "headers", "transactionId", "signal", "cancelCause", "checkpoint"]);
+const JOB_OPTIONS = new Set([
+  ...["queue", "group", "partition", "attempt", "headers", "transactionId", "signal", "cancelCause", "checkpoint"],
+  ...["enqueuedAt", "failure", "batch", "partOf"],
+]);
 const BROKER_OPTIONS = new Set(["binary", "settings"]);
 
 export interface JobOptions {
@@ -37,6 +42,13 @@ export interface JobOptions {
   cancelCause?: CancelCause;
   /** The checkpoint of an earlier attempt. */
   checkpoint?: unknown;
+  enqueuedAt?: Date;
+  /** Makes it a failure job. */
+  failure?: Partial<JobFailure>;
+  /** Makes it a finishing job. By default the reason is `done`, a count is 0, and `total` is their sum. */
+  batch?: Partial<BatchOutcome>;
+  /** Makes it a part of the batch with this ID. */
+  partOf?: string;
 }
 
 /** What would be committed with a job's checkpoints and its ack. Keys and timers have the fields of the HTTP API. */
@@ -47,6 +59,8 @@ export interface JobWrites {
   timers: Record<string, unknown>[];
   /** The jobs and pushes, and then the timers, as a `RecordingClient` lists them. */
   enqueued: EnqueuedJob[];
+  /** Those of `openBatch`. */
+  batches: RecordedBatch[];
   /** The value of each call. */
   progress: unknown[];
   checkpoints: unknown[];
@@ -61,7 +75,7 @@ export function makeJob<T = unknown>(data: T, options: JobOptions = {}): Job<T> 
   const text = json("data", data);
   const identity = { id: randomUUID(), transactionId, partition, partitionId: "0", offset: 0, createdAt: new Date().toISOString() };
   const source = { payloads: new Payloads(`{"messages":[{"data":${text}}]}`), index: 0 };
-  const message = { ...identity, data: parseExact(text), headers, deliveryAttempt: attempt, source };
+  const message = { ...identity, data: parseExact(text), headers, deliveryAttempt: attempt, source, ...rolesOf(options) };
   const record = { progress: [] as unknown[], checkpoints: [] as unknown[], committed: [] as Writes[] };
   const steps: Steps = {
     progress: (value) => void record.progress.push(parseExact(value)),
@@ -82,18 +96,31 @@ export function makeJob<T = unknown>(data: T, options: JobOptions = {}): Job<T> 
   return job;
 }
 
+function rolesOf({ enqueuedAt, failure, batch, partOf }: JobOptions): Pick<Message, "enqueuedAt" | "failure" | "batch" | "partOf"> {
+  const { reason = "done", pending = 0, completed = 0, failed = 0, cancelled = 0, total = pending + completed + failed + cancelled } = batch ?? {};
+  const { kind = "test", expired = false, error = expired ? "expired" : "failed", deadLetterId = randomUUID() } = failure ?? {};
+  return {
+    enqueuedAt: enqueuedAt && time("enqueuedAt", enqueuedAt),
+    failure: failure && { kind, error, expired, deadLetterId },
+    batch: batch && { reason, total, pending, completed, failed, cancelled },
+    partOf,
+  };
+}
+
 export function writesOf(job: Job): JobWrites {
   const record = made.get(job);
   if (!record) throw new InvalidError("writesOf needs a job from makeJob");
   const parse = (texts: string[]) => texts.map((text) => parseExact(text) as Record<string, unknown>);
   const all = [...record.committed, record.open];
-  // A job whose schema is asynchronous has an empty place until that has answered.
-  const items = parse(all.flatMap((writes) => writes.messages.map(({ json }) => json)).filter(Boolean));
+  // A job whose schema is asynchronous is missing until that has answered.
+  const items = parse(all.flatMap((writes) => foldBatches(writes.messages).map(({ json }) => json)));
   const keys = parse(all.flatMap((writes) => writes.keys));
   const timers = parse(all.flatMap((writes) => [...(writes.timers?.values() ?? [])]));
   const pushes = items.filter(({ kind }) => kind === undefined).map(({ queue, payload, partition, headers = {} }) => ({ queue, data: payload, partition, headers }));
-  const enqueued = enqueuedOf([...items, ...timers] as unknown as Operation[]);
-  return { pushes: pushes as OutgoingMessage[], keys, timers, enqueued, progress: [...record.progress], checkpoints: [...record.checkpoints] };
+  const recorded = new Recorded();
+  recorded.add([...items, ...timers] as unknown as Operation[]);
+  const { enqueued, batches } = recorded;
+  return { pushes: pushes as OutgoingMessage[], keys, timers, enqueued, batches, progress: [...record.progress], checkpoints: [...record.checkpoints] };
 }
 
 export interface BrokerOptions {

@@ -38,7 +38,7 @@ export interface WorkerOptions {
   from?: "earliest" | "latest" | Date;
   /** The group's filter, such as `headers.type = 'refund'`. The queue must exist. */
   where?: string;
-  /** After this time the job's signal is aborted, and its message fails. Default: no limit. */
+  /** After this time the job's signal is aborted, and its message fails. A kind can have its own. Default: no limit. */
   timeLimitMs?: number;
   /** Stores what the handler returns for this long, for `client.result`. Default: it is not stored. */
   resultTtlSeconds?: number;
@@ -85,7 +85,7 @@ export function planOf(queue: string, group: string, options: WorkerOptions, isB
     pollTimeoutMs: integer("pollTimeoutMs", options.pollTimeoutMs ?? 3000, 1),
     stopTimeoutMs: options.stopTimeoutMs === undefined ? undefined : integer("stopTimeoutMs", options.stopTimeoutMs, 0),
     timeLimitMs: timeLimitMs === undefined ? undefined : integer("timeLimitMs", timeLimitMs, 1),
-    router: router ?? { bypass: () => undefined, resultTtlSeconds: () => resultTtlSeconds },
+    router: router ?? { bypass: () => undefined, resultTtlSeconds: () => resultTtlSeconds, timeLimitMs: () => timeLimitMs, timeLimitMinMs: timeLimitMs ?? Infinity },
   };
 }
 

@@ -1,8 +1,9 @@
 // Collects writes that are committed together, by `client.commit` or with a job's ack.
 
 import { randomUUID } from "node:crypto";
+import { withStep } from "./batch-fields.js";
 import type { Commits } from "./commits.js";
-import { draftOf, type EnqueueOptions, enqueuing, type JobItem } from "./enqueue.js";
+import { type Draft, draftOf, encodeJob, type EnqueueOptions, type JobItem } from "./enqueue.js";
 import { InvalidError } from "./errors.js";
 import { requireVersion } from "./features.js";
 import { type PushOptions, text } from "./input.js";
@@ -27,7 +28,13 @@ export interface CommitOptions {
 }
 
 /** A plain message or a job. A job's `json` is empty until its schema and its middleware have passed it. @internal */
-export type Written = { type: "push" | "enqueue"; json: string; job?: JobItem };
+export type Written = { type: "push" | "enqueue"; json: string; job?: JobItem; batch?: BatchEntry };
+
+/** A batch that a handler has opened. `opening` has its finishing job, and may have gone with an earlier checkpoint. @internal */
+export type OpenedBatch = { opening: Written; deadlineMs: number | undefined };
+
+/** Each call on a batch is a write of its own, so that a checkpoint can take it, and a failed run can undo it. @internal */
+export type BatchEntry = { of: OpenedBatch; step: "open" | "part" | "seal" };
 
 /** Encoded operations. @internal */
 export interface Writes {
@@ -72,8 +79,25 @@ export function takeWrites(writes: Writes): Writes {
   return taken;
 }
 
+/** Turns the writes of each batch into one job, in the place of the first. It leaves out what has yet to be encoded. @internal */
+export function foldBatches(messages: Written[]): Written[] {
+  const steps = new Map<OpenedBatch, { parts: string[]; seal: boolean }>();
+  const kept = messages.filter(({ json, batch }) => {
+    if (!batch) return json !== "";
+    const isFirst = !steps.has(batch.of);
+    if (isFirst) steps.set(batch.of, { parts: [], seal: false });
+    const step = steps.get(batch.of)!;
+    if (batch.step === "part" && json !== "") step.parts.push(json);
+    if (batch.step === "seal") step.seal = true;
+    return isFirst && batch.of.opening.json !== "";
+  });
+  const jobOf = (batch: OpenedBatch): Written => ({ type: "enqueue", json: withStep(batch.opening.json, { ...steps.get(batch)!, deadlineMs: batch.deadlineMs }) });
+  return kept.map((written) => (written.batch ? jobOf(written.batch.of) : written));
+}
+
 /** The fields of a request to commit them, without braces. @internal */
-export function encodeWrites({ messages, keys, timers }: Writes, acks: string[], conditions: string[]): string {
+export function encodeWrites({ messages: written, keys, timers }: Writes, acks: string[], conditions: string[]): string {
+  const messages = written.some(({ batch }) => batch) ? foldBatches(written) : written;
   const operations = [...acks];
   // Neighbours of one type share an operation, so that a partition keeps the order of its pushes and jobs.
   for (let start = 0, end = 1; start < messages.length; end++) {
@@ -110,22 +134,7 @@ export class Transaction {
 
   /** Like `client.enqueue`. A duplicate job is skipped, and the other writes are applied. */
   enqueue<Payload, Result, Data>(definition: JobDefinition<Payload, Result, Data>, payload: NoInfer<Payload>, options: EnqueueOptions = {}): void {
-    const writes = this.open();
-    const draft = draftOf(this.#settings, "write", definition, payload, options);
-    const { fields, validation } = draft;
-    // As for a push, only a handler generates an ID. The broker derives the others from the transaction's key.
-    if (writes.isJob) fields.transactionId ??= randomUUID();
-    const written: Written = { type: "enqueue", json: "" };
-    const add = (job: JobItem): undefined => {
-      Object.assign(written, { json: job.json, job });
-      if (!writes.isJob && (fields.unique ?? fields.debounce) !== undefined) (writes.keyNames ??= []).push(job.orderKey);
-    };
-    const encode = (): Promise<undefined> | undefined => enqueuing(this.#settings, draft, add, false);
-    this.#track(validation ? validation.then(encode) : encode());
-    // `commit` checks the version for an explicit transaction, so that a second call can pass.
-    const check = writes.isJob && this.#transport && !writes.messages.findLast(isEnqueue) ? requireVersion(this.#transport, 15, "an enqueue") : undefined;
-    this.#track(check);
-    writes.messages.push(written);
+    this.addJob(draftOf(this.#settings, "write", definition, payload, options));
   }
 
   /** Like `client.pushLater`. */
@@ -186,6 +195,25 @@ export class Transaction {
       results = await commits.commit(names(), pending?.then(encode) ?? encode());
     }
     return results.filter(isEnqueue).map((result, index) => ENQUEUES.outcomeOf(jobs[index]!.job!, result));
+  }
+
+  /** @internal */
+  protected addJob(draft: Draft): Written {
+    const writes = this.open();
+    const { fields } = draft;
+    // As for a push, only a handler generates an ID. The broker derives the others from the transaction's key.
+    if (writes.isJob) fields.transactionId ??= randomUUID();
+    const written: Written = { type: "enqueue", json: "" };
+    const add = (job: JobItem): undefined => {
+      Object.assign(written, { json: job.json, job });
+      if (!writes.isJob && (fields.unique ?? fields.debounce) !== undefined) (writes.keyNames ??= []).push(job.orderKey);
+    };
+    this.#track(encodeJob(this.#settings, draft, add));
+    // `commit` checks the version for an explicit transaction, so that a second call can pass.
+    const check = writes.isJob && this.#transport && !writes.messages.findLast(isEnqueue) ? requireVersion(this.#transport, 15, "an enqueue") : undefined;
+    this.#track(check);
+    writes.messages.push(written);
+    return written;
   }
 
   #addKey(namespace: string, key: string, operations: string[], { guard }: Guarded): void {

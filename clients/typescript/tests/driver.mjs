@@ -135,14 +135,30 @@ async function takeSteps(job) {
   }
 }
 
+const partKind = (key) => kindOf({ key });
+const finishingKind = (key) => kindOf({ kind: "mail.done", key });
+const batchOf = ({ id, key }) => client.batchOf(finishingKind(key), id, { key });
+
+function openBatch(job, { id, data, parts, key, deadlineMs, checkpoints }) {
+  return job.openBatch(finishingKind(key), data, { id, deadlineMs }, async (batch) => {
+    for (const [index, part] of parts.entries()) {
+      batch.enqueue(partKind(key), part.data, { id: part.id });
+      if (checkpoints) await job.checkpoint(index + 1);
+    }
+  });
+}
+
 async function work(jobs) {
   for (const job of jobs) {
     const { data, partition, attempt, headers, signal } = job;
-    emit("start", { n: data.n, partition, attempt, headers, kind: headers.kind, batch: jobs.length });
+    const roles = { enqueuedAt: job.enqueuedAt.getTime(), failure: job.failure, finished: job.batch };
+    emit("start", { n: data.n, partition, attempt, headers, kind: headers.kind, batch: jobs.length, ...roles });
     if (data.progress !== undefined) job.progress(data.progress);
     if (data.steps !== undefined) await takeSteps(job);
     if (data.trace) await client.trace(job, data.trace, data.n, { names: [queue] });
     for (const write of data.writes ?? []) writes[write.op](job, write);
+    for (const part of data.addParts ?? []) job.addPart(partKind(), part.data, { id: part.id });
+    if (data.opens) await openBatch(job, data.opens);
     for (const name of data.locks ?? []) await guardWith(job, name);
     if (attempt === 1) await wait(job);
     if (signal.aborted && data.cleanupUntil) await cleanUp(job);
@@ -165,10 +181,11 @@ const summary = ({ partition, status, groups, timeline }) => ({
 const define = (name, settings) => queen.defineJob({ name, queue, group, resultTtlSeconds: given.resultTtlSeconds, ...settings });
 
 /** The kind that gives a command's names for any payload. */
-function kindOf({ kind = "mail.send", key, partition, unique, debounce, debounceMs = HOUR_MS, maxWaitMs }) {
+function kindOf({ kind = "mail.send", key, partition, unique, debounce, debounceMs = HOUR_MS, maxWaitMs, priority, expiryMs, onFailure }) {
   const giving = (name) => name && (() => name);
   const debouncing = debounce && { name: () => debounce, delayMs: debounceMs, maxWaitMs };
-  return define(kind, { key: giving(key), partition: giving(partition), unique: giving(unique), debounce: debouncing });
+  const names = { key: giving(key), partition: giving(partition), unique: giving(unique), debounce: debouncing };
+  return define(kind, { ...names, priority, expiryMs, onFailure: onFailure && define(onFailure) });
 }
 
 const handleOf = ({ of, kind, id, key }) => (of === undefined ? client.job(kindOf({ kind }), id, { key }) : handles.get(of));
@@ -191,6 +208,21 @@ const commands = {
   jobState: async (command) => ({ state: await handleOf(command).state() }),
   jobResult: async (command) => ({ value: await handleOf(command).result() }),
   jobCancel: async (command) => handleOf(command).cancel(),
+  async batch({ id, data, parts, key, deadlineMs, abort }) {
+    const { duplicate } = await client.batch(finishingKind(key), data, { id, deadlineMs }, async (batch) => {
+      for (const part of parts) await batch.enqueue(partKind(key), part.data, { id: part.id });
+      if (abort) throw new Error("asked to abort");
+    });
+    return { duplicate };
+  },
+  batchCounts: async (command) => batchOf(command).counts(),
+  batchCancel: async (command) => batchOf(command).cancel(),
+  async batchLetters(command) {
+    const ids = [];
+    for await (const letter of batchOf(command).deadLetters()) ids.push(letter.transactionId);
+    return { ids };
+  },
+  batchReplay: async (command) => ({ count: await batchOf(command).replay() }),
   async repair({ error, data, fresh }) {
     let count = 0;
     for await (const letter of client.deadLetters.iterate(queue, { group, error })) {
@@ -263,7 +295,7 @@ if (given.concurrency > 0) {
   const { concurrency, prefetch, leaseSeconds, where, timeLimitMs, resultTtlSeconds, style } = given;
   const options = { concurrency, prefetch, leaseSeconds, where, timeLimitMs, resultTtlSeconds, pipelineAcks: style === "pipelined" };
   Object.assign(options, { pollTimeoutMs: given.pollMs, stopTimeoutMs: given.stopTimeoutMs, from: given.namesStart ? "earliest" : undefined });
-  const handlers = given.kinds?.map((name) => define(name).handle(handle));
+  const handlers = given.kinds?.map((name) => define(name, { timeLimitMs: given.kindTimeLimitsMs?.[name] }).handle(handle));
   const on = (name) => (style === "batch" ? client.batchWorker(name, group, handle, options) : client.worker(name, group, handle, options));
   workers.push(handlers?.length ? client.workerFor(handlers, { ...options, resultTtlSeconds: undefined, skip: given.skipKinds }) : on(queue));
   workers.push(...(given.moreQueues ?? []).map(on));

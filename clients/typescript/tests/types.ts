@@ -19,6 +19,23 @@ export async function accepted(job: Job): Promise<[number, number, CancelCause |
   return [await handle.result({ timeoutMs: 5 }), await client.job(sendMail, "id").result("g"), job.cancelCause];
 }
 
+export async function batches(client: Client, job: Job): Promise<number> {
+  const mail = { tenant: "acme", to: "ada" };
+  const batch = await client.batch(sendMail, mail, { id: "b" }, (open) => open.enqueue(report, { day: "2027-01-31" }));
+  defineJob<{ day: string }>({ name: "n", queue: "reports", onFailure: report });
+  // @ts-expect-error The failure kind takes another payload.
+  defineJob<Mail>({ name: "n", queue: "reports", onFailure: report });
+  // @ts-expect-error There is no such priority.
+  defineJob<Mail>({ name: "n", queue: "q", priority: "urgent" });
+  // @ts-expect-error The payload is that of another kind.
+  await batch.enqueue(report, mail);
+  // @ts-expect-error A part cannot be delayed.
+  job.addPart(sendMail, mail, { delayMs: 5 });
+  // @ts-expect-error The payload is that of another kind.
+  await job.openBatch(sendMail, mail, { id: "b" }, (open) => open.enqueue(report, mail));
+  return batch.job.result();
+}
+
 export async function refused(client: Client, job: Job): Promise<unknown> {
   // @ts-expect-error A field is misspelt.
   await client.enqueue(sendMail, { tenant: "acme", too: "ada" });

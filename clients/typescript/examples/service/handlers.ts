@@ -1,10 +1,11 @@
 // What each kind of job does.
 
 import { DeadLetter, type Job } from "queen-client";
+import type { Library } from "./imports.js";
 import { type Digest, type Edit, type Export, type Mail, sendDigest, type Webhook } from "./jobs.js";
 
 /** The systems that the service calls. */
-export interface Backend {
+export interface Backend extends Library {
   post(webhook: Webhook): Promise<void>;
   /** Resolves to false if the mailbox does not exist. */
   mail(mail: Mail, subject: string): Promise<boolean>;

@@ -3,17 +3,23 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { Client, type JobHandle, type JobState } from "queen-client";
 import type { Backend } from "./handlers.js";
+import { importProgress, limitDocuments, startImport } from "./imports.js";
 import { exportData, sendMail } from "./jobs.js";
 import { createWorker, limitMail, repairAddresses, saveDocument, signUp } from "./service.js";
 
 const events: number[] = [];
 const subjects: string[] = [];
 const indexed: string[] = [];
+const marked: string[] = [];
+const summaries: string[] = [];
 const backend: Backend = {
   post: async ({ event }) => void events.push(await sleep(5, event)),
   mail: ({ to }, subject) => Promise.resolve(!to.startsWith("gone") && subjects.push(subject) > 0),
   index: async ({ document }) => void indexed.push(await sleep(5, document)),
   writePage: (_request, _page, signal) => sleep(100, undefined, { signal }),
+  parse: ({ name }) => Promise.resolve(name.endsWith(".pdf")),
+  markFailed: ({ name }) => Promise.resolve(void marked.push(name)),
+  summarize: ({ archive }, { reason }) => Promise.resolve(void summaries.push(`${archive} is ${reason}`)),
 };
 
 async function until(condition: () => boolean | Promise<boolean>): Promise<void> {
@@ -26,6 +32,7 @@ async function untilAll(jobs: JobHandle[], state: JobState): Promise<void> {
 
 const client = Client.fromEnv();
 await limitMail(client);
+await limitDocuments(client, 100);
 const running = createWorker(client, backend).serve();
 
 const nightly = await signUp(client, "acme", "ada@acme.test");
@@ -48,7 +55,12 @@ await large.cancel();
 await untilAll([large], "cancelled");
 console.log(`the large export is ${await large.state()}`);
 
-// A bad import: one address in ten has a comma, and the other mailboxes do not exist.
+const request = { tenant: "acme", archive: "may.zip" };
+await startImport(client, request, ["a.pdf", "b.exe", "c.pdf"]);
+await until(() => summaries.length > 0 && marked.length > 0);
+console.log(`${summaries[0]}: ${await importProgress(client, request)} (${marked[0]})`);
+
+// A bad mailing list: one address in ten has a comma, and the other mailboxes do not exist.
 const addresses = Array.from({ length: 2000 }, (_, n) => (n % 10 === 0 ? `user${n}@acme,test` : `gone${n}@acme.test`));
 const mails = await Promise.all(addresses.map((to) => client.enqueue(sendMail, { tenant: "acme", to })));
 await untilAll(mails, "failed");

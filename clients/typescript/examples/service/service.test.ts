@@ -12,6 +12,9 @@ const backend: Backend = {
   mail: () => Promise.resolve(true),
   index: () => Promise.resolve(),
   writePage: (_request, _page, signal) => Promise.resolve(signal.throwIfAborted()),
+  parse: () => Promise.resolve(true),
+  markFailed: () => Promise.resolve(),
+  summarize: () => Promise.resolve(),
 };
 
 await test("a new tenant gets a mail and a nightly report", async () => {

@@ -2,6 +2,7 @@
 
 import type { Client, Worker } from "queen-client";
 import { type Backend, exportPages, report, send } from "./handlers.js";
+import { importHandlers } from "./imports.js";
 import { buildReport, deliverWebhook, type Edit, exportData, indexDocument, type Mail, sendDigest, sendMail } from "./jobs.js";
 
 export async function limitMail(client: Client): Promise<void> {
@@ -30,6 +31,7 @@ export function createWorker(client: Client, backend: Backend): Worker {
     buildReport.handle(report),
     indexDocument.handle((job) => backend.index(job.data)),
     exportData.handle((job) => exportPages(backend, job)),
+    ...importHandlers(backend),
   ];
   return client.workerFor(handlers, { concurrency: 32, stopTimeoutMs: 5000 });
 }
