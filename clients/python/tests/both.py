@@ -67,6 +67,25 @@ class ThreadedClient(Threaded):
     def job(self, *arguments, **options):
         return Threaded(self.inner.job(*arguments, **options))
 
+    def batch(self, *arguments, **options):
+        return ThreadedBatch(self.inner.batch(*arguments, **options))
+
+    def batch_of(self, *arguments, **options):
+        return ThreadedBatch(self.inner.batch_of(*arguments, **options))
+
+
+class ThreadedBatch(Threaded):
+    async def __aenter__(self):
+        await in_thread(self.inner.__enter__)
+        return self
+
+    async def __aexit__(self, *raised):
+        await in_thread(self.inner.__exit__, *raised)
+
+    async def dead_letters(self):
+        for letter in await in_thread(list, self.inner.dead_letters()):
+            yield letter
+
 
 class PlainHandlerClient(AsyncClient):
     """An `AsyncClient` that also takes plain handlers, and calls them on the event loop."""

@@ -143,6 +143,31 @@ def add(job, write):
             job.enqueue(child, {"n": write["value"]}, id=key)
 
 
+def add_batches(job):
+    for part in job.data.get("addParts", ()):
+        job.add_part(kind("mail.send"), part["data"], id=part.get("id"))
+    if opens := job.data.get("opens"):
+        finishing, sending = batch_kinds(opens)
+        with job.open_batch(finishing, opens["data"], **given(opens, id="id", deadline="deadlineMs")) as batch:
+            for count, part in enumerate(opens["parts"], 1):
+                batch.enqueue(sending, part["data"], id=part["id"])
+                if opens.get("checkpoints"):
+                    yield "checkpoint", (count,)
+
+
+def origin(job):
+    fields = {"enqueuedAt": int(job.enqueued_at.timestamp() * 1000)}
+    if it := job.failure:
+        fields["failure"] = dataclasses.asdict(it) | {"deadLetterId": it.dead_letter_id}
+    if it := job.batch:
+        fields["finished"] = counts_of(it) | {"reason": it.reason}
+    return fields
+
+
+def counts_of(batch):
+    return {name: getattr(batch, name) for name in ("total", "pending", "completed", "failed", "cancelled")}
+
+
 def write_late(job):
     try:
         job.incr(NAMESPACE, f"{QUEUE}-late", ttl=None)
@@ -175,13 +200,14 @@ def steps(argument):
     for job in jobs:
         data, n, is_first = job.data, job.data["n"], job.attempt == 1
         delivery = {"partition": job.partition, "attempt": job.attempt, "headers": job.headers, "kind": job.kind}
-        emit("start", n=n, **delivery, batch=len(jobs))
+        emit("start", n=n, **delivery, **origin(job), batch=len(jobs))
         if "progress" in data:
             job.progress(data["progress"])
         if "steps" in data:
             yield from export(job)
         for write in data.get("writes", ()):
             add(job, write)
+        yield from add_batches(job)
         while is_first and not os.path.exists(data.get("blockUntil") or "/"):
             time.sleep(STEP)
         end = time.monotonic() + data.get("sleepMs", 0) / 1000
@@ -293,7 +319,13 @@ def kind(name, **settings):
 def kind_of(command):
     names = given(command, key="key", partition="partition", unique="unique", debounce="debounce")
     times = {"delay": 3600} | given(command, delay="debounceMs", max_wait="maxWaitMs") if "debounce" in names else {}
-    return kind(command["kind"], **{field: lambda _, it=it: it for field, it in names.items()}, **times)
+    options = given(command, priority="priority", expiry="expiryMs")
+    options |= {"on_failure": kind(command["onFailure"])} if command.get("onFailure") else {}
+    return kind(command["kind"], **{field: lambda _, it=it: it for field, it in names.items()}, **times, **options)
+
+
+def batch_kinds(batch):
+    return [kind_of({"kind": name, "key": batch.get("key")}) for name in ("mail.done", "mail.send")]
 
 
 def make_workers(client):
@@ -305,7 +337,9 @@ def make_workers(client):
     handler = partial(handle_in_task if IS_ASYNC else handle_in_thread, client)
     options["pipeline_acks"] = OPTIONS.get("style") == "pipelined"
     if OPTIONS.get("kinds"):
-        handlers = [kind(name).handle(lambda _, job: handler(job)) for name in OPTIONS["kinds"]]
+        limits = {name: limit / 1000 for name, limit in (OPTIONS.get("kindTimeLimitsMs") or {}).items()}
+        kinds = [kind(name, time_limit=limits.get(name)) for name in OPTIONS["kinds"]]
+        handlers = [it.handle(lambda _, job: handler(job)) for it in kinds]
         options.pop("result_ttl", None)
         return [client.worker_for(handlers, skip=OPTIONS.get("skipKinds") or (), **options)]
     return [make(queue, GROUP, handler, **options) for queue in (QUEUE, *(OPTIONS.get("moreQueues") or ()))]
@@ -394,9 +428,52 @@ def job_of(client, command):
     return client.job(kind(command.get("kind", "mail.send")), command["id"], key=command.get("key"))
 
 
+async def fill_batch(client, command):
+    finishing, sending = batch_kinds(command)
+    batch = client.batch(finishing, command["data"], **given(command, id="id", deadline="deadlineMs"))
+
+    def abort_if_asked():
+        if command.get("abort"):
+            raise RuntimeError("asked to abort")
+
+    def in_thread():
+        with batch:
+            for part in command["parts"]:
+                batch.enqueue(sending, part["data"], id=part["id"])
+            abort_if_asked()
+
+    async def in_task():
+        async with batch:
+            for part in command["parts"]:
+                await batch.enqueue(sending, part["data"], id=part["id"])
+            abort_if_asked()
+
+    await use(in_task if IS_ASYNC else in_thread)
+    return {"duplicate": batch.duplicate}
+
+
+async def call_batch(client, command):
+    batch = client.batch_of(kind("mail.done"), command["id"], key=command.get("key"))
+    match command["op"]:
+        case "batchCounts":
+            return counts_of(await use(batch.counts))
+        case "batchCancel":
+            await use(batch.cancel)
+        case "batchReplay":
+            return {"count": await use(batch.replay)}
+        case "batchLetters":
+            letters = [it async for it in batch.dead_letters()] if IS_ASYNC else await use(list, batch.dead_letters())
+            return {"ids": [it.transaction_id for it in letters]}
+    return {}
+
+
 async def call(client, command):
     fresh = command.get("fresh", False)
     match command["op"]:
+        case "batch":
+            return await fill_batch(client, command)
+        case "batchCounts" | "batchCancel" | "batchLetters" | "batchReplay":
+            return await call_batch(client, command)
         case "jobState":
             return {"state": await use(job_of(client, command).state)}
         case "jobResult":

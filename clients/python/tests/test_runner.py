@@ -154,6 +154,74 @@ async def test_a_function_that_returns_workers_of_both_kinds(programs, admin, qu
     assert (await admin.kv.get("test", queue)).value == 2
 
 
+async def test_an_async_factory_runs_on_the_loop_of_its_workers(programs, admin, queue):
+    factory = """
+        async def create():
+            pool = asyncio.Queue()
+
+            async def keep_filled():
+                while True:
+                    pool.put_nowait(asyncio.get_running_loop())
+                    await pool.join()
+
+            async def handle(job):
+                assert await pool.get() is asyncio.get_running_loop() and not filling.done()
+                pool.task_done()
+                report("end", job)
+
+            filling = asyncio.create_task(keep_filled())
+            return AsyncClient(url).worker(queue, "g", handle)
+
+        async def broken():
+            raise OSError("no database")
+    """
+    programs.write("app.py", HEAD, factory)
+    for n in range(2):
+        await admin.push(queue, n)
+    runner, broken = (programs.start("-m", "queen_client", f"app:{name}") for name in ("create", "broken"))
+    await until(lambda: len(pids(runner, "end")) == 2)
+    runner.process.terminate()
+    assert (await exit_code(runner), await exit_code(broken)) == (0, 1)
+    assert "cannot load app:broken" in broken.errors() and "no database" in broken.errors()
+
+
+KINDS = """
+    import ctypes
+    from queen_client import JobKind
+
+    def handle(data, job):
+        report("start", job)
+        while is_waiting(job):
+            time.sleep(0.01)
+        if data == "block":
+            # Holds the interpreter lock beyond the other kind's limit and its grace.
+            ctypes.PyDLL(None).sleep(7)
+        report("end", job)
+
+    kinds = [JobKind(name, str, queue=queue, time_limit=limit) for name, limit in [("short", 0.3), ("free", None)]]
+    worker = Client(url).worker_for("g", [it.handle(handle) for it in kinds], **options)
+"""
+
+
+@pytest.mark.parametrize("data", ["hang", "hog"])
+async def test_a_process_over_the_time_limit_of_a_kind_is_replaced(programs, admin, queue, data):
+    programs.write("app.py", HEAD, KINDS)
+    await admin.enqueue(queen_client.JobKind("short", str, queue=queue), data)
+    runner = programs.start("-m", "queen_client", "app:worker")
+    await until(lambda: pids(runner, "start"))
+    await until(lambda: not is_running(pids(runner, "start")[0]))
+
+
+async def test_a_kind_without_a_time_limit_may_block_its_process(programs, admin, queue):
+    programs.write("app.py", HEAD, KINDS)
+    runner = programs.start("-m", "queen_client", "app:worker")
+    await admin.enqueue(queen_client.JobKind("short", str, queue=queue), "first")
+    await until(lambda: pids(runner, "end"))
+    await admin.enqueue(queen_client.JobKind("free", str, queue=queue), "block")
+    await until(lambda: len(pids(runner, "end")) == 2)
+    assert len(set(pids(runner, "end"))) == 1
+
+
 async def test_a_worker_that_the_broker_refuses_ends_the_runner(programs, kind):
     runner = start(programs, kind, OPTIONS='{"where": "not a ( filter"}')
     assert await exit_code(runner) == 1

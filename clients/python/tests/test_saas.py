@@ -65,6 +65,83 @@ async def test_every_kind_runs(service, programs, admin):
     assert await exit_code(runner) == 0
 
 
+CRASHING = """
+    import os
+    import handlers
+
+    def read_text(document, usual=handlers.read_text):
+        if document.name == "crash.pdf":
+            os._exit(1)
+        return usual(document)
+
+    handlers.read_text = read_text
+    importer = handlers.importer
+"""
+IMPORT = """
+    def wait_for_progress(is_reached):
+        while not is_reached(progress := import_progress(client, "acme", "2026.zip")):
+            time.sleep(0.05)
+        print(progress)
+"""
+
+
+def start_importers(programs):
+    programs.write("crashing.py", CRASHING)
+    return programs.start("-m", "queen_client", "handlers:worker", "crashing:importer")
+
+
+async def test_an_import_of_5000_documents(service, programs, admin):
+    await admin.configure("documents", {"maxDeliveries": 2})
+    runner = start_importers(programs)
+    web = programs.script(
+        IMPORTS,
+        IMPORT,
+        """
+        documents = ["crash.pdf", "a.exe", *(f"{n}.pdf" for n in range(4996)), "b.exe", "c.exe"]
+        for _ in range(2):
+            start_import(client, "acme", "2026.zip", documents, "ada@example.com")
+        wait_for_progress(lambda it: it.startswith("5000 of"))
+        """,
+    )
+    assert await exit_code(web) == 0
+    assert web.lines() == ["5000 of 5000, 4 failed"]
+    await until(runner.lines)
+    async with asyncio.timeout(PATIENCE):
+        while len(rows := await admin.kv.scan("documents", "acme/")) < 5000:
+            await asyncio.sleep(0.1)
+    errors = {it.key: it.value["error"] for it in rows if "error" in it.value}
+    assert "maxDeliveries" in errors.pop("acme/crash.pdf")
+    assert errors == {f"acme/{name}.exe": "not a PDF file" for name in "abc"}
+    runner.process.terminate()
+    assert await exit_code(runner) == 0
+    assert runner.lines() == ["mail to ada@example.com: 2026.zip: done, 4996 imported, 4 failed"]
+
+
+async def test_a_preview_passes_an_import_which_is_then_cancelled(service, programs, admin):
+    await admin.limit_key("documents", "acme", rate_per_second=10)
+    runner = start_importers(programs)
+    web = programs.script(
+        IMPORTS,
+        IMPORT,
+        """
+        start_import(client, "acme", "2026.zip", [f"{n}.pdf" for n in range(5000)], "ada@example.com")
+        wait_for_progress(lambda it: not it.startswith("0 of"))
+        print(show_preview(client, "acme", "urgent.pdf"))
+        print(import_progress(client, "acme", "2026.zip"))
+        cancel_import(client, "acme", "2026.zip")
+        """,
+    )
+    assert await exit_code(web) == 0
+    before, text, after = web.lines()
+    assert text == "The text of urgent.pdf"
+    assert int(after.split()[0]) - int(before.split()[0]) < 50
+    await until(runner.lines)
+    runner.process.terminate()
+    assert await exit_code(runner) == 0
+    [summary] = runner.lines()
+    assert summary.startswith("mail to ada@example.com: 2026.zip: cancelled,")
+
+
 async def test_200_of_2000_dead_letters_are_repaired(service, programs, admin):
     async def count(**filters):
         return (await admin.request("GET", "/api/v1/dlq", query={"queue": "mail", "limit": 1, **filters}))["total"]

@@ -21,11 +21,17 @@ count = JobKind("count", Page, queue="q", result=int, result_ttl=60)
 JobKind("misspelt", Mail, queue="q", key=lambda it: it.too)  # type: ignore[attr-defined]
 JobKind("unique", Page, queue="q", unique=lambda it: it["number"])  # type: ignore[arg-type, return-value]
 JobKind("number", Page, queue="q", id=lambda it: it["number"])  # type: ignore[arg-type, return-value]
+JobKind("guarded", Mail, queue="q", group="g", on_failure=mail, priority="high")
+JobKind("other payload", Mail, queue="q", group="g", on_failure=count)  # type: ignore[misc]
+JobKind("urgent", Mail, queue="q", priority="urgent")  # type: ignore[arg-type]
 
 
 def send(payload: Mail, job: Job) -> None:
     job.enqueue(count, Page(number=1))
     job.enqueue(count, payload)  # type: ignore[misc]
+    job.add_part(count, payload)  # type: ignore[misc]
+    with job.open_batch(mail, payload, id="b") as batch:
+        batch.enqueue(count, payload, id="p")  # type: ignore[misc]
     if job.cancel_cause == "canceled":  # type: ignore[comparison-overlap]
         return
 
@@ -63,6 +69,12 @@ def blocking(client: Client) -> None:
     client.transaction().enqueue(mail, "ada")  # type: ignore[misc]
     client.worker_for("g", [send])  # type: ignore[list-item]
     client.dead_letters.replay_all("q", eror="timeout")  # type: ignore[call-arg]
+    with client.batch(count, Page(number=1), id="b", deadline=60) as batch:
+        batch.enqueue(mail, Mail("ada"), id="p")
+        batch.enqueue(mail, Page(number=1), id="p")  # type: ignore[misc]
+        batch.enqueue(mail, Mail("ada"), id="p", delay=1)  # type: ignore[call-arg]
+    assert_type(batch.job.result(), int)
+    assert_type(client.batch_of(count, "b").counts().pending, int)
     if client.job(mail, "id").state("g") == "done":  # type: ignore[comparison-overlap]
         return
 
@@ -70,6 +82,9 @@ def blocking(client: Client) -> None:
 async def concurrent(client: AsyncClient) -> None:
     job = await client.enqueue(count, Page(number=1))
     assert_type(await job.result("g"), int)
+    async with client.batch(count, Page(number=1), id="b") as batch:
+        await batch.enqueue(mail, Page(number=1), id="p")  # type: ignore[misc]
+    assert_type(await batch.job.result(), int)
     await client.enqueue(mail, Page(number=1))  # type: ignore[misc]
     await client.schedule(mail, Page(number=1), name="n", cron="* * * * *")  # type: ignore[misc]
 

@@ -1,8 +1,27 @@
-"""The service's workers. Run them with `python -m queen_client handlers:worker --processes 2`."""
+"""The service's workers. Run them with `python -m queen_client handlers:worker handlers:importer --processes 2`."""
 
 import time
 
-from jobs import Digest, Edit, Event, Export, Mail, Report, export, index, report, send_digest, send_mail, webhook
+from jobs import (
+    Digest,
+    Document,
+    Edit,
+    Event,
+    Export,
+    Import,
+    Mail,
+    Report,
+    export,
+    import_done,
+    index,
+    parse,
+    parse_failed,
+    preview,
+    report,
+    send_digest,
+    send_mail,
+    webhook,
+)
 
 from queen_client import Client, DeadLetter, Job, Worker
 
@@ -39,7 +58,40 @@ def write_export(request: Export, job: Job) -> str:
     return f"exports/{job.transaction_id}.csv"
 
 
+def read_text(document: Document) -> str:
+    """Stands for a parser."""
+    if not document.name.endswith(".pdf"):
+        raise DeadLetter("not a PDF file")
+    return f"The text of {document.name}"
+
+
+def parse_document(document: Document, job: Job) -> None:
+    job.put("documents", f"{document.tenant}/{document.name}", {"text": read_text(document)}, ttl=None)
+
+
+def mark_failed(document: Document, job: Job) -> None:
+    assert job.failure
+    job.put("documents", f"{document.tenant}/{document.name}", {"error": job.failure.error}, ttl=None)
+
+
+def summarize(request: Import, job: Job) -> None:
+    assert job.batch
+    text = f"{request.archive}: {job.batch.reason}, {job.batch.completed} imported, {job.batch.failed} failed"
+    job.enqueue(send_mail, Mail(request.tenant, request.notify, text))
+
+
+def render_preview(document: Document, job: Job) -> str:
+    return read_text(document)[:200]
+
+
 def worker() -> Worker:
     handlers = [send_mail.handle(send), send_digest.handle(send_to_all), export.handle(write_export)]
     handlers += [webhook.handle(deliver), index.handle(reindex), report.handle(write_report)]
     return Client.from_env().worker_for(handlers, concurrency=8, stop_timeout=5)
+
+
+def importer() -> Worker:
+    """It has its own processes, because a parser can crash."""
+    handlers = [parse.handle(parse_document), parse_failed.handle(mark_failed)]
+    handlers += [import_done.handle(summarize), preview.handle(render_preview)]
+    return Client.from_env().worker_for(handlers, concurrency=8, lease=10, stop_timeout=5)

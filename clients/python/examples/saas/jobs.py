@@ -38,6 +38,19 @@ class Export:
     pages: int
 
 
+@dataclass
+class Import:
+    tenant: str
+    archive: str
+    notify: str
+
+
+@dataclass
+class Document:
+    tenant: str
+    name: str
+
+
 class Report(TypedDict):
     to: str
 
@@ -62,3 +75,33 @@ index = JobKind(
 )
 export = JobKind("export", Export, queue="reports", group="app", key=lambda it: it.tenant, result=str, result_ttl=3600)
 report = JobKind("report", Report, queue="reports", group="app", key=lambda _: "staff")
+
+
+def tenant_of(payload: Document | Import) -> str:
+    return payload.tenant
+
+
+import_done = JobKind("import.done", Import, queue="documents", group="app", key=tenant_of)
+parse_failed = JobKind("document.failed", Document, queue="documents", group="app", key=tenant_of)
+parse = JobKind(
+    "document.parse",
+    Document,
+    queue="documents",
+    group="app",
+    key=tenant_of,
+    priority="low",
+    time_limit=60,
+    on_failure=parse_failed,
+)
+# A user waits for this one. It passes the customer's import, and is useless after 30 seconds.
+preview = JobKind(
+    "document.preview",
+    Document,
+    queue="documents",
+    group="app",
+    key=tenant_of,
+    priority="high",
+    expiry=30,
+    result=str,
+    result_ttl=60,
+)

@@ -1,11 +1,11 @@
 """The service's unit tests. They need no broker."""
 
 import pytest
-from handlers import send, send_to_all, write_export, write_report
-from jobs import Digest, Export, Mail, Report
-from service import edit_page, sign_up, start_export
+from handlers import mark_failed, parse_document, send, send_to_all, summarize, write_export, write_report
+from jobs import Digest, Document, Export, Import, Mail, Report
+from service import cancel_import, edit_page, import_progress, sign_up, start_export, start_import
 
-from queen_client import Cancelled, DeadLetter
+from queen_client import BatchCounts, Cancelled, DeadLetter, Failure
 from queen_client.testing import RecordingClient, make_job, writes_of
 
 
@@ -62,3 +62,32 @@ def test_a_cancelled_export_stops() -> None:
     with pytest.raises(Cancelled):
         write_export(request, job)
     assert writes_of(job).checkpoints == []
+
+
+def test_an_import_is_a_batch_of_its_documents() -> None:
+    client = RecordingClient()
+    start_import(client, "acme", "2026.zip", ["a.pdf", "b.pdf", "c.exe"], "ada@example.com")
+    [batch] = client.batches
+    assert batch.sealed and [part.id for part in batch.parts] == ["a.pdf", "b.pdf", "c.exe"]
+    batch.completed, batch.failed = 1, 1
+    assert import_progress(client, "acme", "2026.zip") == "2 of 3, 1 failed"
+    cancel_import(client, "acme", "2026.zip")
+    assert batch.cancelled
+
+
+def test_a_document_that_is_not_a_pdf_file_is_not_tried_again() -> None:
+    document = Document("acme", "c.exe")
+    with pytest.raises(DeadLetter):
+        parse_document(document, make_job(document))
+
+
+def test_a_failed_document_is_marked() -> None:
+    document = Document("acme", "c.exe")
+    mark_failed(document, job := make_job(document, failure=Failure(kind="document.parse", error="not a PDF file")))
+    assert [(it["key"], it["value"]) for it in writes_of(job).keys] == [("acme/c.exe", {"error": "not a PDF file"})]
+
+
+def test_an_import_ends_with_a_summary() -> None:
+    request = Import("acme", "2026.zip", "ada@example.com")
+    summarize(request, job := make_job(request, batch=BatchCounts(total=3, completed=2, failed=1)))
+    assert [it.payload["text"] for it in writes_of(job).jobs] == ["2026.zip: done, 2 imported, 1 failed"]

@@ -7,6 +7,8 @@ from typing import Any, Self, Unpack, overload
 
 from . import _environment, _state, _tracing
 from ._async_worker import AsyncWorker
+from ._batch_writes import BatchOptions, FinishingJob
+from ._batches import AsyncBatch, AsyncBatchHandle
 from ._calls import CLOSE_IN_HANDLER, Calls
 from ._dispatch import Dispatch
 from ._drafts import Draft, Schedule
@@ -108,6 +110,18 @@ class AsyncClient(Calls):
     def job(self, kind: JobKind[Any, R] | str, id: str, *, key: str | None = None) -> AsyncJobHandle[R]:
         """The job with this ID, of a kind or in the queue with that name. Its `key` narrows the search."""
         return handle_by_id(self._cores, kind, id, key)
+
+    def batch(self, kind: JobKind[P, R], payload: P, **options: Unpack[BatchOptions]) -> AsyncBatch[R]:
+        """An `async with` block that adds parts to a batch, and seals it. The job of `kind` runs when all have ended.
+
+        The batch needs an ID. After `deadline` seconds (seven days), that job runs anyway.
+        """
+        hooks = self._settings.hooks
+        return AsyncBatch(self._cores, hooks, kind, FinishingJob(hooks, kind, payload, options))
+
+    def batch_of(self, kind: JobKind[Any, Any], id: str, *, key: str | None = None) -> AsyncBatchHandle:
+        """The batch with this ID, whose finishing job has this kind and customer key."""
+        return AsyncBatchHandle(self._cores, JobAddress(kind.queue, kind.name, id, key))
 
     @overload
     def worker_for(

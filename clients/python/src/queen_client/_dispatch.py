@@ -58,6 +58,8 @@ class Dispatch:
         each = [WorkerSettings.of(queue, group, options) for queue, group in self._groups.items()]
         for settings in each:
             settings.result_ttls = {it.kind.name: it.kind.result_ttl for it in self._handlers.values()}
+            kinds = [it.kind for it in self._handlers.values() if it.kind.queue == settings.queue]
+            settings.time_limits = {kind.name: kind.time_limit for kind in kinds if kind.time_limit}
             settings.keeps_digits = any(has_decimal(it.kind.payload) for it in self._handlers.values())
         results = {it.kind.name: it.kind.result or Any for it in self._handlers.values()}
         return [(settings, Handler(call, settings, hooks, results)) for settings in each]

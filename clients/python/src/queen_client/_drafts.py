@@ -29,6 +29,12 @@ def _job_fields(
         fields["partition"] = name("the job's partition", kind.partition(payload))
     if kind.unique:
         fields["unique"] = name("the unique name", kind.unique(payload))
+    if kind.priority != "normal":
+        fields["priority"] = kind.priority
+    if kind.on_failure:
+        fields |= {"onFailure": kind.on_failure.name, "consumerGroup": kind.group}
+    if kind.expiry is not None:
+        fields |= {"expiryMs": milliseconds("expiry", kind.expiry), "consumerGroup": kind.group}
     if schedule:
         return fields | present(schedule=name("name", schedule.name), cron=schedule.cron, timezone=schedule.timezone)
     if (given := options.get("id")) is not None:

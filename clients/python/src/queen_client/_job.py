@@ -3,12 +3,17 @@
 import threading
 from collections.abc import Sequence
 from contextvars import ContextVar
-from typing import TYPE_CHECKING, Any, Literal
+from datetime import datetime
+from typing import TYPE_CHECKING, Any, Literal, Unpack
 
 from . import _results
+from ._batch_writes import BatchOptions, FinishingJob, PartOptions, draft_part
 from ._decoding import decode, depth
 from ._encoding import encode, milliseconds
+from ._endings import BatchCounts, Failure
 from ._errors import Full, Invalid, QueenError
+from ._job_batch import JobBatch
+from ._kinds import JobKind, P
 from ._permits import Permit
 from ._runtime import log
 from ._transaction import Transaction, count_of_writes
@@ -88,7 +93,7 @@ class Cancelled(Exception):
 
 
 class TimeLimitExceeded(Exception):
-    """The failure of a job that has run for longer than its worker's `time_limit`."""
+    """The failure of a job that has run for longer than the `time_limit` of its kind or its worker."""
 
 
 class Job(Transaction):
@@ -113,6 +118,10 @@ class Job(Transaction):
     # The size of the KV value that has its result, if that is stored. It is the last of its KV writes.
     _result_bytes = 0
     cancel_cause: CancelCause | None = None
+    failure: Failure | None = None
+    """In a job of an `on_failure` kind: how the original job has failed."""
+    batch: BatchCounts | None = None
+    """In the finishing job of a batch: how its parts have ended."""
 
     def __init__(self, queue: str, message: Any) -> None:
         super().__init__()
@@ -124,11 +133,39 @@ class Job(Transaction):
         self.offset: int = message["offset"]
         self.attempt: int = message["deliveryAttempt"]
         self.headers: dict[str, str] = message.get("headers") or {}
+        # In a part of a batch: the broker's own name for that batch.
+        self.part_of: str | None = message.get("partOf")
+        self._enqueued_at: str = message.get("enqueuedAt") or message.get("createdAt", "")
         self._is_cancelled = False
+        if "failure" in message:
+            self.failure = Failure._parse(message["failure"])
+        if "batch" in message:
+            self.batch = BatchCounts._parse(message["batch"])
 
     @property
     def kind(self) -> str | None:
         return self.headers.get("kind")
+
+    @property
+    def enqueued_at(self) -> datetime:
+        """When the broker received the job. For a delayed job, that is before its delay."""
+        return datetime.fromisoformat(self._enqueued_at)
+
+    def add_part(self, kind: JobKind[P, Any], payload: P, **options: Unpack[PartOptions]) -> str:
+        """Like `enqueue`, but the new job becomes a part of the batch that this job is a part of."""
+        if self.part_of is None:
+            raise Invalid(f"{self} is not a part of a batch: use enqueue, or open_batch for a new batch")
+        draft = draft_part(self._hooks, kind, payload, options)
+        return self._enqueue(kind, draft, partOf=self.part_of, consumerGroup=kind.group)
+
+    def open_batch(self, kind: JobKind[P, Any], payload: P, **options: Unpack[BatchOptions]) -> JobBatch:
+        """Like `client.batch`, but the parts and the seal are committed with the next checkpoint or the ack.
+
+        If the batch is sealed already, the broker skips them, and commits the job's other writes.
+        """
+        job = FinishingJob(self._hooks, kind, payload, options)
+        self._add(self._enqueued, (kind, job.address))
+        return JobBatch(self, job)
 
     def progress(self, value: object) -> None:
         """Shows a value of up to 4 KiB in the job's lookup. It does not wait, and a failure is only logged."""
@@ -158,7 +195,7 @@ class Job(Transaction):
 
     def _linked(self) -> "Checkpoints":
         if self._link is None:
-            raise Invalid("the jobs of a batch have no progress and no checkpoints: use a worker for single jobs")
+            raise Invalid("the jobs of a batch worker have no progress or checkpoints: use a worker for single jobs")
         return self._link
 
     def _encoded(self, value: object, limit: int) -> bytes:
@@ -251,4 +288,5 @@ class Job(Transaction):
             follower._is_closed = True
 
     def __repr__(self) -> str:
-        return f"<Job {self.transaction_id!r} of {self.queue!r}, partition {self.partition!r}, attempt {self.attempt}>"
+        job = f"{self.kind} {self.transaction_id!r}" if self.kind else repr(self.transaction_id)
+        return f"<Job {job} of {self.queue!r}, partition {self.partition!r}, attempt {self.attempt}>"

@@ -4,7 +4,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import KW_ONLY, dataclass
 from datetime import datetime
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypedDict, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Generic, Literal, NamedTuple, TypedDict, TypeVar, cast, get_args
 
 from ._encoding import count, name, seconds
 from ._errors import Invalid
@@ -19,6 +19,8 @@ if TYPE_CHECKING:
 else:
     R = TypeVar("R")
 P = TypeVar("P")
+
+Priority = Literal["high", "normal", "low"]
 
 
 class EnqueueOptions(TypedDict, total=False):
@@ -38,6 +40,10 @@ class JobKind(Generic[P, R]):
     at most `max_wait` seconds (10 delays) after the first. Results are kept for `result_ttl` seconds, or not at all.
     `enqueue` refuses a payload that its JSON would change. A result of which that is true makes a dead letter.
     A `validator` replaces the check of the type: it builds the payload from its JSON value, or raises an error.
+
+    The broker enqueues a job of the kind `on_failure`, with the same payload, for each dead letter of this kind.
+    A job that has not started `expiry` seconds after it became ready is a dead letter. Both need a `group`.
+    `priority` chooses among a customer's unordered jobs. `time_limit` replaces that of the worker.
     """
 
     name: str
@@ -55,6 +61,10 @@ class JobKind(Generic[P, R]):
     delay: float | None = None
     max_wait: float | None = None
     validator: Callable[[Any], P] | None = None
+    on_failure: "JobKind[P, Any] | None" = None
+    expiry: float | None = None
+    priority: Priority = "normal"
+    time_limit: float | None = None
 
     def __post_init__(self) -> None:
         name("the kind's name", self.name)
@@ -65,10 +75,34 @@ class JobKind(Generic[P, R]):
             seconds("the delay of a debounce", cast(float, self.delay), allow_zero=True)
         elif self.delay is not None or self.max_wait is not None:
             raise Invalid("delay and max_wait need debounce: to delay one job, pass delay to enqueue")
+        if self.time_limit is not None:
+            seconds("time_limit", self.time_limit)
+        if self.expiry is not None:
+            seconds("expiry", self.expiry)
+        self._check_priority()
+        self._check_failures()
 
     def handle(self, handler: Callable[[P, "Job"], R | Awaitable[R]]) -> "KindHandler":
         """Pairs the kind with a function of the payload and the job, for `worker_for`."""
         return KindHandler(self, handler)
+
+    def _check_priority(self) -> None:
+        if self.priority not in get_args(Priority):
+            raise Invalid(f'priority must be "high", "normal" or "low", not {self.priority!r}')
+        if self.priority != "normal" and self.partition:
+            raise Invalid(f"the kind {self.name} has a partition, whose jobs run in order, so it can have no priority")
+
+    def _check_failures(self) -> None:
+        other = self.on_failure
+        if self.group is None and (other is not None or self.expiry is not None):
+            raise Invalid(f"the kind {self.name} names no group, which on_failure and expiry need: give it `group`")
+        if other is None:
+            return
+        if not isinstance(other, JobKind):
+            raise Invalid(f"on_failure must be a JobKind, not {other!r}")
+        if (other.queue, other.group) != (self.queue, self.group):
+            place = f"the queue {self.queue!r} and the group {self.group!r}"
+            raise Invalid(f"the failure kind {other.name} must have {place}, as {self.name} has")
 
     def _read(self, data: object) -> Any:
         return self._payload.read(data)

@@ -33,9 +33,10 @@ class Claim:
     partition_id: str
     lease: "Lease"
     jobs: deque[Job]
-    # The job whose handler is running, and since when.
+    # The job whose handler is running, since when, and for how long it may.
     running: Job | None = None
     began: float = 0.0
+    time_limit: float = math.inf
     # Cancels an async handler. A thread cannot be interrupted.
     interrupt: Callable[[], object] | None = None
     is_acking: bool = False
@@ -59,6 +60,9 @@ class Claim:
         self.first = self.jobs[0].offset
         self.last = self.jobs[-1].offset
         self.is_unordered = self.jobs[0]._is_unordered
+
+    def limit_at(self) -> float:
+        return self.began + self.time_limit
 
     def excludes(self, other: "Claim") -> bool:
         """Whether the broker never leases these claims of one partition together (rule W23)."""

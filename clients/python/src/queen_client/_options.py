@@ -1,8 +1,9 @@
 """The options of clients and workers, and their validation."""
 
+import math
 import ssl
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, Literal, TypedDict
 
@@ -56,7 +57,7 @@ class WorkerOptions(TypedDict, total=False):
     start: Start
     """Where a new group starts ("earliest"). Without it, a name that looks like a misspelling is refused."""
     time_limit: float | None
-    """Seconds after which a handler is cancelled, and its message fails (no limit)."""
+    """Seconds after which a handler is cancelled, and its message fails (no limit). A kind's own replaces it."""
     result_ttl: int | None
     """Stores what the handler returns for this many seconds, for `client.result` (not stored)."""
     tracebacks: bool
@@ -115,6 +116,8 @@ class WorkerSettings:
     is_batch: bool = False
     # In a worker for kinds of job: the `result_ttl` of each.
     result_ttls: Mapping[str, int | None] | None = None
+    # The `time_limit` of those that have their own.
+    time_limits: Mapping[str, float] = field(default_factory=dict)
     # Whether the payload of one of them can have a `Decimal`.
     keeps_digits: bool = False
 
@@ -140,6 +143,13 @@ class WorkerSettings:
 
     def result_ttl_of(self, kind: str | None) -> int | None:
         return self.result_ttls.get(kind) if kind and self.result_ttls else self.result_ttl
+
+    def time_limit_of(self, kind: str | None) -> float:
+        """Infinite without a limit."""
+        return self.time_limits.get(kind or "") or self.time_limit or math.inf
+
+    def all_time_limits(self) -> list[float]:
+        return [it for it in (self.time_limit, *self.time_limits.values()) if it]
 
     def query(self) -> dict[str, Any]:
         """The parameters that all pops have."""

@@ -4,6 +4,8 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Any
 
+from ._endings import BatchCounts
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LastError:
@@ -79,6 +81,7 @@ class JobReport:
     """One match of a lookup. `source` is "message", "timer", "dead_letter" or "history".
 
     The `timeline` has the oldest entry first. After a replay, it continues in the copy.
+    A part and a finishing job have the counts of their `batch`.
     """
 
     queue: str
@@ -96,6 +99,7 @@ class JobReport:
     timeline: list[JobEvent]
     timeline_enabled: bool
     kind: str | None = None
+    batch: BatchCounts | None = None
 
 
 def parse_step(body: Any) -> tuple[list[JobReport], str | None]:
@@ -120,6 +124,7 @@ def _job(row: Any) -> JobReport:
         timeline=[_event(it) for it in row["timeline"]],
         timeline_enabled=row["timelineEnabled"],
         kind=row.get("kind"),
+        batch=BatchCounts._parse(row["batch"]) if row.get("batch") else None,
     )
 
 

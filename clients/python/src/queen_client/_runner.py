@@ -29,7 +29,8 @@ def main() -> int:
         "targets",
         nargs="+",
         metavar="MODULE:NAME",
-        help="a worker, a list of them, or a function that returns one; each target has its own processes",
+        help="a worker, a list of them, or a function that returns one and may be async;"
+        " each target has its own processes",
     )
     parser.add_argument("--processes", type=int, default=1, metavar="N", help="processes for each target (default: 1)")
     parser.add_argument(

@@ -4,6 +4,7 @@ import asyncio
 import faulthandler
 import functools
 import importlib
+import inspect
 import logging
 import os
 import select
@@ -11,7 +12,8 @@ import signal
 import sys
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
+from contextlib import closing
 
 from ._async_worker import AsyncWorker
 from ._handover import Overdue
@@ -39,23 +41,31 @@ _Workers = list[Worker | AsyncWorker]
 def run(module: str, name: str, stop_timeout: float | None, lifeline: int, table: int, reporter: int) -> int:
     for descriptor in lifeline, table, reporter:
         os.set_inheritable(descriptor, False)
-    try:
-        workers = _load(module, name)
-    except Exception:
-        log.exception("cannot load %s:%s", module, name)
-        return FAILED
-    logging.basicConfig(level=logging.INFO, format=LOG_FORMAT)
-    for worker in workers if stop_timeout is not None else ():
-        worker._settings.stop_timeout = stop_timeout
-    return _Process(workers, table, Reporter(reporter)).run(lifeline)
+    # An async factory shares its event loop with the workers. The loop is created on first use, after the import.
+    with closing(asyncio.Runner()) as loop:
+        try:
+            workers = _load(module, name, loop)
+        except Exception:
+            log.exception("cannot load %s:%s", module, name)
+            return FAILED
+        logging.basicConfig(level=logging.INFO, format=LOG_FORMAT)
+        for worker in workers if stop_timeout is not None else ():
+            worker._settings.stop_timeout = stop_timeout
+        return _Process(workers, table, Reporter(reporter)).run(lifeline, loop)
 
 
-def _load(module: str, name: str) -> _Workers:
+async def _awaited(pending: Awaitable[object]) -> object:
+    return await pending
+
+
+def _load(module: str, name: str, loop: asyncio.Runner) -> _Workers:
     if sys.flags.safe_path:
         # With `-P` or `-I`, the application's directory comes last, so that it shadows no other module.
         sys.path.append(os.getcwd())
     found = functools.reduce(getattr, name.split("."), importlib.import_module(module))
     made: object = found() if callable(found) else found
+    if inspect.isawaitable(made):
+        made = loop.run(_awaited(made))
     items = list(made) if isinstance(made, list | tuple) else [made]
     workers = [item for item in items if isinstance(item, Worker | AsyncWorker)]
     if not workers or len(workers) < len(items):
@@ -79,7 +89,7 @@ class _Process:
         for index, worker in enumerate(workers):
             worker._supervision = Supervision(index, table, reporter, self._replace)
 
-    def run(self, lifeline: int) -> int:
+    def run(self, lifeline: int, loop: asyncio.Runner) -> int:
         timeouts = [it._settings.stop_timeout for it in self._workers]
         self._reporter.send(stop_timeout=None if None in timeouts else max(it or 0 for it in timeouts))
         _handle_signals(lambda *_: self._obey_stop(_REPLACE))
@@ -87,7 +97,8 @@ class _Process:
         _start(self._watch)
         threads = [_start(functools.partial(self._run, it)) for it in self._workers if isinstance(it, Worker)]
         if concurrent := [it for it in self._workers if isinstance(it, AsyncWorker)]:
-            asyncio.run(self._run_async(concurrent))
+            with loop:
+                loop.run(self._run_async(concurrent))
         while threads := [thread for thread in threads if thread.is_alive()]:
             threads[0].join(_BEAT)
             if overdue := self._only_overdue():
@@ -179,13 +190,12 @@ class _Process:
 
     def _watch(self) -> None:
         """Ends the process if a job keeps the interpreter or the event loop from enforcing its time limit."""
-        limits = [worker._settings.time_limit for worker in self._workers]
-        if not (longest := max(limit or 0 for limit in limits)):
+        limits = [limit for worker in self._workers for limit in worker._settings.all_time_limits()]
+        if not (longest := max(limits, default=0)):
             return
         while True:
-            unlimited = [it._consumer for it in self._workers if it._consumer and not it._settings.time_limit]
             beat = self._loop_beat or time.monotonic()
-            if any(consumer.leases for consumer in unlimited):
+            if any(it._consumer and it._consumer.has_unlimited_job() for it in self._workers):
                 faulthandler.cancel_dump_traceback_later()
             else:
                 # This timer needs no interpreter lock.

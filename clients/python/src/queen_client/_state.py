@@ -51,12 +51,16 @@ class FailedMessage:
 
 
 class DeadLetterFilter(TypedDict, total=False):
-    """Selects dead letters by their `group`, a customer's `key`, a part of their `error`, or a filter as in `where`."""
+    """Selects dead letters by their `group`, a customer's `key`, a part of their `error`, or a filter as in `where`.
+
+    `batch` is the `part_of` of a batch's parts.
+    """
 
     group: str | None
     key: str | None
     error: str | None
     where: str | None
+    batch: str | None
 
 
 async def _read(transport: Transport, **fields: object) -> Response[dict[str, Any]]:
@@ -326,7 +330,7 @@ class AsyncDeadLetters(_Api):
 
     async def _call(self, method: str, path: str, query: Query, parse: Callable[[Any], Any]) -> Any:
         request = Request(method, with_query(path, query), b"" if method == "POST" else None, parse)
-        if query.get("fresh"):
+        if query.get("fresh") or "batch" in query:
             request.version_check = VersionCheck.ENQUEUE
         elif "error" in query or "where" in query:
             request.version_check = VersionCheck.JOBS
@@ -334,7 +338,12 @@ class AsyncDeadLetters(_Api):
 
 
 def _selection(
-    queue: str, group: str | None = None, key: str | None = None, error: str | None = None, where: str | None = None
+    queue: str,
+    group: str | None = None,
+    key: str | None = None,
+    error: str | None = None,
+    where: str | None = None,
+    batch: str | None = None,
 ) -> dict[str, str]:
     return present(
         queue=name("queue", queue),
@@ -342,6 +351,7 @@ def _selection(
         key=None if key is None else name("key", key),
         error=None if error is None else name("error", error),
         where=None if where is None else name("where", where),
+        batch=None if batch is None else name("batch", batch),
     )
 
 

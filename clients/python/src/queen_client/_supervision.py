@@ -1,6 +1,7 @@
 """A worker's link to the supervisor of its process."""
 
 import dataclasses
+import faulthandler
 import json
 import os
 import threading
@@ -49,6 +50,10 @@ class Supervision:
     def add(self, core: Core, length: int, lease_id: str, requested: float) -> Slot | None:
         self.report_route(core, length)
         return self._table.add(lease_id, self.worker, requested)
+
+    def allow_blocking(self) -> None:
+        """For a job without a time limit, which may take the interpreter lock before the process's watchdog sees it."""
+        faulthandler.cancel_dump_traceback_later()
 
     def report_route(self, core: Core, length: int) -> None:
         """Sends the route if its first URL or its token has changed."""

@@ -9,6 +9,8 @@ from concurrent.futures import Future
 from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar, Unpack, overload
 
 from . import _environment, _tracing
+from ._batch_writes import BatchOptions, FinishingJob, PartOptions, encode_part
+from ._batches import AsyncBatchHandle, BatchWriter
 from ._calls import CLOSE_IN_HANDLER, Calls
 from ._dispatch import Dispatch
 from ._drafts import Draft, Schedule
@@ -19,7 +21,7 @@ from ._job import Job
 from ._job_address import Enqueued, JobAddress
 from ._job_handle import AsyncJobHandle, handle_by_id, handle_of
 from ._kinds import EnqueueOptions, JobKind, KindHandler, R
-from ._message import chosen_id, new_message
+from ._message import Hooks, chosen_id, new_message
 from ._options import ClientOptions, ClientSettings, WorkerOptions, WorkerSettings
 from ._permits import Permit
 from ._processes import Processes
@@ -110,6 +112,68 @@ class DeadLetters(_Blocking[AsyncDeadLetters]):
         pages = self._inner._pages(queue, filters)
         while rows := self._cores.run(pages.next()):
             yield from map(_dead_letter, rows)
+
+
+class BatchHandle(_Blocking[AsyncBatchHandle]):
+    """A batch by its ID. Each call raises `NotFound` if the broker does not have it."""
+
+    counts = _blocking(AsyncBatchHandle.counts)
+    cancel = _blocking(AsyncBatchHandle.cancel)
+    replay = _blocking(AsyncBatchHandle.replay)
+
+    def __init__(self, cores: Processes, address: JobAddress) -> None:
+        super().__init__(cores, AsyncBatchHandle(cores.entered, address))
+        self.id = address.id
+
+    def dead_letters(self) -> Iterator[FailedMessage]:
+        """Yields the dead letters of the parts, the oldest of each queue first."""
+        batch = self._cores.run(self._inner._call("read"))
+        for queue in batch.queues:
+            yield from DeadLetters(self._cores, self._inner._letters).iterate(queue, batch=batch.id)
+
+
+class Batch(BatchHandle, Generic[R]):
+    """The `with` block of `client.batch`, which opens the batch, and seals it unless it ends with an error.
+
+    A call raises `Conflict` with the code "batch_ended" if the batch was cancelled or removed, or is past its deadline.
+    """
+
+    def __init__(self, cores: Processes, hooks: Hooks, kind: JobKind[Any, R], job: FinishingJob) -> None:
+        super().__init__(cores, job.address)
+        self._hooks = hooks
+        self._writer = BatchWriter(cores.entered, kind, job)
+        self._turn = threading.Lock()
+
+    @property
+    def duplicate(self) -> bool:
+        """Whether the batch was sealed already. It then ignores further parts."""
+        return self._writer.is_duplicate
+
+    @property
+    def job(self) -> JobHandle[R]:
+        """The finishing job, which is "scheduled" until the batch finishes."""
+        return JobHandle(self._cores, self._writer.handle())
+
+    def enqueue(self, kind: JobKind[T, Any], payload: T, **options: Unpack[PartOptions]) -> None:
+        """Buffers a part, and waits only to send a full buffer. It needs an ID, which the batch stores once."""
+        part = encode_part(self._hooks, kind, payload, options)
+        with self._turn:
+            self._cores.run(self._writer.add(part))
+
+    def flush(self) -> None:
+        """Sends the buffered parts now, so that they can start."""
+        with self._turn:
+            self._cores.run(self._writer.flush())
+
+    def __enter__(self) -> Self:
+        self._cores.run(self._writer.open())
+        return self
+
+    def __exit__(self, error_type: object, *_: object) -> None:
+        if error_type is not None:
+            return self._writer.abandon()
+        with self._turn:
+            self._cores.run(self._writer.seal())
 
 
 class Lock(_Blocking[AsyncLock]):
@@ -268,6 +332,18 @@ class Client(_Blocking[Calls]):
     def job(self, kind: JobKind[Any, R] | str, id: str, *, key: str | None = None) -> JobHandle[R]:
         """The job with this ID, of a kind or in the queue with that name. Its `key` narrows the search."""
         return JobHandle(self._cores, handle_by_id(self._cores.entered, kind, id, key))
+
+    def batch(self, kind: JobKind[T, R], payload: T, **options: Unpack[BatchOptions]) -> Batch[R]:
+        """A `with` block that adds parts to a batch, and seals it. The job of `kind` runs when all have ended.
+
+        The batch needs an ID. After `deadline` seconds (seven days), that job runs anyway.
+        """
+        hooks = self._settings.hooks
+        return Batch(self._cores, hooks, kind, FinishingJob(hooks, kind, payload, options))
+
+    def batch_of(self, kind: JobKind[Any, Any], id: str, *, key: str | None = None) -> BatchHandle:
+        """The batch with this ID, whose finishing job has this kind and customer key."""
+        return BatchHandle(self._cores, JobAddress(kind.queue, kind.name, id, key))
 
     @overload
     def worker_for(

@@ -5,6 +5,7 @@ from datetime import datetime
 from typing import Any, Protocol, TypeVar, Unpack
 
 from . import _merging
+from ._batch_writes import BatchWrite, enqueue_operation, merged
 from ._drafts import Draft, replaced_name
 from ._encoding import DEFAULT_PARTITION, array, count, due, encode, milliseconds, name, present, route
 from ._errors import Invalid, QueenError, rollback
@@ -54,7 +55,7 @@ class Transaction:
     _needs_key = True
 
     def __init__(self) -> None:
-        self._operations: list[bytes] = []
+        self._operations: list[bytes | BatchWrite] = []
         self._kv: list[bytes] = []
         self._timers: list[bytes] = []
         # The keys and timers that it names.
@@ -66,14 +67,7 @@ class Transaction:
 
     def enqueue(self, kind: JobKind[P, Any], payload: P, **options: Unpack[EnqueueOptions]) -> str:
         """Adds a job of a kind, and returns its ID. A duplicate is skipped, and the other writes are committed."""
-        draft = Draft(self._hooks, kind, payload, options)
-        with self._hooks.pushing(draft.message):
-            job = draft.fields() | {"transactionId": draft.id}
-            self._add(self._operations, b'{"type":"enqueue","jobs":[%s]}' % self._hooks.encode_message(job))
-            self._enqueued.append((kind, draft.address(job)))
-            if replaced := replaced_name(job):
-                self._names.append(("jobs", job["queue"], repr((job.get("key"), job["kind"], replaced))))
-        return draft.id
+        return self._enqueue(kind, Draft(self._hooks, kind, payload, options))
 
     def push(
         self,
@@ -182,6 +176,15 @@ class Transaction:
         """Cancels a timer, if it is pending."""
         self._change_timer("cancel", queue, key)
 
+    def _enqueue(self, kind: JobKind[Any, Any], draft: Draft, **more: Any) -> str:
+        with self._hooks.pushing(draft.message):
+            job = draft.fields() | {"transactionId": draft.id, **more}
+            self._add(self._operations, enqueue_operation(self._hooks.encode_message(job)))
+            self._enqueued.append((kind, draft.address(job)))
+            if replaced := replaced_name(job):
+                self._names.append(("jobs", job["queue"], repr((job.get("key"), job["kind"], replaced))))
+        return draft.id
+
     def _change_timer(self, op: str, queue: str, key: str, **fields: object) -> None:
         timer = {"op": op, "queue": name("queue", queue), "timerKey": name("key", key), **fields}
         self._add(self._timers, encode(timer))
@@ -242,7 +245,7 @@ def body(
     kv, timers = guards + transaction._kv, transaction._timers
     if ack or transaction._job:
         kv, timers = _merging.keys(kv), _merging.timers(timers)
-    lists = {b"operations": acks + transaction._operations, b"kv": kv, b"timers": timers}
+    lists = {b"operations": acks + merged(transaction._operations), b"kv": kv, b"timers": timers}
     fields = [b'"%s":%s' % (field, array(items)) for field, items in lists.items() if items]
     if transaction._job:
         fields.append(b'"job":%s' % transaction._job)

@@ -75,6 +75,7 @@ class Consumer:
         self.overdue: list[Overdue] = []
         self._refused: set[tuple[str, int | None]] = set()
         self._has_committed = False
+        self._has_time_limits = bool(settings.all_time_limits())
         self._is_filtered = settings.where is not None
         self._has_room = self._runtime.signal()
         self._wakeup = self._runtime.signal()
@@ -86,7 +87,7 @@ class Consumer:
 
     async def run(self) -> None:
         """Watches leases and time limits until the worker has stopped."""
-        tick = min(self._settings.lease / 20, (self._settings.time_limit or math.inf) / 10, 0.25)
+        tick = min(self._settings.lease / 20, *(limit / 10 for limit in self._settings.all_time_limits()), 0.25)
         self._poller.spawn(self._poll())
         self._core.running.workers[self] = self.leases
         cancellation = None
@@ -144,8 +145,14 @@ class Consumer:
         return self._stopped_at is None and self._suspect is None
 
     def is_hung(self, claim: Claim) -> bool:
-        limit = self._settings.time_limit
-        return bool(limit and claim.running and monotonic() >= claim.began + limit + min(limit, LIMIT_GRACE))
+        return bool(claim.running and monotonic() >= claim.limit_at() + min(claim.time_limit, LIMIT_GRACE))
+
+    def has_unlimited_job(self) -> bool:
+        """Any thread may call this."""
+        if not self._has_time_limits:
+            return bool(self.leases)
+        claims = (claim for lease in list(self.leases) for claim in list(lease.claims))
+        return any(claim.began and claim.time_limit == math.inf for claim in claims)
 
     def has_interrupted_jobs(self) -> bool:
         return bool(self._timed_out and self._timed_out.cancelled)
@@ -206,8 +213,8 @@ class Consumer:
                 self._tasks.spawn(self._release_partitions(lease, partition_ids))
             for claim in lease.claims if self._settings.pipeline_acks else ():
                 self._flush(claim)
-        if self._settings.time_limit:
-            self._enforce_time_limit(self._settings.time_limit)
+        if self._has_time_limits:
+            self._enforce_time_limits()
         if self.leases:
             self._progress.start_if_due()
             self._core.running.start_if_due()
@@ -218,14 +225,14 @@ class Consumer:
                 self._is_suspect_waiting, self._is_suspect_started = False, True
                 self._advance(suspect)
 
-    def _enforce_time_limit(self, limit: float) -> None:
+    def _enforce_time_limits(self) -> None:
         claims = [claim for lease in self.leases for claim in lease.claims]
         for claim in claims:
-            if claim.running and monotonic() >= claim.began + limit:
+            if claim.running and monotonic() >= claim.limit_at():
                 claim.cancel_handler("time_limit")
         hung = [claim for claim in claims if self.is_hung(claim)]
         if self._supervision:
-            self._await_replacement(self._supervision, limit, hung, len(claims))
+            self._await_replacement(self._supervision, hung, len(claims))
             return
         # After the stop timeout no failure is acknowledged, and a running handler's lease must not be released.
         for claim in [] if self._timed_out else hung:
@@ -234,20 +241,20 @@ class Consumer:
             self._tasks.threads_max += 1
             self._handled(claim, TimeLimitExceeded())
 
-    def _await_replacement(self, supervision: Supervision, limit: float, hung: list[Claim], claims: int) -> None:
+    def _await_replacement(self, supervision: Supervision, hung: list[Claim], claims: int) -> None:
         """Hung jobs keep their leases, so that their next delivery does not run beside them."""
         for lease in self.leases:
-            if lease.slot and (began := [claim.began for claim in lease.claims if claim.running]):
-                lease.slot.limit(max(began) + limit)
+            if lease.slot and any(claim.running for claim in lease.claims):
+                lease.slot.limit(_latest_limit(lease.claims))
         if hung and not self.is_stopping():
             warn(self._runtime, "the handler of %r ignores its time limit, so the process ends", hung[0].running)
         if hung:
             supervision.replace_process()
         is_flushed = not any(claim.unacked or claim.is_flushing for claim in hung)
         is_rest = len(hung) == claims and self._tasks.running <= claims and is_flushed and not self._poller.running
-        error, ttl = TimeLimitExceeded(f"the job has run for more than {limit} s"), self._settings.result_ttl_of
+        ttl = self._settings.result_ttl_of
         self.overdue = [
-            Overdue(supervision.worker, self._acks.failure_of(claim, error), job.message_id, ttl(job.kind))
+            Overdue(supervision.worker, self._acks.failure_of(claim, _exceeded(claim)), job.message_id, ttl(job.kind))
             for claim, job in ((it, it.jobs[0]) for it in hung if is_rest)
         ]
 
@@ -351,8 +358,12 @@ class Consumer:
                 followers = itertools.takewhile(lambda other: _context(other) == _context(job), followers)
             job._lead(list(followers))
         claim.began, claim.interrupt = monotonic(), self._runtime.interrupter()
+        if self._has_time_limits:
+            claim.time_limit = self._settings.time_limit_of(job.kind)
+            if self._supervision and claim.time_limit == math.inf:
+                self._supervision.allow_blocking()
         if claim.lease.slot:
-            claim.lease.slot.started(claim.began + (self._settings.time_limit or math.inf))
+            claim.lease.slot.started(_latest_limit(claim.lease.claims if self._settings.time_limits else [claim]))
         RUNNING.set(job)
         outcome = await self._invoke(job)
         # Decided here, because a cancellation during the wait below does not undo a finished job.
@@ -360,6 +371,8 @@ class Consumer:
             outcome = Cancelled(f"{job} was cancelled")
         if claim.lease.slot:
             claim.lease.slot.ended()
+            if self._settings.time_limits:
+                claim.lease.slot.limit(_latest_limit(claim.lease.claims - {claim}))
             claim.interrupt = None
             while claim.lease.has_missed_renewal() and not self._is_aborted:
                 self._renew(claim.lease)
@@ -389,10 +402,9 @@ class Consumer:
         if is_withdrawn and not job._followers:
             self._pass_withdrawn(claim)
             return
-        limit = self._settings.time_limit
         # A handler may return early because it was cancelled, and one that blocks the event loop is never cancelled.
-        if limit and monotonic() >= claim.began + limit:
-            cause, outcome = outcome, TimeLimitExceeded(f"the job has run for more than {limit} s")
+        if monotonic() >= claim.limit_at():
+            cause, outcome = outcome, _exceeded(claim)
             outcome.__context__ = None if isinstance(cause, TimeLimitExceeded) else cause
         # The handler of a cancelled batch may have returned before its last job.
         if (outcome is not None or job._followers) and (claim.is_cancelled or is_withdrawn):
@@ -586,6 +598,15 @@ class Consumer:
 
     async def _release_partitions(self, lease: Lease, partition_ids: list[str]) -> None:
         await lease.release_partitions(self._core.transport, partition_ids)
+
+
+def _latest_limit(claims: Iterable[Claim]) -> float:
+    """When the last running job reaches its time limit. One without a limit must not excuse a runaway job."""
+    return max((it.limit_at() for it in claims if it.running and it.time_limit < math.inf), default=math.inf)
+
+
+def _exceeded(claim: Claim) -> TimeLimitExceeded:
+    return TimeLimitExceeded(f"the job has run for more than {claim.time_limit} s")
 
 
 def _context(job: Job) -> dict[str, str]:

@@ -11,21 +11,26 @@ import time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
+from datetime import UTC, datetime
 from importlib import metadata
 from pathlib import Path
 from typing import Any, Unpack, cast
 
+from ._batch_writes import merged
+from ._batches import PATH as BATCH_PATH
 from ._blocking import _drive
 from ._client import AsyncClient
 from ._encoding import DEFAULT_PARTITION, encode
+from ._endings import BatchCounts, Failure
 from ._errors import Invalid
 from ._job import CancelCause, Job
 from ._message import Message, new_id
 from ._options import ClientOptions
+from ._recorded import EnqueuedJob, RecordedBatch, Recording
 from ._sync import Client
 from ._transport import Request, Response, Transport
 
-__all__ = ["AsyncRecordingClient", "EnqueuedJob", "RecordingClient", "Writes"]
+__all__ = ["AsyncRecordingClient", "EnqueuedJob", "RecordedBatch", "RecordingClient", "Writes"]
 __all__ += ["make_job", "running_broker", "writes_of"]
 
 _START_TIMEOUT = 60
@@ -54,49 +59,23 @@ def make_job(
     transaction_id: str | None = None,
     checkpoint: object = None,
     cancelled: CancelCause | None = None,
+    enqueued_at: datetime | None = None,
+    failure: Failure | None = None,
+    batch: BatchCounts | None = None,
+    part_of: str | None = None,
 ) -> Job:
-    """A job to pass to a handler. Its `data` has been through JSON, as that of a delivered message has."""
+    """A job to pass to a handler. Its `data` has been through JSON, as that of a delivered message has.
+
+    With `failure` it is a failure job, with `batch` a finishing job, and with any text as `part_of` a part.
+    """
     message = {"data": json.loads(encode(data)), "partition": partition, "headers": dict(headers or {})}
     identity = {"id": new_id(), "transactionId": transaction_id or new_id(), "offset": 0, "deliveryAttempt": attempt}
-    job = Job(queue, message | identity)
+    job = Job(queue, message | identity | {"createdAt": (enqueued_at or datetime.now(UTC)).isoformat()})
+    job.failure, job.batch, job.part_of = failure, batch, part_of
     job._link = cast(Any, _Checkpoints([json.loads(encode(checkpoint))]))
     if cancelled:
         job._cancel(cancelled)
     return job
-
-
-@dataclass(frozen=True, slots=True)
-class EnqueuedJob:
-    """A job as a queue with the separator "/" would get it. `payload` is its JSON value, and `delay` is in seconds.
-
-    `partition` is None for an unordered job of a kind, because the broker chooses it.
-    """
-
-    kind: str | None
-    queue: str
-    key: str | None
-    partition: str | None
-    id: str | None
-    payload: Any
-    delay: float | None = None
-    at: str | None = None
-    cron: str | None = None
-    unique: str | None = None
-
-
-def _recorded(write: dict[str, Any]) -> EnqueuedJob:
-    """Takes a job, a pushed message or a timer."""
-    if "kind" in write:
-        kind, key, partition = write["kind"], write.get("key"), write.get("partition")
-        partition = f"{key}/{partition}" if key and partition else partition
-        id = None if "schedule" in write else write.get("transactionId", write.get("idempotencyKey"))
-    else:
-        kind, partition = write.get("headers", {}).get("kind"), write["partition"]
-        key = partition.partition("/")[0] if "/" in partition else None
-        id = write.get("transactionId") or write.get("txn")
-    delay = write["delayMs"] / 1000 if "delayMs" in write else None
-    start = delay, write.get("deliverAt"), write.get("cron")
-    return EnqueuedJob(kind, write["queue"], key, partition, id, write["payload"], *start, write.get("unique"))
 
 
 def _messages(operations: list[Any], timers: list[Any]) -> list[dict[str, Any]]:
@@ -115,54 +94,58 @@ class Writes:
     jobs: list[EnqueuedJob] = field(default_factory=list)
     progress: Any = None
     checkpoints: list[Any] = field(default_factory=list)
+    batches: list[RecordedBatch] = field(default_factory=list)
 
 
 def writes_of(job: Job) -> Writes:
-    operations = [json.loads(it) for it in job._operations]
+    operations = [json.loads(it) for it in merged(job._operations)]
     items = [it["items"][0] for it in operations if it["type"] == "push"]
     pushes = [Message(it["queue"], it["payload"], it["partition"], it.get("headers", {})) for it in items]
     keys, timers = [json.loads(it) for it in job._kv], [json.loads(it) for it in job._timers]
     checkpoints = link[1:] if isinstance(link := cast(object, job._link), _Checkpoints) else []
-    jobs = [_recorded(it) for it in _messages(operations, timers)]
-    return Writes(pushes, keys, timers, jobs, json.loads(job._progress or "null"), checkpoints)
+    recording = Recording()
+    for write in _messages(operations, timers):
+        recording.add(write)
+    progress = json.loads(job._progress or "null")
+    return Writes(pushes, keys, timers, recording.jobs, progress, checkpoints, recording.batches)
 
 
 class _Recorder(Transport):
-    def __init__(self, jobs: list[EnqueuedJob], *arguments: Any) -> None:
+    def __init__(self, recording: Recording, *arguments: Any) -> None:
         super().__init__(*arguments)
-        self._jobs = jobs
+        self._recording = recording
 
     async def send(self, request: Request[Any], *_: Any, **__: Any) -> Response[Any]:
+        return Response(request.parse(self._answer(request)), 0, False)
+
+    def _answer(self, request: Request[Any]) -> object:
+        if request.path == BATCH_PATH:
+            return self._recording.add(json.loads(request.body or "{}"))
+        if request.path in (f"{BATCH_PATH}/read", f"{BATCH_PATH}/cancel"):
+            return self._recording.read_batch(json.loads(request.body or "{}"), cancel=request.path.endswith("cancel"))
         is_write = request.path in ("/api/v1/push", "/api/v1/jobs/enqueue", "/api/v1/transaction")
         body = json.loads(request.body or "{}") if is_write else {}
         if not (writes := _messages(body.get("operations", [body]), body.get("timers", []))):
             raise Invalid(f"a recording client only records jobs, and {request.path} needs a broker")
-        self._jobs += map(_recorded, writes)
-        results = [_result(it) for it in writes]
-        answer = results if "items" in body else {"success": True, "results": results, "jobs": results}
-        return Response(request.parse(answer), 0, False)
-
-
-def _result(write: dict[str, Any]) -> dict[str, Any]:
-    """Stands for the broker's result of a write."""
-    if "kind" not in write:
-        return {"status": "queued", "offset": 0, "deliverAt": "9999-01-01T00:00:00Z"}
-    job, name = _recorded(write), write.get("schedule")
-    place = {"transactionId": job.id or name, "partition": job.partition or ""}
-    key = f"{job.partition}/{name}" if name and job.partition else name
-    return {"type": "enqueue", "status": "stored", "timerKey": key, **place}
+        results = [self._recording.add(it) for it in writes]
+        return results if "items" in body else {"success": True, "results": results, "jobs": results}
 
 
 class _Recording:
     def __init__(self, **options: Unpack[ClientOptions]) -> None:
         client: Any = self
         cast(Any, super()).__init__("http://recording.invalid", **options)
-        self.enqueued: list[EnqueuedJob] = []
-        client._settings.new_transport = functools.partial(_Recorder, self.enqueued)
+        recording = Recording()
+        self.enqueued: list[EnqueuedJob] = recording.jobs
+        self.batches: list[RecordedBatch] = recording.batches
+        client._settings.new_transport = functools.partial(_Recorder, recording)
 
 
 class RecordingClient(_Recording, Client):
-    """A `Client` that lists in `enqueued` the jobs that it would send. It neither deduplicates nor debounces."""
+    """A `Client` that lists in `enqueued` the jobs that it would send. It neither deduplicates nor debounces.
+
+    `batches` lists its batches. Each stores a part's ID once, can be counted and cancelled, and has no dead letters.
+    """
 
 
 class AsyncRecordingClient(_Recording, AsyncClient):
