@@ -15,9 +15,10 @@ func init() {
 			return nil, err
 		}
 		payload, err := encode(it.Payload)
+		now := time.Now()
 		return &Delivery{
 			Tx: tx, Queue: it.Queue, Group: "test", Partition: it.Partition, ID: it.ID, MessageID: newID(),
-			Attempt: 1, CreatedAt: time.Now(), Headers: it.Headers, JSON: payload, recorded: &recordedSteps{},
+			Attempt: 1, CreatedAt: now, EnqueuedAt: now, Headers: it.Headers, JSON: payload, recorded: &recordedSteps{},
 		}, err
 	}
 	bridge.Writes = func(delivery any) (body, result, steps []byte, err error) {

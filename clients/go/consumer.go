@@ -244,6 +244,12 @@ func (c *consumer) endPop(p pop, response *popped, sentAt time.Time) {
 		}
 		message.Queue, message.Group = c.queue, c.group
 		message.partitionID = message.PartitionID
+		if message.EnqueuedAt.IsZero() {
+			message.EnqueuedAt = message.CreatedAt
+		}
+		if message.Batch != nil {
+			message.Batch.State = "finished"
+		}
 		byID[message.PartitionID].jobs = append(byID[message.PartitionID].jobs, &message.Delivery)
 	}
 	if c.suspect != nil {

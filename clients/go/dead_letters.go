@@ -51,18 +51,22 @@ type DeadLetterFilter struct {
 	// Error selects those whose error contains this text. Where is a filter such as
 	// "headers.kind = 'mail.send'". Both need cluster version 14.
 	Error, Where string
+	// Batch selects the parts with this [Delivery.PartOf]. It needs cluster version 15.
+	Batch string
 }
 
 func (c *Client) checkFilter(ctx context.Context, f DeadLetterFilter) error {
-	if err := checkNames(f.Queue); err != nil || f.Error+f.Where == "" {
+	if err := checkNames(f.Queue); err != nil || f.Error+f.Where+f.Batch == "" {
 		return err
+	} else if f.Batch != "" {
+		return c.requireVersion(ctx, kindsVersion, "a filter by Batch")
 	}
 	return c.requireVersion(ctx, jobsVersion, "a filter by Error or Where")
 }
 
 func (f DeadLetterFilter) query() url.Values {
 	query := url.Values{"queue": {f.Queue}}
-	for name, value := range map[string]string{"consumerGroup": f.Group, "partition": f.Partition, "key": f.Key, "error": f.Error, "where": f.Where} {
+	for name, value := range map[string]string{"consumerGroup": f.Group, "partition": f.Partition, "key": f.Key, "error": f.Error, "where": f.Where, "batch": f.Batch} {
 		if value != "" {
 			query.Set(name, value)
 		}

@@ -69,7 +69,11 @@ func (k Kind[P, R]) EnqueueTx(ctx context.Context, tx *Tx, payload P, options En
 	if err != nil {
 		return tx.add(err, nil)
 	}
-	job.isInTx = true
+	return tx.addJob(ctx, job)
+}
+
+func (tx *Tx) addJob(ctx context.Context, job draft) error {
+	job.hasNoCallKey = true
 	fields, text, err := tx.client.encodeJob(ctx, job)
 	return tx.add(err, func() { tx.pushes = append(tx.pushes, pushWrite{json: text, jobQueue: fields.Queue}) })
 }
@@ -98,7 +102,9 @@ type draft struct {
 	when                             When
 	// callKey identifies the call in each of its attempts. It is also the ID of a job that has no other.
 	callKey string
-	isInTx  bool
+	// hasNoCallKey is set if the job is sent in a transaction or a batch, which has its own key.
+	hasNoCallKey bool
+	rules        jobRules
 }
 
 // draft checks a payload, and applies the kind's functions to it.
@@ -123,7 +129,7 @@ func (k Kind[P, R]) draft(client *Client, payload P, options EnqueueOptions) (jo
 			ID: options.ID, Data: payload, Headers: map[string]string{kindHeader: k.Name},
 		},
 		kind: k.Name, unique: read("unique name", k.Unique), debounce: read("debounce name", k.Debounce),
-		when: options.When, callKey: newID(),
+		when: options.When, callKey: newID(), rules: k.rules(),
 	}
 	if job.ID == "" {
 		job.ID = cmp.Or(read("ID", k.ID), job.callKey)
@@ -155,6 +161,16 @@ type jobFields struct {
 	Timezone  string            `json:"timezone,omitempty"`
 	Headers   map[string]string `json:"headers,omitempty"`
 	Payload   any               `json:"payload"`
+	jobRules
+}
+
+// jobRules tell the broker when to deliver a job, and what follows its ending. All but Priority need Group.
+type jobRules struct {
+	Priority  Priority `json:"priority,omitempty"`
+	Group     string   `json:"consumerGroup,omitempty"`
+	OnFailure string   `json:"onFailure,omitempty"`
+	ExpiryMs  int64    `json:"expiryMs,omitempty"`
+	PartOf    string   `json:"partOf,omitempty"`
 }
 
 // fields takes the job's message as the middleware has left it. Every form of enqueue uses it.
@@ -164,11 +180,11 @@ func (d draft) fields(message Message) jobFields {
 		Key: message.Key, Partition: message.Partition, Unique: d.unique, Debounce: d.debounce,
 		DelayMs: d.when.delayMs, MaxWaitMs: d.when.maxWaitMs, DeliverAt: d.when.deliverAt,
 		Schedule: d.schedule, Cron: d.when.cron, Timezone: d.when.timezone,
-		Headers: maps.Clone(message.Headers), Payload: message.Data,
+		Headers: maps.Clone(message.Headers), Payload: message.Data, jobRules: d.rules,
 	}
 	// The broker adds this header.
 	delete(job.Headers, kindHeader)
-	if d.isInTx {
+	if d.hasNoCallKey {
 		job.CallKey = ""
 	} else if job.ID == job.CallKey || job.Schedule != "" {
 		job.ID = ""

@@ -340,6 +340,60 @@ func ExampleKind_unique() {
 	// Output: replaced <nil>
 }
 
+var (
+	resizeFailed = queen.Kind[string, struct{}]{Name: "photo.failed", Queue: "photos", Group: "albums"}
+	resize       = queen.Kind[string, struct{}]{
+		Name: "photo.resize", Queue: "photos", Group: "albums",
+		OnFailure: resizeFailed, Priority: queen.PriorityLow, Expiry: time.Hour, TimeLimit: time.Minute,
+	}
+	publish = queen.Kind[string, string]{Name: "album.publish", Queue: "photos", Group: "albums", ResultTTL: time.Hour}
+)
+
+func ExampleKind_Batch() {
+	ctx := context.Background()
+	client, err := queen.FromEnv(queen.Options{})
+	check(err)
+	defer client.Close(ctx)
+
+	album, err := publish.Batch(ctx, client, "Rome", queen.BatchOptions{ID: "rome"}, func(batch *queen.Batch) error {
+		for _, photo := range []string{"forum.jpg", "tiber.jpg", "notes.txt"} {
+			if err := resize.EnqueuePart(ctx, batch, photo, queen.PartOptions{ID: photo}); err != nil {
+				return err
+			}
+		}
+		return nil // Seals the batch.
+	})
+	check(err)
+
+	failures := make(chan string, 1)
+	handlers := []queen.KindHandler{
+		resize.Handle(func(_ context.Context, job *queen.Job[string]) (none struct{}, err error) {
+			if !strings.HasSuffix(job.Data, ".jpg") {
+				err = queen.DeadLetter(errors.New("not a photo"))
+			}
+			return none, err
+		}),
+		resizeFailed.Handle(func(_ context.Context, job *queen.Job[string]) (struct{}, error) {
+			failures <- job.Data + ": " + job.Failure.Error
+			return struct{}{}, nil
+		}),
+		publish.Handle(func(_ context.Context, job *queen.Job[string]) (string, error) {
+			return fmt.Sprintf("%s has %d of %d photos", job.Data, job.Batch.Completed, job.Batch.Total), nil
+		}),
+	}
+	go func() { check(queen.NewKindWorker(client, "", handlers, queen.KindWorkerOptions{}).Run(ctx)) }()
+
+	summary, err := album.Job.Result(ctx, "")
+	check(err)
+	counts, err := publish.BatchOf(client, "rome", "").Counts(ctx)
+	check(err)
+	fmt.Println(summary)
+	fmt.Println(counts.Failed, "failed,", <-failures)
+	// Output:
+	// Rome has 2 of 3 photos
+	// 1 failed, notes.txt: not a photo
+}
+
 func export(ctx context.Context, job *queen.Job[int]) error {
 	var page int
 	if _, err := job.LastCheckpoint(ctx, &page); err != nil {

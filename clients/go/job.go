@@ -16,7 +16,7 @@ import (
 )
 
 // A Delivery is a message under a lease. The writes of its [Tx] are committed with its ack, if the handler returns nil.
-// The jobs of a batch share one Tx.
+// The jobs of a batch worker's call share one Tx.
 type Delivery struct {
 	*Tx       `json:"-"`
 	Queue     string `json:"-"`
@@ -29,9 +29,17 @@ type Delivery struct {
 	// Attempt is 1 for the first delivery, and for a prefetched job that cannot have run before.
 	Attempt   int `json:"deliveryAttempt"`
 	CreatedAt time.Time
-	Headers   map[string]string
+	// EnqueuedAt is when the broker received the job. For a delayed job, that is before CreatedAt.
+	EnqueuedAt time.Time
+	Headers    map[string]string
 	// JSON is the payload as the producer wrote it.
 	JSON json.RawMessage `json:"data"`
+	// Failure is set in the job of a [Kind.OnFailure].
+	Failure *Failure
+	// Batch is set in the finishing job of a [Kind.Batch].
+	Batch *BatchCounts
+	// PartOf is set in a part of a batch. It is the broker's own name for that batch.
+	PartOf string
 
 	partitionID string
 	result      atomic.Pointer[json.RawMessage]

@@ -18,15 +18,15 @@ const (
 
 // A KindHandler is a kind with its handler. [Kind.Handle] returns one.
 type KindHandler struct {
-	name, queue, group string
-	resultTTL          time.Duration
-	handle             handler
-	err                error
+	name, queue, group   string
+	resultTTL, timeLimit time.Duration
+	handle               handler
+	err                  error
 }
 
 // Handle pairs the kind with its handler, for [NewKindWorker]. The handler's error has the same meaning as in [NewWorker].
 func (k Kind[P, R]) Handle(handle func(context.Context, *Job[P]) (R, error)) KindHandler {
-	return KindHandler{k.Name, k.Queue, k.Group, k.ResultTTL, decoding(func(ctx context.Context, job *Job[P]) error {
+	return KindHandler{k.Name, k.Queue, k.Group, k.ResultTTL, k.TimeLimit, decoding(func(ctx context.Context, job *Job[P]) error {
 		if err := k.validate(job.Data, job.JSON); err != nil {
 			return err
 		}
@@ -135,4 +135,8 @@ func (u *unknownKinds) add(kind string) bool {
 
 func (w *Worker) resultTTL(job *Delivery) time.Duration {
 	return max(w.options.ResultTTL, w.kinds[job.Kind()].resultTTL)
+}
+
+func (w *Worker) timeLimit(job *Delivery) time.Duration {
+	return cmp.Or(w.kinds[job.Kind()].timeLimit, w.options.TimeLimit)
 }

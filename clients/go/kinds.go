@@ -1,6 +1,7 @@
 package queen
 
 import (
+	"cmp"
 	"errors"
 	"time"
 
@@ -35,13 +36,92 @@ type Kind[P, R any] struct {
 	Validate func(P) error
 	// ResultTTL stores what the handler returns for this long. By default it is not stored.
 	ResultTTL time.Duration
+	// OnFailure is a kind of the same Queue and Group. The broker enqueues one of its jobs, with the same payload,
+	// for each dead letter of this kind. Its handler gets [Delivery.Failure].
+	OnFailure FailureKind[P]
+	// Expiry makes a job a dead letter if it has not started this long after it became ready. It needs Group.
+	Expiry time.Duration
+	// Priority chooses among the jobs of one customer. It excludes Partition.
+	Priority Priority
+	// TimeLimit replaces [WorkerOptions.TimeLimit] for this kind.
+	TimeLimit time.Duration
+}
+
+// A Priority is that of a kind. The empty one is [PriorityNormal].
+type Priority string
+
+// The broker mostly takes a customer's most urgent job, but lets no level starve.
+const (
+	PriorityHigh   Priority = "high"
+	PriorityNormal Priority = "normal"
+	PriorityLow    Priority = "low"
+)
+
+// A FailureKind is a [Kind] with the payload P and any result.
+type FailureKind[P any] interface {
+	// The argument only ties the interface to the payload's type.
+	place(*P) kindPlace
+}
+
+type kindPlace struct{ name, queue, group string }
+
+func (k Kind[P, R]) place(*P) kindPlace { return kindPlace{k.Name, k.Queue, k.Group} }
+
+// A Failure is the final failure of a job, which the job of its [Kind.OnFailure] receives.
+type Failure struct {
+	// Kind is that of the failed job.
+	Kind, Error string
+	// Expired tells that the job did not start within [Kind.Expiry].
+	Expired bool
+	// LetterID is the argument of [Client.Replay].
+	LetterID string `json:"deadLetterId"`
 }
 
 func (k Kind[P, R]) check() error {
-	if min(k.ResultTTL, k.Delay, k.MaxWait) < 0 || (k.Debounce != nil) != (k.Delay > 0) || (k.MaxWait > 0 && k.Debounce == nil) {
+	if min(k.ResultTTL, k.Delay, k.MaxWait, k.Expiry, k.TimeLimit) < 0 || (k.Debounce != nil) != (k.Delay > 0) || (k.MaxWait > 0 && k.Debounce == nil) {
 		return invalid("the kind %q has a negative duration, or lacks Debounce or Delay, which belong together", k.Name)
 	}
-	return checkNames(k.Name, k.Queue)
+	return cmp.Or(checkNames(k.Name, k.Queue), k.checkPriority(), k.checkFailures())
+}
+
+func (k Kind[P, R]) checkPriority() error {
+	switch {
+	case k.Priority == "" || k.Priority == PriorityNormal:
+		return nil
+	case k.Priority != PriorityHigh && k.Priority != PriorityLow:
+		return invalid("the kind %q has the unknown priority %q: use PriorityHigh, PriorityNormal or PriorityLow", k.Name, k.Priority)
+	case k.Partition != nil:
+		return invalid("the kind %q has a Partition, whose jobs run in order, so it can have no Priority", k.Name)
+	}
+	return nil
+}
+
+func (k Kind[P, R]) checkFailures() error {
+	if k.Group == "" && (k.OnFailure != nil || k.Expiry > 0) {
+		return invalid("the kind %q names no consumer group, which OnFailure and Expiry need: set its Group", k.Name)
+	} else if k.OnFailure == nil {
+		return nil
+	}
+	other := k.OnFailure.place(nil)
+	if other.queue != k.Queue || other.group != k.Group {
+		return invalid("the failure kind %q must have the queue %q and the group %q, as %q has", other.name, k.Queue, k.Group, k.Name)
+	}
+	return checkNames(other.name)
+}
+
+// rules returns the fields that are the same for each job of the kind.
+func (k Kind[P, R]) rules() jobRules {
+	rules := jobRules{ExpiryMs: roundUp(k.Expiry, time.Millisecond)}
+	if k.Priority != PriorityNormal {
+		rules.Priority = k.Priority
+	}
+	if k.OnFailure != nil {
+		rules.OnFailure = k.OnFailure.place(nil).name
+	}
+	if k.OnFailure != nil || k.Expiry > 0 {
+		rules.Group = k.Group
+	}
+	return rules
 }
 
 func noGroup(kind string) error {

@@ -168,7 +168,7 @@ func (l *lane) step() {
 	case len(batch) == 0:
 	case l.kinds != nil && l.kinds[batch[0].Kind()].handle == nil:
 		err = l.bypass(batch[0])
-	case l.options.TimeLimit > 0 || l.unacked != nil:
+	case l.timeLimit(batch[0]) > 0 || l.unacked != nil:
 		err = l.supervise(ctx, batch, tx)
 	default:
 		err = l.invoke(ctx, batch)
@@ -293,7 +293,7 @@ func (l *lane) withdraw(offset uint64) {
 // supervise runs the handler in another goroutine, and sends a pipelined ack that becomes due.
 // It leaves a handler behind that ignores its time limit (rule W13).
 func (l *lane) supervise(ctx context.Context, batch []*Delivery, tx *Tx) error {
-	limit, began := l.options.TimeLimit, time.Now()
+	limit, began := l.timeLimit(batch[0]), time.Now()
 	var abandon, flush <-chan time.Time
 	if limit > 0 {
 		var cancel context.CancelFunc
@@ -347,6 +347,9 @@ func (l *lane) withResult(added writes, job *Delivery) (writes, error) {
 
 func (l *lane) note(text string, job *Delivery, err error) {
 	attributes := []any{"partition", job.Partition, "id", job.ID, "attempt", job.Attempt}
+	if kind := job.Kind(); kind != "" {
+		attributes = append(attributes, "kind", kind)
+	}
 	if err != nil {
 		attributes = append(attributes, "error", err)
 	}

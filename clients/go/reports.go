@@ -31,6 +31,8 @@ type JobReport struct {
 	// Timeline has the oldest entry first. After a replay, it continues in the copy.
 	Timeline        []JobEvent
 	TimelineEnabled bool
+	// Batch is set for a part and for a finishing job.
+	Batch *BatchCounts
 }
 
 // A GroupReport is a job's state in one consumer group.

@@ -101,7 +101,7 @@ func (d *Delivery) LastCheckpoint(ctx context.Context, value any) (bool, error) 
 func (d *Delivery) stepValue(value any, bytesMax int) (json.RawMessage, error) {
 	text, err := encode(value)
 	if d.lane != nil && d.lane.isBatch {
-		return nil, invalid("the jobs of a batch have no progress or checkpoints: use NewWorker")
+		return nil, invalid("the jobs of a batch worker have no progress or checkpoints: use NewWorker")
 	} else if len(text) > bytesMax {
 		return nil, invalid("the value has %d bytes of JSON: use at most %d", len(text), bytesMax)
 	}

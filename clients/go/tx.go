@@ -47,6 +47,9 @@ type pushWrite struct {
 	json []byte
 	// jobQueue is empty for a plain message.
 	jobQueue string
+	// With a batch, the write opens it, adds the part in json if there is one, and may seal it.
+	batch *finishingJob
+	seals bool
 }
 
 func (p pushWrite) isJob() bool { return p.jobQueue != "" }
@@ -158,7 +161,7 @@ func (w writes) body(ack *ack) []byte {
 	} else {
 		body.Operations = append(body.Operations, ack)
 	}
-	body.Operations = append(body.Operations, pushOperations(w.pushes)...)
+	body.Operations = append(body.Operations, pushOperations(mergeBatches(w.pushes))...)
 	for _, lock := range w.guards {
 		body.Keys = append(body.Keys, lock.permit.Load().Guard)
 	}
@@ -177,7 +180,7 @@ func (c *Client) Commit(ctx context.Context, tx *Tx) error {
 	return err
 }
 
-// CommitWithJobs is like [Client.Commit], and returns the jobs of [Kind.EnqueueTx] in the order of those calls.
+// CommitWithJobs is like [Client.Commit], and returns the jobs of [Kind.EnqueueTx] and [Kind.BatchTx] in the order of those calls.
 // Duplicate tells that the broker has skipped a job. A delayed one has no Offset.
 func (c *Client) CommitWithJobs(ctx context.Context, tx *Tx) ([]Pushed, error) {
 	if tx.isJob {
@@ -188,7 +191,7 @@ func (c *Client) CommitWithJobs(ctx context.Context, tx *Tx) ([]Pushed, error) {
 	if err != nil {
 		return nil, err
 	}
-	return results.jobs(w.pushes), nil
+	return results.jobs(mergeBatches(w.pushes)), nil
 }
 
 func (c *Client) commitWrites(ctx context.Context, w writes) (operationResults, error) {

@@ -47,6 +47,8 @@ func TestWrongPayloadsAndResultsDoNotCompile(t *testing.T) {
 		`send.Handle(func(context.Context, *queen.Job[Mail]) (string, error) { return "", nil })`,
 		`var text string; text, _ = send.Job(client, "id", "").Result(ctx, "g"); _ = text`,
 		`_ = queen.Kind[Mail, int]{Key: func(Order) string { return "" }}`,
+		`_ = queen.Kind[Mail, int]{OnFailure: queen.Kind[Order, int]{}}`,
+		`send.EnqueuePart(ctx, nil, Order{}, queen.PartOptions{})`,
 	}
 	program, first := typedProgram, strings.Count(typedProgram, "\n")+1
 	for _, call := range calls {

@@ -38,7 +38,7 @@ type WorkerOptions struct {
 	StartAt       time.Time
 	StartAtEnd    bool
 	StartAtOldest bool
-	// TimeLimit cancels a handler, and fails its message. By default there is no limit.
+	// TimeLimit cancels a handler, and fails its message. By default there is no limit. [Kind.TimeLimit] replaces it.
 	TimeLimit time.Duration
 	// ResultTTL stores the result of each job for this long, for [Result]. By default it is not stored.
 	ResultTTL time.Duration

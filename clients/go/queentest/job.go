@@ -14,6 +14,7 @@ import (
 
 // NewJob returns the first delivery of a message, to pass to a handler. Set its Attempt for a later
 // one, and call its Checkpoint for what an earlier one has left. The payload is encoded and decoded, as on its way through a broker.
+// Set its Failure for a failure job, its Batch for a finishing job, and any text as its PartOf for a part.
 func NewJob[T any](t testing.TB, message queen.Message) *queen.Job[T] {
 	t.Helper()
 	delivery, err := bridge.Deliver(message)
@@ -65,7 +66,9 @@ func WritesOf[T any](t testing.TB, job *queen.Job[T]) Writes {
 	if err != nil {
 		t.Fatalf("the job has an invalid write: %v", err)
 	}
-	writes.Keys, writes.Timers, writes.Result, writes.Enqueued = transaction.KV, transaction.Timers, result, jobs.enqueued()
+	var recorded recording
+	recorded.add(jobs)
+	writes.Keys, writes.Timers, writes.Result, writes.Enqueued = transaction.KV, transaction.Timers, result, recorded.jobs
 	for _, operation := range transaction.Operations {
 		writes.Pushes = append(writes.Pushes, operation.Items...)
 	}

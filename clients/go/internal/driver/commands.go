@@ -31,6 +31,11 @@ type command struct {
 	RatePerSecond                                 *float64
 	Settings                                      map[string]json.RawMessage
 	Options                                       map[string]any
+	Priority                                      queen.Priority
+	OnFailure                                     string
+	ExpiryMs, DeadlineMs                          int
+	Parts                                         []part
+	Abort, Checkpoints                            bool
 }
 
 // pushed has the results of pushes, by the numbers of their commands.
@@ -119,7 +124,6 @@ func (c command) report(result fields, err error) {
 func (c command) call() (fields, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), cmp.Or(time.Duration(c.WithdrawMs)*time.Millisecond, time.Hour))
 	defer cancel()
-	scope := queen.KeyScope{Queue: given.Queue, Key: c.Key}
 	switch later := queen.After(time.Hour); c.Op {
 	case "push":
 		return c.stored(client.Push(ctx, c.message()))
@@ -128,6 +132,8 @@ func (c command) call() (fields, error) {
 	case "scheduleJob":
 		key, err := c.kind().Schedule(ctx, client, c.Name, "0 0 1 1 *", "", c.Data)
 		return fields{"key": key}, err
+	case "batch", "batchCounts", "batchCancel", "batchLetters", "batchReplay":
+		return c.callBatch(ctx)
 	case "jobState":
 		state, err := c.job().State(ctx, "")
 		return fields{"state": state}, err
@@ -180,28 +186,8 @@ func (c command) call() (fields, error) {
 		return fields{"value": value}, err
 	case "configure":
 		return fields{}, client.Configure(ctx, given.Queue, c.Options)
-	case "configureKeys":
-		return fields{}, client.ConfigureKeys(ctx, given.Queue, c.keySettings())
-	case "limitKey":
-		limits := queen.KeyLimits{RatePerSecond: limit(c.RatePerSecond), MaxInFlight: limit(c.MaxInFlight), MaxBacklog: limit(c.MaxBacklog)}
-		return fields{}, client.LimitKey(ctx, scope, limits)
-	case "unlimitKey":
-		return fields{}, client.UnlimitKey(ctx, scope)
-	case "pauseKey":
-		return fields{}, client.PauseKey(ctx, scope)
-	case "resumeKey":
-		return fields{}, client.ResumeKey(ctx, scope)
-	case "purgeKey":
-		purge := client.PurgeKey
-		if c.Timers {
-			purge = client.PurgeKeyWithTimers
-		}
-		purged, err := purge(ctx, scope)
-		return fields{"messages": purged.Messages, "timers": purged.Timers, "timersLeft": purged.TimersLeft}, err
-	case "keyBacklog":
-		it, err := client.KeyBacklog(ctx, scope)
-		return fields{"backlog": it.Backlog, "paused": it.Paused, "maxInFlight": it.MaxInFlight,
-			"workerShare": it.WorkerShare, "jobSeconds": it.JobSeconds}, err
+	case "configureKeys", "limitKey", "unlimitKey", "pauseKey", "resumeKey", "purgeKey", "keyBacklog":
+		return c.callKeys(ctx)
 	case "incr":
 		tx := client.Begin()
 		must(write{Op: "incr", Key: c.Key, Delta: 1, Guarded: c.Guarded}.addTo(ctx, tx))
@@ -221,6 +207,34 @@ func (c command) call() (fields, error) {
 		return fields{}, lock.Load().Release(ctx)
 	}
 	return fields{}, nil
+}
+
+func (c command) callKeys(ctx context.Context) (fields, error) {
+	scope := queen.KeyScope{Queue: given.Queue, Key: c.Key}
+	switch c.Op {
+	case "configureKeys":
+		return fields{}, client.ConfigureKeys(ctx, given.Queue, c.keySettings())
+	case "limitKey":
+		limits := queen.KeyLimits{RatePerSecond: limit(c.RatePerSecond), MaxInFlight: limit(c.MaxInFlight), MaxBacklog: limit(c.MaxBacklog)}
+		return fields{}, client.LimitKey(ctx, scope, limits)
+	case "unlimitKey":
+		return fields{}, client.UnlimitKey(ctx, scope)
+	case "pauseKey":
+		return fields{}, client.PauseKey(ctx, scope)
+	case "resumeKey":
+		return fields{}, client.ResumeKey(ctx, scope)
+	case "purgeKey":
+		purge := client.PurgeKey
+		if c.Timers {
+			purge = client.PurgeKeyWithTimers
+		}
+		purged, err := purge(ctx, scope)
+		return fields{"messages": purged.Messages, "timers": purged.Timers, "timersLeft": purged.TimersLeft}, err
+	default:
+		it, err := client.KeyBacklog(ctx, scope)
+		return fields{"backlog": it.Backlog, "paused": it.Paused, "maxInFlight": it.MaxInFlight,
+			"workerShare": it.WorkerShare, "jobSeconds": it.JobSeconds}, err
+	}
 }
 
 func summary(job queen.JobReport) fields {

@@ -27,6 +27,8 @@ type orders struct {
 	Locks                     []string
 	LockedUntil, CleanupUntil string
 	IgnoreCancel, WholeKey    bool
+	AddParts                  []part
+	Opens                     *command
 }
 
 type write struct {
@@ -76,7 +78,7 @@ func (w write) addTo(ctx context.Context, tx *queen.Tx) (err error) {
 func handle(ctx context.Context, jobs []*queen.Job[orders]) error {
 	for _, job := range jobs {
 		n := job.Data.N
-		emit("start", fields{"n": n, "partition": job.Partition, "attempt": job.Attempt, "headers": job.Headers, "kind": job.Kind(), "batch": len(jobs)})
+		emit("start", withOrigin(job.Delivery, fields{"n": n, "partition": job.Partition, "attempt": job.Attempt, "headers": job.Headers, "kind": job.Kind(), "batch": len(jobs)}))
 		if job.Data.Progress != nil {
 			must(job.Progress(job.Data.Progress))
 		}
@@ -100,6 +102,9 @@ func handle(ctx context.Context, jobs []*queen.Job[orders]) error {
 		}
 		for _, it := range job.Data.Writes {
 			must(it.addTo(ctx, job.Tx))
+		}
+		if err := addBatches(ctx, job); err != nil {
+			return err
 		}
 		if job.Attempt == 1 {
 			wait(ctx, job.Data)

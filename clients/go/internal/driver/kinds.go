@@ -25,6 +25,7 @@ func kindWorker(options queen.WorkerOptions) *queen.Worker {
 	var handlers []queen.KindHandler
 	for _, name := range given.Kinds {
 		kind := queen.Kind[orders, any]{Name: name, Queue: given.Queue, Group: given.Group, ResultTTL: options.ResultTTL}
+		kind.TimeLimit = time.Duration(given.KindTimeLimitsMs[name]) * time.Millisecond
 		handlers = append(handlers, kind.Handle(func(ctx context.Context, job *queen.Job[orders]) (any, error) {
 			return job.Data.result(), handle(ctx, []*queen.Job[orders]{job})
 		}))
@@ -44,6 +45,10 @@ func (c command) kind() queen.Kind[json.RawMessage, any] {
 	kind := queen.Kind[json.RawMessage, any]{
 		Name: cmp.Or(c.Kind, defaultKind), Queue: given.Queue, Group: given.Group,
 		Key: constant(c.Key), Partition: constant(c.Partition), Unique: constant(c.Unique), Debounce: constant(c.Debounce),
+		Priority: c.Priority, Expiry: time.Duration(c.ExpiryMs) * time.Millisecond,
+	}
+	if c.OnFailure != "" {
+		kind.OnFailure = c.kindNamed(c.OnFailure)
 	}
 	if c.Debounce != "" {
 		kind.Delay = cmp.Or(time.Duration(c.DebounceMs)*time.Millisecond, time.Hour)

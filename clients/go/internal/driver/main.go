@@ -30,6 +30,7 @@ var (
 		URLs                                  []string
 		Queue, Group, TokenFile, Style, Where string
 		Kinds, SkipKinds, MoreQueues          []string
+		KindTimeLimitsMs                      map[string]int
 		CAFile                                string
 		NamesStart                            bool
 		TimeoutMs, DeadlineMs, TimeLimitMs    int
