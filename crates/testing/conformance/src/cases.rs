@@ -2,10 +2,12 @@
 #![expect(clippy::indexing_slicing, reason = "a missing field of JSON is null, and fails a check")]
 
 mod batch_retries;
+mod batches;
 mod enqueues;
 mod failover;
 mod jobs;
 mod keys;
+mod kind_options;
 mod kinds;
 mod leases;
 mod lookups;
@@ -65,7 +67,9 @@ fn cases() -> impl Iterator<Item = (&'static str, Check)> {
         batch_retries::CASES,
         options::CASES,
         kinds::CASES,
+        kind_options::CASES,
         enqueues::CASES,
+        batches::CASES,
         transactions::CASES,
         waiting::CASES,
     ]
