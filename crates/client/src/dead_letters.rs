@@ -32,6 +32,9 @@ pub struct DeadLetter {
     pub id: String,
     /// The message's transaction ID.
     pub transaction_id: String,
+    /// The name of the queue.
+    #[serde(default)]
+    pub queue: String,
     /// The message's partition.
     pub partition: String,
     /// The message's position in its partition.
@@ -55,7 +58,8 @@ pub struct DeadLetter {
 pub struct DeadLetters<'a> {
     client: &'a Client,
     queue: &'a str,
-    group: &'a str,
+    group: Option<&'a str>,
+    batch: Option<&'a str>,
     key: Option<&'a str>,
     error: Option<&'a str>,
     filter: Option<&'a str>,
@@ -65,19 +69,30 @@ pub struct DeadLetters<'a> {
 impl Client {
     /// The dead letters of a group.
     pub fn dead_letters<'a>(&'a self, queue: &'a str, group: &'a str) -> DeadLetters<'a> {
-        DeadLetters {
-            client: self,
+        DeadLetters { group: Some(group), ..DeadLetters::of_all_groups(self, queue) }
+    }
+}
+
+impl<'a> DeadLetters<'a> {
+    pub(crate) fn of_all_groups(client: &'a Client, queue: &'a str) -> Self {
+        Self {
+            client,
             queue,
-            group,
+            group: None,
+            batch: None,
             key: None,
             error: None,
             filter: None,
             is_fresh: false,
         }
     }
-}
 
-impl<'a> DeadLetters<'a> {
+    /// Selects only the parts of the batch with this [`BatchStatus::id`](crate::BatchStatus::id).
+    #[must_use]
+    pub fn batch(self, id: &'a str) -> Self {
+        Self { batch: Some(id), ..self }
+    }
+
     /// Restricts listings and [`DeadLetters::replay_all`] to the partitions of one customer's key.
     /// The queue needs a separator.
     #[must_use]
@@ -199,11 +214,13 @@ impl<'a> DeadLetters<'a> {
     }
 
     async fn select(self, request: Request) -> Result<Request, Error> {
-        if self.error.or(self.filter).is_some() {
+        if self.batch.is_some() {
+            self.client.connection.require(ENQUEUE_VERSION).await?;
+        } else if self.error.or(self.filter).is_some() {
             self.client.connection.require(NOTES_VERSION).await?;
         }
-        let request = request.with("queue", self.queue).with("consumerGroup", self.group);
+        let request = request.with("queue", self.queue).with_some("consumerGroup", self.group);
         let request = request.with_some("key", self.key).with_some("error", self.error);
-        Ok(request.with_some("where", self.filter))
+        Ok(request.with_some("where", self.filter).with_some("batch", self.batch))
     }
 }

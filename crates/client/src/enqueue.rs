@@ -12,7 +12,7 @@ use crate::client::Client;
 use crate::clock;
 use crate::error::Error;
 use crate::job_handle::{JobHandle, Target};
-use crate::kinds::KIND_HEADER;
+use crate::kinds::{KIND_HEADER, Priority};
 use crate::push::{Push, not_json};
 use crate::timers::When;
 use crate::transaction::Transaction;
@@ -36,6 +36,13 @@ pub(crate) struct Terms {
     pub(crate) max_wait: Option<Duration>,
     pub(crate) when: Option<When>,
     pub(crate) schedule: Option<String>,
+    /// The name of its failure job's kind.
+    pub(crate) on_failure: Option<String>,
+    pub(crate) expiry: Option<Duration>,
+    pub(crate) priority: Priority,
+    pub(crate) is_part: bool,
+    /// The batch of the running part that adds it.
+    pub(crate) part_of: Option<String>,
 }
 
 /// A job in the HTTP API.
@@ -75,6 +82,15 @@ impl<R> NewJob<R> {
         Self { message: self.message.transaction_id(id), ..self }
     }
 
+    /// Makes it a part of a batch, if it can be one.
+    pub(crate) fn into_part(mut self) -> Result<Self, Error> {
+        self.message.payload.as_ref().map_err(Clone::clone)?;
+        self.terms.is_part = true;
+        self.terms.require_immediate("a part of a batch")?;
+        self.terms.consumer_group(self.message.kind())?;
+        Ok(self)
+    }
+
     pub(crate) fn into_message(mut self) -> Push {
         self.message.job = Some(Box::new(self.terms));
         self.message
@@ -92,6 +108,12 @@ impl Terms {
         let payload = message.payload.as_deref().map_err(Clone::clone)?;
         if [id, message.key.as_deref(), message.job_partition()].contains(&Some("")) {
             return Err(Error::invalid("a job's key, partition and ID must not be empty"));
+        }
+        if self.priority != Priority::Normal && message.job_partition().is_some() {
+            return Err(Error::invalid(format!(
+                "the kind {:?} has a partition, whose jobs run in order: remove its priority",
+                message.kind()
+            )));
         }
         let (delay, max_wait, time, cron) = match &self.when {
             None => (None, None, None, None),
@@ -113,10 +135,17 @@ impl Terms {
             ("schedule", self.schedule.as_deref()),
             ("cron", cron.map(|it| it.0)),
             ("timezone", cron.map(|it| it.1)),
+            ("consumerGroup", self.consumer_group(message.kind())?),
+            ("onFailure", self.on_failure.as_deref()),
+            ("priority", self.priority.field()),
+            ("partOf", self.part_of.as_deref()),
         ];
 
-        let times =
-            [("delayMs", delay), ("maxWaitMs", max_wait.filter(|_| self.debounce.is_some()))];
+        let times = [
+            ("delayMs", delay),
+            ("maxWaitMs", max_wait.filter(|_| self.debounce.is_some())),
+            ("expiryMs", self.expiry),
+        ];
         let headers = message.headers.iter().map(|(name, value)| (&**name, &**value));
         let fields = Fields {
             queue: &message.queue,
@@ -130,6 +159,30 @@ impl Terms {
                 .collect(),
         };
         serde_json::to_string(&fields).map_err(|error| not_json(&error))
+    }
+
+    /// Fails if the job is delayed or can be replaced, which a job in this `role` must not.
+    pub(crate) fn require_immediate(&self, role: &str) -> Result<(), Error> {
+        if self.when.is_some() || self.unique.is_some() {
+            return Err(Error::invalid(format!("{role} cannot be delayed, unique or debounced")));
+        }
+        Ok(())
+    }
+
+    /// The group of its kind, if the broker needs it for one of these terms.
+    fn consumer_group(&self, kind: &str) -> Result<Option<&str>, Error> {
+        let needs = [
+            (self.is_part, "a part of a batch"),
+            (self.on_failure.is_some(), "a failure job"),
+            (self.expiry.is_some(), "an expiry"),
+        ];
+        let Some((_, term)) = needs.into_iter().find(|(applies, _)| *applies) else {
+            return Ok(None);
+        };
+        let missing = || {
+            Error::invalid(format!("{term} needs a group: give the kind {kind:?} one with `group`"))
+        };
+        self.group.as_deref().map(Some).ok_or_else(missing)
     }
 
     /// A name that the jobs of a queue share if they must be sent in order.

@@ -199,6 +199,24 @@ impl<R> JobHandle<R> {
         self.is_duplicate
     }
 
+    pub(crate) fn set_duplicate(&mut self) {
+        self.is_duplicate = true;
+    }
+
+    pub(crate) fn client(&self) -> &Client {
+        &self.client
+    }
+
+    /// The fields that name the batch which it finishes.
+    pub(crate) fn batch_name(&self) -> Value {
+        let Target { queue, id, kind, key, .. } = &*self.target;
+        let mut name = json!({"queue": queue, "kind": kind, "transactionId": id});
+        if let Some(key) = key {
+            set(&mut name, "key", &**key);
+        }
+        name
+    }
+
     /// The job's state and progress in the [group of its kind](JobKind::group).
     pub async fn status(&self) -> Result<JobStatus, Error> {
         self.status_in(self.own_group()?).await
@@ -267,7 +285,7 @@ impl<R> JobHandle<R> {
         }
     }
 
-    async fn call<T: DeserializeOwned>(&self, request: &Request) -> Result<T, Error> {
+    pub(crate) async fn call<T: DeserializeOwned>(&self, request: &Request) -> Result<T, Error> {
         self.client.connection.require(ENQUEUE_VERSION).await?;
         self.client.connection.call(request).await
     }

@@ -4,8 +4,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::enqueue::NewJob;
@@ -23,6 +23,37 @@ pub(crate) const KIND_HEADER: &str = "kind";
 type Step<P, R> = Box<dyn Fn(&P, &mut NewJob<R>) + Send + Sync>;
 type Validator<P> = Arc<dyn Fn(&P) -> Result<(), String> + Send + Sync>;
 
+/// How urgent a job is among those of its customer.
+#[derive(Clone, Copy, Debug, Default, Deserialize, PartialEq, Eq)]
+#[serde(rename_all = "lowercase")]
+pub enum Priority {
+    /// It mostly runs before the customer's other jobs.
+    High,
+    /// The default.
+    #[default]
+    Normal,
+    /// It mostly runs after the customer's other jobs, but does not starve.
+    Low,
+}
+
+impl Priority {
+    /// The value of the field `priority`, which the default does not have.
+    pub(crate) fn field(self) -> Option<&'static str> {
+        match self {
+            Self::High => Some("high"),
+            Self::Normal => None,
+            Self::Low => Some("low"),
+        }
+    }
+}
+
+/// The kind that [`JobKind::on_failure`] has named.
+struct FailureKind {
+    name: String,
+    queue: String,
+    group: Option<String>,
+}
+
 /// A kind of job, with the payload `P` and the result `R`.
 #[must_use]
 pub struct JobKind<P, R = ()> {
@@ -31,6 +62,8 @@ pub struct JobKind<P, R = ()> {
     pub(crate) group: Option<String>,
     steps: Vec<Step<P, R>>,
     validator: Validator<P>,
+    failure_kind: Option<FailureKind>,
+    time_limit: Option<Duration>,
     result_ttl: Option<Duration>,
     /// Present if results are stored.
     result_decoder: Option<Decoder<R>>,
@@ -46,6 +79,8 @@ impl<P: 'static, R> JobKind<P, R> {
             group: None,
             steps: Vec::new(),
             validator: Arc::new(|_| Ok(())),
+            failure_kind: None,
+            time_limit: None,
             result_ttl: None,
             result_decoder: None,
         }
@@ -102,6 +137,29 @@ impl<P: 'static, R> JobKind<P, R> {
         self.with(move |_, job| job.terms.max_wait = Some(max_wait))
     }
 
+    /// The broker enqueues one job of `kind` for each dead letter of this kind, with the same payload
+    /// and with [`Job::failure`]. Both kinds must have the same queue, and name the same group.
+    pub fn on_failure<T>(self, kind: &JobKind<P, T>) -> Self {
+        let (name, queue, group) = (kind.name.clone(), kind.queue.clone(), kind.group.clone());
+        Self { failure_kind: Some(FailureKind { name, queue, group }), ..self }
+    }
+
+    /// A job becomes a dead letter instead of starting, or being retried, this long after it became
+    /// ready. One that has a checkpoint does not. The kind must name its group.
+    pub fn expiry(self, expiry: Duration) -> Self {
+        self.with(move |_, job| job.terms.expiry = Some(expiry))
+    }
+
+    /// How urgent its jobs are among those of their customer. It excludes [`JobKind::partition`].
+    pub fn priority(self, priority: Priority) -> Self {
+        self.with(move |_, job| job.terms.priority = priority)
+    }
+
+    /// Replaces the [worker's time limit](crate::Worker::time_limit) for its handler.
+    pub fn time_limit(self, limit: Duration) -> Self {
+        Self { time_limit: Some(limit), ..self }
+    }
+
     /// Checks each payload. An invalid one is refused at the enqueue, and fails in a worker.
     pub fn validate<E: fmt::Display>(
         self,
@@ -142,6 +200,10 @@ impl<P: 'static, R> JobKind<P, R> {
             return job;
         }
         job.terms.group.clone_from(&self.group);
+        match self.failure_name() {
+            Ok(name) => job.terms.on_failure = name,
+            Err(error) => job.message.payload = Err(error),
+        }
         self.steps.iter().for_each(|step| step(payload, &mut job));
         job
     }
@@ -156,7 +218,20 @@ impl<P: 'static, R> JobKind<P, R> {
         let (kind, queue, group) = (self.name.clone(), self.queue.clone(), self.group.clone());
         let validator = Arc::clone(&self.validator);
         let handler = typed_handler(validator, handler, self.result_decoder);
-        KindHandler { kind, queue, group, result_ttl: self.result_ttl, handler }
+        let (result_ttl, time_limit) = (self.result_ttl, self.time_limit);
+        KindHandler { kind, queue, group, result_ttl, time_limit, handler }
+    }
+
+    /// It is checked for each job, because the group can be named after the failure kind.
+    fn failure_name(&self) -> Result<Option<String>, Error> {
+        let Some(FailureKind { name, queue, group }) = &self.failure_kind else { return Ok(None) };
+        if *queue != self.queue || *group != self.group {
+            return Err(Error::invalid(format!(
+                "the failure kind {name:?} must have the queue and the group of the kind {:?}",
+                self.name
+            )));
+        }
+        Ok(Some(name.clone()))
     }
 }
 

@@ -1,7 +1,7 @@
 //! An async client for the Queen message broker. The crate's `README.md` is its manual.
 //!
 //! ```text
-//!   Client        pushes in batches; keys, locks, timers, transactions and dead letters
+//!   Client        pushes in batches; keys, locks, timers, transactions, batches of jobs and dead letters
 //!   Worker        pops, renews leases and acknowledges on a thread of the library, and runs a handler for each Job
 //!     Connection  failover, backoff and tokens
 //!       Transport   one HTTP exchange: reqwest, or the caller's own
@@ -12,6 +12,7 @@
 #![allow(clippy::missing_errors_doc, reason = "`ErrorKind` describes the errors of all calls")]
 
 mod background;
+mod batch;
 mod cancel;
 mod client;
 mod clock;
@@ -50,6 +51,11 @@ mod worker;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+pub use batch::NewBatch;
+pub use batch::handle::BatchHandle;
+pub use batch::handler::JobBatch;
+pub use batch::producer::OpenBatch;
+pub use batch::status::{BatchCounts, BatchReason, BatchState, BatchStatus, FinishedBatch};
 pub use cancel::Cancelled;
 pub use client::{Client, ClientOptions};
 pub use clock::Moment;
@@ -60,7 +66,7 @@ pub use error::{Error, ErrorKind};
 pub use http::HttpTransport;
 pub use job_handle::{JobHandle, JobState, JobStatus};
 pub use keys::{KeyBacklog, KeyLimits, KeyScope, KeySettings, Purged, Share};
-pub use kinds::JobKind;
+pub use kinds::{JobKind, Priority};
 pub use kv::{Entry, Expiry, Kv, Written};
 pub use locks::{Lock, Locks};
 pub use middleware::Middleware;
@@ -79,7 +85,7 @@ pub use transport::{
 pub use worker::control::Control;
 pub use worker::event::Event;
 pub use worker::handler::{Handler, JobError};
-pub use worker::job::{CancelCause, Job, Message};
+pub use worker::job::{CancelCause, Failure, Job, Message};
 pub use worker::routes::KindHandler;
 pub use worker::{Start, Worker};
 

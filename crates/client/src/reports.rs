@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use serde_json::value::RawValue;
 
+use crate::batch::status::BatchStatus;
 use crate::client::Client;
 use crate::error::Error;
 use crate::push::not_json;
@@ -41,6 +42,8 @@ pub struct JobReport {
     pub scheduled_for: Option<String>,
     /// The key of its timer.
     pub timer_key: Option<String>,
+    /// The batch that it finishes, or whose part it is.
+    pub batch: Option<BatchStatus>,
     /// Its state in each consumer group.
     pub groups: Vec<GroupReport>,
     /// The oldest entry first. After a replay, it continues in the copy.

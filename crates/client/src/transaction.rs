@@ -13,6 +13,7 @@ use serde_json::value::RawValue;
 use serde_json::{Value, json};
 use tokio::sync::OwnedMutexGuard;
 
+use crate::batch::handler::Batches;
 use crate::client::Client;
 use crate::connection::Connection;
 use crate::connection::version::{ENQUEUE_VERSION, NOTES_VERSION};
@@ -36,6 +37,8 @@ pub(crate) const TRANSACTIONS_MAX: usize = 256;
 pub struct Transaction {
     /// Each with the ID that it gets if it has none. Messages are encoded last, because middleware can change them.
     pushes: Vec<(Push, String)>,
+    /// Only a handler's transaction has any.
+    pub(crate) batches: Batches,
     /// The operations on keys, as JSON.
     kv: Vec<String>,
     timers: Vec<Timer>,
@@ -216,7 +219,7 @@ impl Transaction {
         // The encoding reports an invalid write.
         if self.error.is_some() {
             Ok(())
-        } else if self.jobs().next().is_some() {
+        } else if self.jobs().next().is_some() || self.batches.len() > 0 {
             connection.require(ENQUEUE_VERSION).await
         } else if self.needs_notes || self.job.is_some() || self.timers.iter().any(is_debounced) {
             connection.require(NOTES_VERSION).await
@@ -303,13 +306,18 @@ impl Transaction {
         self.fixed_guards.extend(other.fixed_guards);
         self.guards.extend(other.guards);
         self.pushes.extend(other.pushes);
+        self.batches.append(other.batches);
         self.kv.extend(other.kv);
         self.timers.extend(other.timers);
         self.error = self.error.take().or(other.error);
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.pushes.len() + self.kv.len() + self.timers.len() + self.guards.len()
+        self.pushes.len()
+            + self.batches.len()
+            + self.kv.len()
+            + self.timers.len()
+            + self.guards.len()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -329,11 +337,11 @@ impl Transaction {
         if let Some(error) = self.error {
             return Err(error);
         }
+        let enqueue = |job: String| format!(r#"{{"type":"enqueue","jobs":[{job}]}}"#);
         let pushes = self.pushes.into_iter().map(|(message, id)| {
             let id = message.transaction_id.clone().unwrap_or(id);
             if let Some(terms) = &message.job {
-                let job = terms.encode(&message, Some(&id), None)?;
-                return Ok(format!(r#"{{"type":"enqueue","jobs":[{job}]}}"#));
+                return terms.encode(&message, Some(&id), None).map(enqueue);
             }
             let item = message.placed(&id)?.to_item(&id)?;
             Ok(format!(r#"{{"type":"push","items":[{item}]}}"#))
@@ -342,7 +350,8 @@ impl Transaction {
             Timer::Schedule { key, when, message, id } => timers::encode(&key, &when, message, id),
             Timer::Encoded(operation) => Ok(operation),
         });
-        let pushes = pushes.collect::<Result<_, Error>>()?;
+        let batches = self.batches.encode().map(|job| job.map(enqueue));
+        let pushes = pushes.chain(batches).collect::<Result<_, Error>>()?;
         Ok([pushes, self.kv, timers.collect::<Result<_, _>>()?])
     }
 

@@ -182,7 +182,7 @@ impl Client {
     where
         R: Future<Output = Result<(), JobError>> + Send + 'static,
     {
-        let mut worker = self.worker(queue, group, move |job: Job| handler(job.batch()));
+        let mut worker = self.worker(queue, group, move |job: Job| handler(job.with_followers()));
         worker.options.style = Style::Batch;
         worker
     }

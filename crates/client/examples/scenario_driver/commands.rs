@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use queen_client::{
     Client, DeadLetters, Error, ErrorKind, Expiry, JobHandle, JobKind, JobReport, KeyLimits,
-    KeySettings, Push, Pushed, Share, Transaction, When,
+    KeySettings, Priority, Push, Pushed, Share, Transaction, When,
 };
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -17,6 +17,7 @@ use tokio::task::JoinSet;
 use tokio::task::coop::unconstrained;
 use tokio::time::timeout;
 
+use crate::batches::{self, Part};
 use crate::{Driver, Failure, HOUR, NAMESPACE, describe, emit};
 
 /// The results of pushes, by the numbers of their commands.
@@ -28,19 +29,19 @@ static JOBS: Mutex<BTreeMap<i64, Arc<JobHandle<Value>>>> = Mutex::new(BTreeMap::
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 #[expect(clippy::struct_excessive_bools, reason = "they are the fields of the protocol")]
-struct Command {
-    op: String,
+pub(crate) struct Command {
+    pub(crate) op: String,
     n: i64,
     queue: Option<String>,
     partition: Option<String>,
     spread: bool,
-    id: Option<String>,
-    data: Value,
+    pub(crate) id: Option<String>,
+    pub(crate) data: Value,
     alone: bool,
     unread: bool,
     withdraw_ms: Option<u64>,
     debounce: Option<String>,
-    key: String,
+    pub(crate) key: String,
     timers: Option<bool>,
     guarded: bool,
     replay: Option<bool>,
@@ -65,6 +66,12 @@ struct Command {
     max_wait_ms: Option<u64>,
     in_transaction: bool,
     fresh: bool,
+    priority: Priority,
+    expiry_ms: Option<u64>,
+    on_failure: Option<String>,
+    pub(crate) parts: Vec<Part>,
+    pub(crate) deadline_ms: Option<u64>,
+    pub(crate) abort: bool,
 }
 
 impl Command {
@@ -251,6 +258,7 @@ async fn call(driver: &Arc<Driver>, command: &Command) -> Result<Value, Error> {
         }
         "enqueue" | "scheduleJob" => return enqueue(driver, command).await,
         "jobState" | "jobResult" | "jobCancel" => return call_for_job(driver, command).await,
+        op if op.starts_with("batch") => return batches::call(driver, command).await,
         "repair" => {
             return repair(command.letters(driver).error(&command.error), &command.data).await;
         }
@@ -265,9 +273,12 @@ fn yearly() -> When {
 
 fn kind_of(driver: &Driver, command: &Command) -> JobKind<Value, Value> {
     let name = if command.kind.is_empty() { "mail.send" } else { &command.kind };
-    let mut kind = JobKind::new(name, &driver.queue).group(&driver.group);
-    if let Some(key) = Some(command.key.clone()).filter(|key| !key.is_empty()) {
-        kind = kind.key(move |_| key.clone());
+    let mut kind = driver.kind(name, &command.key).priority(command.priority);
+    if let Some(name) = &command.on_failure {
+        kind = kind.on_failure(&driver.kind(name, ""));
+    }
+    if let Some(millis) = command.expiry_ms {
+        kind = kind.expiry(Duration::from_millis(millis));
     }
     if let Some(partition) = command.partition.clone() {
         kind = kind.partition(move |_| partition.clone());

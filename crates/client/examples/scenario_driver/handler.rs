@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use queen_client::{
     BoxFuture, CancelCause, Error, Expiry, Job, JobError, JobKind, Lock, Middleware, Push,
@@ -12,6 +12,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
+use crate::batches::{self, Opening, Part};
 use crate::{Driver, HOUR, NAMESPACE, emit};
 
 const STEP: Duration = Duration::from_millis(5);
@@ -37,6 +38,8 @@ struct Orders {
     steps: Option<u64>,
     pause_at: Option<u64>,
     result_bytes: Option<usize>,
+    add_parts: Vec<Part>,
+    opens: Option<Opening>,
 }
 
 #[derive(Default, Deserialize)]
@@ -74,11 +77,7 @@ pub(crate) async fn all(driver: Arc<Driver>, jobs: Vec<Job>) -> Result<(), JobEr
     for job in &jobs {
         let orders: Orders = job.data()?;
         let (n, partition) = (orders.n, job.partition());
-        emit(
-            "start",
-            json!({"n": n, "partition": partition, "attempt": job.attempt(),
-            "headers": job.headers(), "kind": job.kind(), "batch": jobs.len()}),
-        );
+        report_start(job, n, jobs.len())?;
         if let Some(kind) = &orders.trace {
             driver.client.trace(job, kind, &n, &[&driver.queue]).await;
         }
@@ -86,6 +85,12 @@ pub(crate) async fn all(driver: Arc<Driver>, jobs: Vec<Job>) -> Result<(), JobEr
             job.progress(value);
         }
         take_steps(&driver.queue, job, &orders).await?;
+        for part in &orders.add_parts {
+            job.add_part(part.job(&driver, ""))?;
+        }
+        if let Some(opening) = &orders.opens {
+            opening.open(&driver, job).await?;
+        }
         let held = take_lock(&driver, job, &orders).await?;
         for name in &orders.locks {
             guard_with(&driver, job, name).await?;
@@ -122,6 +127,20 @@ pub(crate) async fn all(driver: Arc<Driver>, jobs: Vec<Job>) -> Result<(), JobEr
             false => act(&driver.queue, job, &orders)?,
         }
     }
+    Ok(())
+}
+
+fn report_start(job: &Job, n: u64, batch_size: usize) -> Result<(), JobError> {
+    let enqueued_at =
+        humantime::parse_rfc3339(job.enqueued_at())?.duration_since(SystemTime::UNIX_EPOCH)?;
+    let failure = job.failure().map(|it| {
+        json!({"kind": it.kind, "error": it.error, "expired": it.is_expired,
+            "deadLetterId": it.dead_letter_id})
+    });
+    let fields = json!({"n": n, "partition": job.partition(), "attempt": job.attempt(),
+        "headers": job.headers(), "kind": job.kind(), "batch": batch_size, "failure": failure,
+        "enqueuedAt": enqueued_at.as_millis(), "finished": job.batch().map(batches::finished)});
+    emit("start", fields);
     Ok(())
 }
 

@@ -1,9 +1,11 @@
 //! The driver for the conformance suite. `docs/internals/library-suite.md` describes its protocol.
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "its output is the protocol")]
 
+mod batches;
 mod commands;
 mod handler;
 
+use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -54,6 +56,7 @@ struct Settings {
     names_start: Option<bool>,
     kinds: Vec<String>,
     skip_kinds: Vec<String>,
+    kind_time_limits_ms: BTreeMap<String, u64>,
 }
 
 /// What the commands and the handlers share.
@@ -62,6 +65,14 @@ struct Driver {
     queue: String,
     group: String,
     lock: RwLock<Option<Lock>>,
+}
+
+impl Driver {
+    /// A kind on the driver's queue that names its group.
+    fn kind(&self, name: &str, key: &str) -> JobKind<Value, Value> {
+        let (kind, key) = (JobKind::new(name, &self.queue).group(&self.group), key.to_owned());
+        if key.is_empty() { kind } else { kind.key(move |_| key.clone()) }
+    }
 }
 
 fn emit(event: &str, mut fields: Value) {
@@ -133,7 +144,10 @@ fn connect(settings: &Settings) -> Result<Client, Failure> {
 }
 
 fn kind_handler(driver: &Arc<Driver>, name: &str, settings: &Settings) -> KindHandler {
-    let mut kind = JobKind::<Value, Value>::new(name, &driver.queue).group(&driver.group);
+    let mut kind = driver.kind(name, "");
+    if let Some(limit) = settings.kind_time_limits_ms.get(name) {
+        kind = kind.time_limit(Duration::from_millis(*limit));
+    }
     if let Some(ttl) = settings.result_ttl_seconds {
         kind = kind.result_ttl(Duration::from_secs(ttl));
     }

@@ -3,10 +3,14 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use serde::Deserialize;
 use serde_json::{Value, json};
 
+use super::EPOCH;
+use super::batches::{Batches, RecordedBatch};
 use crate::client::{Client, ClientOptions};
 use crate::error::Error;
+use crate::kinds::Priority;
 use crate::transport::{Attempt, BoxFuture, Transport};
 use crate::{lock, new_id};
 
@@ -28,6 +32,12 @@ pub struct Enqueued {
     pub delay: Option<Duration>,
     /// Its unique name.
     pub unique: Option<String>,
+    /// Its priority.
+    pub priority: Priority,
+    /// Its expiry.
+    pub expiry: Option<Duration>,
+    /// The name of its failure job's kind.
+    pub on_failure: Option<String>,
     /// The payload as JSON.
     pub payload: Value,
 }
@@ -44,34 +54,53 @@ impl Enqueued {
             partition: text("key").map(|key| format!("{key}/{name}")).unwrap_or(name),
             id: ["transactionId", "schedule", "idempotencyKey"].into_iter().find_map(text)?,
             unique: text("unique"),
-            delay: item.get("delayMs").and_then(Value::as_u64).map(Duration::from_millis),
+            delay: duration(item, "delayMs"),
+            priority: item
+                .get("priority")
+                .and_then(|it| Priority::deserialize(it).ok())
+                .unwrap_or_default(),
+            expiry: duration(item, "expiryMs"),
+            on_failure: text("onFailure"),
             payload: item.get("payload")?.clone(),
         })
     }
 }
 
-/// The jobs of the clients that it has made.
+/// The jobs and batches of the clients that it has made.
 #[derive(Clone, Debug, Default)]
-pub struct Recording(Arc<Mutex<Vec<Enqueued>>>);
+pub struct Recording {
+    jobs: Arc<Mutex<Vec<Enqueued>>>,
+    batches: Arc<Mutex<Batches>>,
+}
 
 impl Recording {
-    /// A client without a broker. It accepts pushes and [`Client::commit`], and refuses reads.
+    /// A client without a broker. It accepts pushes, batches and [`Client::commit`], and refuses reads
+    /// except those of a batch. No part runs, so each is pending until its batch is cancelled.
     pub fn client(&self) -> Result<Client, Error> {
         Client::with_transport(["http://recording"], ClientOptions::default(), self.clone())
     }
 
-    /// The jobs so far, in order.
+    /// The jobs so far, in order, without those of batches.
     pub fn jobs(&self) -> Vec<Enqueued> {
-        lock(&self.0).clone()
+        lock(&self.jobs).clone()
+    }
+
+    /// The batches so far, in the order in which they were opened.
+    pub fn batches(&self) -> Vec<RecordedBatch> {
+        lock(&self.batches).all()
     }
 
     fn record(&self, body: &Value) {
-        lock(&self.0).extend(jobs(body));
+        lock(&self.jobs).extend(jobs(body));
         list(body, "transactions").for_each(|transaction| self.record(transaction));
     }
 }
 
-fn list<'a>(body: &'a Value, name: &str) -> impl Iterator<Item = &'a Value> + use<'a> {
+pub(super) fn duration(object: &Value, name: &str) -> Option<Duration> {
+    object.get(name).and_then(Value::as_u64).map(Duration::from_millis)
+}
+
+pub(super) fn list<'a>(body: &'a Value, name: &str) -> impl Iterator<Item = &'a Value> + use<'a> {
     body.get(name).and_then(Value::as_array).into_iter().flatten()
 }
 
@@ -100,10 +129,18 @@ impl Transport for Recording {
         let list = |name| list(&body, name);
 
         let stored = |_| json!({"status": "queued", "offset": 0, "message_id": new_id()});
+        let is_of_batch = attempt.request.query.iter().any(|(name, _)| *name == "batch");
         let response = match &*attempt.request.path.join("/") {
             "health" => Ok(json!({"raft": {"kinds": u32::MAX, "clusterVersion": u32::MAX}})),
             "api/v1/jobs/enqueue" => {
                 Ok(json!({"jobs": jobs(&body).map(|job| result(&job)).collect::<Value>()}))
+            }
+            "api/v1/jobs/batch" => lock(&self.batches).add(&body),
+            "api/v1/jobs/batch/read" => lock(&self.batches).read(&body),
+            "api/v1/jobs/batch/cancel" => lock(&self.batches).cancel(&body),
+            "api/v1/dlq" if is_of_batch => Ok(json!({"messages": [], "total": 0})),
+            "api/v1/dlq/replay" if is_of_batch => {
+                Ok(json!({"replayed": 0, "remaining": 0, "to": EPOCH}))
             }
             "api/v1/push" => Ok(list("items").map(stored).collect()),
             "api/v1/transaction" => Ok(committed(&body)),

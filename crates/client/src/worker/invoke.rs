@@ -33,7 +33,7 @@ pub(super) async fn check(worker: &Arc<Running>) -> Result<(), String> {
 
 /// Runs the handler in a task of its own.
 pub(super) async fn handle(worker: &Arc<Running>, job: &Job) -> Result<(), JobError> {
-    let result = if worker.options.time_limit.is_some() {
+    let result = if worker.options.time_limit_of(job).is_some() {
         Box::pin(run_with_limit(worker, job)).await
     } else {
         handover::start(worker, job, None).await
@@ -85,7 +85,9 @@ pub(super) async fn run(
         Route::Skip => return Ok(()),
         Route::Unknown => return Err(JobError::retry(UNKNOWN_KIND_DELAY)),
     };
-    if let Some((limit, started)) = worker.options.time_limit.zip(started) {
+    if let Some(started) = started
+        && let Some(limit) = worker.options.time_limit_of(&job)
+    {
         // The lane is gone only if the worker has panicked.
         _ = started.send(job.start_time_limit(limit));
     }
@@ -138,7 +140,7 @@ async fn call(worker: &Running, chosen: &dyn Handler, job: &Job) -> Result<(), J
 
 /// Fails a message after its time limit. A handler may have returned early because it was cancelled.
 fn limited(worker: &Running, job: &Job, result: Result<(), JobError>) -> Result<(), JobError> {
-    match (result, worker.options.time_limit) {
+    match (result, worker.options.time_limit_of(job)) {
         (result, Some(limit))
             if job.is_over_time() && !matches!(result, Err(JobError::Fault(_))) =>
         {

@@ -19,6 +19,7 @@ use super::lease::Lease;
 use super::locks::JobLocks;
 use super::notes::Notes;
 use super::stop;
+use crate::batch::status::FinishedBatch;
 use crate::clock::Moment;
 use crate::error::Error;
 use crate::kinds::KIND_HEADER;
@@ -54,6 +55,12 @@ pub struct Message {
     /// The headers by name.
     #[serde(default)]
     pub headers: BTreeMap<String, String>,
+    pub(crate) failure: Option<Box<Failure>>,
+    pub(crate) batch: Option<Box<FinishedBatch>>,
+    /// The broker's ID of the batch whose part it is.
+    pub(crate) part_of: Option<Box<str>>,
+    /// Only a job that was delayed has it.
+    pub(crate) enqueued_at: Option<Box<str>>,
     pub(crate) partition_id: String,
     pub(crate) lease_id: String,
     /// Other leases may hold other messages of its partition (rule W23).
@@ -76,8 +83,28 @@ impl Message {
 impl fmt::Display for Message {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { transaction_id, partition, offset, .. } = self;
-        write!(f, "message {transaction_id} (partition {partition}, offset {offset})")
+        write!(f, "message {transaction_id} (")?;
+        if let Some(kind) = self.headers.get(KIND_HEADER) {
+            write!(f, "kind {kind}, ")?;
+        }
+        write!(f, "partition {partition}, offset {offset})")
     }
+}
+
+/// What [`Job::failure`] tells a failure job about the job that has failed.
+#[derive(Clone, Debug, Deserialize, PartialEq, Eq)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Failure {
+    /// The name of that job's kind.
+    pub kind: String,
+    /// Its last error, or `expired`.
+    pub error: String,
+    /// Whether it has reached its [expiry](crate::JobKind::expiry).
+    #[serde(rename = "expired")]
+    pub is_expired: bool,
+    /// The ID for [`DeadLetters::replay`](crate::DeadLetters::replay).
+    pub dead_letter_id: String,
 }
 
 /// Why a handler should stop.
@@ -88,7 +115,7 @@ pub enum CancelCause {
     Cancelled,
     /// The worker was aborted, or has reached its stop timeout.
     Stopped,
-    /// The handler has reached the worker's time limit.
+    /// The handler has reached the time limit of its kind or its worker.
     TimeLimit,
     /// The lease could not be renewed, so another worker may get the job.
     LeaseLost,
@@ -111,7 +138,7 @@ struct Inner {
     control: Control,
     /// A late renewal must not undo a cancellation that the handler has seen.
     is_cancelled: AtomicBool,
-    /// Set when the handler starts, if the worker has a time limit.
+    /// Set when the handler starts, if it has a time limit.
     time_limit: OnceLock<TimeLimit>,
     middleware: Chain,
     /// Set when the handler has returned.
@@ -188,6 +215,21 @@ impl Job {
     /// The header `kind`.
     pub fn kind(&self) -> Option<&str> {
         self.headers().get(KIND_HEADER).map(String::as_str)
+    }
+
+    /// What has failed, if it is a [failure job](crate::JobKind::on_failure).
+    pub fn failure(&self) -> Option<&Failure> {
+        self.message().failure.as_deref()
+    }
+
+    /// The time of the enqueue, in RFC 3339. For a delayed job, that is before its delay.
+    pub fn enqueued_at(&self) -> &str {
+        let message = self.message();
+        message.enqueued_at.as_deref().unwrap_or(&message.created_at)
+    }
+
+    pub(crate) fn middleware(&self) -> &Chain {
+        &self.0.middleware
     }
 
     /// The handle of the worker that runs this job.
@@ -305,7 +347,7 @@ impl Job {
         )
     }
 
-    pub(super) fn batch(&self) -> Vec<Self> {
+    pub(super) fn with_followers(&self) -> Vec<Self> {
         (0..=self.followers()).map(|at| Self(Arc::clone(&self.0), at)).collect()
     }
 

@@ -17,6 +17,7 @@ pub struct KindHandler {
     pub(crate) queue: String,
     pub(crate) group: Option<String>,
     pub(crate) result_ttl: Option<Duration>,
+    pub(crate) time_limit: Option<Duration>,
     pub(crate) handler: Arc<dyn Handler>,
 }
 
@@ -71,7 +72,7 @@ impl Options {
     /// The queues to consume, each with its group.
     pub(super) fn queues(&self) -> Result<BTreeMap<&str, &str>, Error> {
         let (mut seen, mut queues) = (BTreeSet::new(), BTreeMap::new());
-        for KindHandler { kind, queue, group, result_ttl, .. } in &self.kinds {
+        for KindHandler { kind, queue, group, result_ttl, time_limit, .. } in &self.kinds {
             let Some(group) = group.as_deref() else {
                 return Err(Error::invalid(format!(
                     "the kind {kind:?} names no group: give it one, or use worker_for"
@@ -87,8 +88,10 @@ impl Options {
                 let text = format!("the kind {kind:?} has two handlers, or is skipped: keep one");
                 return Err(Error::invalid(text));
             }
-            if kind.is_empty() || *result_ttl == Some(Duration::ZERO) {
-                return Err(Error::invalid("a kind needs a name, and a result_ttl above 0"));
+            if kind.is_empty() || [result_ttl, time_limit].contains(&&Some(Duration::ZERO)) {
+                return Err(Error::invalid(
+                    "a kind needs a name, and its result_ttl and time_limit must be above 0",
+                ));
             }
         }
         if !self.has_plain_handler && self.result_ttl.is_some() {
@@ -109,6 +112,13 @@ impl Options {
             None if self.kinds.is_empty() => Route::Plain,
             None if kind.is_empty() && self.has_plain_handler => Route::Plain,
             None => Route::Unknown,
+        }
+    }
+
+    pub(super) fn time_limit_of(&self, job: &Job) -> Option<Duration> {
+        match self.route(job) {
+            Route::Kind(handler) => handler.time_limit.or(self.time_limit),
+            Route::Plain | Route::Skip | Route::Unknown => self.time_limit,
         }
     }
 

@@ -349,7 +349,7 @@ impl Ack {
 
     /// The acks of the further jobs.
     fn repeated(&self) -> impl Iterator<Item = Self> {
-        let jobs = if self.repeats == 0 { Vec::new() } else { self.job.batch() };
+        let jobs = if self.repeats == 0 { Vec::new() } else { self.job.with_followers() };
         jobs.into_iter().skip(1).map(|job| {
             let error = self.error.as_deref().map(|it| shorten(it, REPEATED_ERROR_BYTES_MAX));
             Self { job, error, repeats: 0, ..*self }
