@@ -7,21 +7,19 @@
 //!       Transport   one HTTP exchange: reqwest, or the caller's own
 //! ```
 //!
-//! The crate uses only the public HTTP API, and depends on no other crate of the broker. `queen work` is built on it.
+//! The crate uses only the public HTTP API, and depends on no crate of the broker. The last two layers are in
+//! `queen-client-connection`. `queen work` is built on it.
 #![forbid(unsafe_code)]
 #![allow(clippy::missing_errors_doc, reason = "`ErrorKind` describes the errors of all calls")]
 
-mod background;
 mod batch;
 mod cancel;
 mod client;
-mod clock;
 mod connection;
 mod dead_letters;
 mod enqueue;
 #[cfg(feature = "reqwest")]
 mod environment;
-mod error;
 #[cfg(feature = "reqwest")]
 mod http;
 mod job_handle;
@@ -31,7 +29,6 @@ mod kv;
 mod locks;
 mod middleware;
 mod payload;
-mod platform;
 mod producer;
 mod push;
 mod queue_options;
@@ -40,16 +37,12 @@ mod reports;
 mod results;
 pub mod testing;
 mod timers;
-mod token;
 #[cfg(feature = "opentelemetry")]
 mod trace;
 mod transaction;
-mod transport;
 #[cfg(doctest)]
 mod type_tests;
 mod worker;
-
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 pub use batch::NewBatch;
 pub use batch::handle::BatchHandle;
@@ -62,8 +55,6 @@ pub use clock::Moment;
 pub use dead_letters::{DeadLetter, DeadLetterListing, DeadLetters};
 pub use enqueue::NewJob;
 pub use error::{Error, ErrorKind};
-#[cfg(feature = "reqwest")]
-pub use http::HttpTransport;
 pub use job_handle::{JobHandle, JobState, JobStatus};
 pub use keys::{KeyBacklog, KeyLimits, KeyScope, KeySettings, Purged, Share};
 pub use kinds::{JobKind, Priority};
@@ -74,6 +65,9 @@ pub use producer::receipt::{Pushed, Receipt};
 pub use push::Push;
 #[doc(hidden)]
 pub use push::spread_partition;
+#[cfg(feature = "reqwest")]
+pub use queen_client_connection::http::HttpTransport;
+use queen_client_connection::{clock, error, lock, new_id, token, transport};
 pub use reports::{BlockingJob, GroupReport, JobEvent, JobReport, LastError, Progress};
 pub use timers::{Timers, When};
 #[cfg(feature = "reqwest")]
@@ -88,13 +82,3 @@ pub use worker::handler::{Handler, JobError};
 pub use worker::job::{CancelCause, Failure, Job, Message};
 pub use worker::routes::KindHandler;
 pub use worker::{Start, Worker};
-
-/// No code of the caller runs under the crate's locks, so a panic cannot leave their data half changed.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-/// A unique ID for a message, a transaction or the owner of a lock.
-fn new_id() -> String {
-    uuid::Uuid::now_v7().hyphenated().encode_lower(&mut uuid::Uuid::encode_buffer()).to_owned()
-}

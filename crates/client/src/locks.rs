@@ -145,7 +145,7 @@ impl Locks<'_> {
         };
         if let Some(job) = job {
             job.note_granted_lock(name);
-            job.adopt(&held, &self.0.connection.background.handle()?);
+            job.adopt(&held, &self.0.connection.background()?);
         }
         Ok(Some(Lock { held, renewals: JoinSet::new() }))
     }
@@ -167,7 +167,7 @@ impl Lock {
     /// Renews the lock on a thread of the library, until it is released, dropped or [lost](Lock::lost).
     pub fn keep_renewed(&mut self) -> Result<(), Error> {
         if self.renewals.is_empty() {
-            let background = self.held.client.connection.background.handle()?;
+            let background = self.held.client.connection.background()?;
             self.renewals.spawn_on(Arc::clone(&self.held).keep(), &background);
         }
         Ok(())

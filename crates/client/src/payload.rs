@@ -75,7 +75,7 @@ pub(crate) fn decode<'a, T: Deserialize<'a>>(json: &'a str, root: &str) -> Resul
 }
 
 pub(crate) fn invalid_payload(reason: String) -> Error {
-    Error { code: Some("invalid_payload".to_owned()), ..Error::invalid(reason) }
+    Error::invalid(reason).with_code("invalid_payload")
 }
 
 fn without_value(error: &serde_json::Error) -> String {

@@ -424,10 +424,9 @@ impl Connection {
         let timeout_max = transaction.attempt_max();
         let _turns = transaction.fix_guards().await;
         let body = transaction.into_body(None, Some(new_id()))?;
+        let request = Request::post(&["transaction"]).text(body).within(timeout_max);
         // The renewal of a guard waits for this call, so it must not wait for a turn.
-        let takes_turns = timeout_max.is_none();
-        let request =
-            Request { timeout_max, takes_turns, ..Request::post(&["transaction"]).text(body) };
+        let request = if timeout_max.is_some() { request } else { request.in_turn() };
         self.call::<Response<T>>(&request.checking(VersionCheck::Strict)).await?.into_results()
     }
 }

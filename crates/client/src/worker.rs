@@ -329,7 +329,7 @@ impl Worker {
         if queues.iter().any(|(queue, group)| queue.is_empty() || group.is_empty()) {
             return Err(Error::invalid("the queue and the group must not be empty"));
         }
-        let background = self.connection.background.handle()?;
+        let background = self.connection.background()?;
         let _stop = StopOnDrop(self.control());
         // They share the control, so a failure in one queue stops the others.
         let runs = queues.into_iter().map(|(queue, group)| {

@@ -92,7 +92,8 @@ impl Waits {
     async fn read(&self, waits: Vec<Wait>, time: Duration) -> Vec<Wait> {
         let jobs: Value = waits.iter().map(|it| it.target.wanted(&it.group, true)).collect();
         let body = json!({"jobs": jobs, "waitMs": clock::millis(time)});
-        let request = Request { poll_length: time, ..Request::post(&["jobs", "read"]).json(&body) };
+        let mut request = Request::post(&["jobs", "read"]).json(&body);
+        request.poll_length = time;
         let is_complete = |response: &Response| response.jobs.len() == waits.len();
         let is_wanted = || waits.iter().any(|it| !it.reply.is_closed());
         let (deadline, url) = (self.connection.deadline(), self.connection.current_url());

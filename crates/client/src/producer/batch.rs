@@ -88,11 +88,7 @@ pub(super) async fn send(
         {
             let part = std::mem::take(&mut batch.sending);
             if error.is_transient() {
-                batch.fail(
-                    producer,
-                    part,
-                    &Error { may_have_taken_effect: false, ..error.clone() },
-                );
+                batch.fail(producer, part, &error.clone().with_effect(false));
                 batch.set_aside(producer, Some(&Arc::new(error)));
             } else {
                 for item in part {
@@ -127,8 +123,7 @@ pub(super) async fn send(
                 let earlier =
                     part.iter().find_map(|it| Some(Arc::clone(&it.setback.as_ref()?.error)));
                 // Each item knows already whether it may be stored.
-                let earlier =
-                    earlier.map(|it| Error { may_have_taken_effect: false, ..(*it).clone() });
+                let earlier = earlier.map(|it| (*it).clone().with_effect(false));
                 batch.fail(producer, part, &earlier.unwrap_or(error));
                 batch.set_aside(producer, None);
             }

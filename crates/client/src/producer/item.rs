@@ -95,7 +95,7 @@ impl Item {
     }
 
     pub(super) fn fail(self, error: &Error) {
-        let error = Error { may_have_taken_effect: self.may_be_stored, ..error.clone() };
+        let error = error.clone().with_effect(self.may_be_stored);
         // Without a receipt, dropping the failure logs it.
         let failure = Unread::new(self.key.0.clone(), error.of_push(&self.id), self.unread);
         drop(self.reply.send(Err(failure)));

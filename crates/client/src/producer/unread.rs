@@ -46,7 +46,7 @@ impl UnreadFailures {
                 let message = format!(
                     "{count} of the enqueued pushes failed, and nobody read the result: {example}"
                 );
-                Err(Error { message, ..example })
+                Err(example.with_message(message))
             }
             _ => Ok(()),
         }

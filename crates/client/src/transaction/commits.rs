@@ -79,7 +79,7 @@ impl Progress {
             return Error::no_response("no response before the call's deadline");
         }
         let error = self.failure.clone().filter(Error::is_transient).unwrap_or_else(not_sent);
-        Error { may_have_taken_effect: self.is_uncertain(), ..error }
+        error.with_effect(self.is_uncertain())
     }
 }
 
@@ -143,7 +143,7 @@ impl Commits {
 
 fn shut_down(progress: &Progress) -> Error {
     let error = Error::new(ErrorKind::Unavailable, "the runtime that sent the call has shut down");
-    Error { may_have_taken_effect: progress.expiry().may_have_taken_effect, ..error }
+    error.with_effect(progress.expiry().may_have_taken_effect)
 }
 
 /// Gives up a call's place if its caller leaves before a sender has taken it.

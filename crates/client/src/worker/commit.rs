@@ -170,7 +170,7 @@ impl Commit {
         timeout_max: Option<Duration>,
     ) -> Result<Decision, Error> {
         let request = Request::post(&["transaction"]).text(self.0.to_string());
-        worker.attempt(&Request { timeout_max, ..request }, attempt_timeout(worker)).await
+        worker.attempt(&request.within(timeout_max), attempt_timeout(worker)).await
     }
 
     async fn send_shared(

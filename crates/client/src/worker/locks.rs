@@ -94,10 +94,7 @@ impl Job {
         let message = format!(
             "the lock {name:?} is still held, and its holder may need a lock that guards this job"
         );
-        Err(Error {
-            code: Some("lock_wait".to_owned()),
-            ..Error::new(ErrorKind::Conflict, message)
-        })
+        Err(Error::new(ErrorKind::Conflict, message).with_code("lock_wait"))
     }
 
     pub(crate) fn note_granted_lock(&self, name: &str) {

@@ -112,7 +112,7 @@ async fn poll(
     let mut path = vec!["pop", "queue", &options.queue];
     path.extend(options.partition.iter().flat_map(|name| ["partition", name.as_str()]));
     let attempt_timeout = worker.connection.options.timeout;
-    let can_end = !options.drain && worker.connection.can_end_polls.load(Ordering::Relaxed);
+    let can_end = !options.drain && worker.connection.can_end_polls();
     let short = if options.drain { POLL_MIN } else { POLL };
     // A longer poll gets no more time, so that a frozen node is left as soon (rule W21).
     let limit = short.saturating_add(attempt_timeout);

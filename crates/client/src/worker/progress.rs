@@ -51,7 +51,7 @@ pub(super) fn submit(connection: &Arc<Connection>, jobs: impl IntoIterator<Item 
     let mut state = lock(&connection.progress.0);
     state.jobs.extend(jobs);
     if !std::mem::replace(&mut state.has_task, true)
-        && let Ok(background) = connection.background.handle()
+        && let Ok(background) = connection.background()
     {
         background.spawn(run(Arc::clone(connection)));
     }

@@ -14,7 +14,7 @@ impl Worker {
     /// Tokio never removes a signal handler, so these signals no longer end the process after it has returned.
     pub async fn serve(self) -> Result<(), Error> {
         // On the library's runtime, so that handlers that block the application's cannot delay the stop.
-        let background = self.connection.background.handle()?;
+        let background = self.connection.background()?;
         let listening = {
             let _entered = background.enter();
             Signals::listen()

@@ -269,10 +269,9 @@ impl<'a> Retries<'a> {
         let is_expired = self.job.lease().expiry().has_passed() || is_stop_due;
         let must_stop = control.is_aborted() || (is_expired && control.is_stopping());
         if !error.is_transient() || (must_stop && worker.options.strict_stop) {
-            return Err(Error {
-                message: format!("{error}: {message} may be redelivered"),
-                ..error.clone()
-            });
+            return Err(error
+                .clone()
+                .with_message(format!("{error}: {message} may be redelivered")));
         }
         if must_stop || (is_expired && self.began.plus(self.patience).has_passed()) {
             worker.emit(&Event::Unsettled { message, reason: &error.message });

@@ -12,11 +12,12 @@ use crate::error::Error;
 
 /// The header that names the holder of a lease.
 pub const CONSUMER_HEADER: &str = "x-queen-consumer";
-pub(crate) const POLL_ID_HEADER: &str = "queen-poll-id";
+/// The header that names a long poll, so that its worker can end it.
+pub const POLL_ID_HEADER: &str = "queen-poll-id";
 /// Leaves room for the process ID in the header's 128 bytes.
 const HOST_BYTES_MAX: usize = 112;
 
-/// The future that the methods of [`Transport`] and [`Handler`](crate::Handler) return.
+/// The future that the methods of the library's traits, such as [`Transport`], return.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// Sends requests to a broker.
@@ -72,7 +73,8 @@ impl Attempt<'_> {
 
 /// What a request needs to know about its node. Each level includes the previous one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum VersionCheck {
+pub enum VersionCheck {
+    /// It goes to a node of any release.
     #[default]
     None,
     /// It passes also if `/health` shows no version, as behind some proxies.
@@ -100,8 +102,10 @@ pub struct Request {
     /// Shortens each attempt.
     pub(crate) timeout_max: Option<Duration>,
     /// How long the broker may hold it.
-    pub(crate) poll_length: Duration,
-    pub(crate) version_check: VersionCheck,
+    #[doc(hidden)]
+    pub poll_length: Duration,
+    #[doc(hidden)]
+    pub version_check: VersionCheck,
     /// Whether each attempt waits for one of a limited number of turns.
     pub(crate) takes_turns: bool,
 }
@@ -128,8 +132,15 @@ impl Request {
     }
 
     /// For a call that every running job can make at once. Each would otherwise open a connection.
-    pub(crate) fn in_turn(self) -> Self {
+    #[doc(hidden)]
+    pub fn in_turn(self) -> Self {
         Self { takes_turns: true, ..self }
+    }
+
+    /// Shortens each attempt.
+    #[doc(hidden)]
+    pub fn within(self, timeout_max: Option<Duration>) -> Self {
+        Self { timeout_max, ..self }
     }
 
     /// Adds a query parameter.
@@ -148,27 +159,33 @@ impl Request {
         Self { is_repeatable: true, ..self }
     }
 
-    pub(crate) fn health() -> Self {
+    #[doc(hidden)]
+    pub fn health() -> Self {
         Self { path: vec!["health".to_owned()], ..Self::get(&[]) }
     }
 
-    pub(crate) fn get(path: &[&str]) -> Self {
+    #[doc(hidden)]
+    pub fn get(path: &[&str]) -> Self {
         Self::new("GET", path).repeatable()
     }
 
-    pub(crate) fn post(path: &[&str]) -> Self {
+    #[doc(hidden)]
+    pub fn post(path: &[&str]) -> Self {
         Self::new("POST", path).repeatable()
     }
 
-    pub(crate) fn text(self, body: String) -> Self {
+    #[doc(hidden)]
+    pub fn text(self, body: String) -> Self {
         Self { body: Some(body.into_bytes()), ..self }
     }
 
-    pub(crate) fn checking(self, version_check: VersionCheck) -> Self {
+    #[doc(hidden)]
+    pub fn checking(self, version_check: VersionCheck) -> Self {
         Self { version_check, ..self }
     }
 
-    pub(crate) fn with_some(self, name: &'static str, value: Option<impl Display>) -> Self {
+    #[doc(hidden)]
+    pub fn with_some(self, name: &'static str, value: Option<impl Display>) -> Self {
         match value {
             Some(value) => self.with(name, value),
             None => self,

@@ -109,7 +109,8 @@ impl Error {
     }
 
     /// Reads the body of a response that is not a success.
-    pub(crate) fn from_response(url: &str, status: u16, body: &[u8]) -> Self {
+    #[doc(hidden)]
+    pub fn from_response(url: &str, status: u16, body: &[u8]) -> Self {
         #[derive(Deserialize)]
         struct Body {
             error: String,
@@ -132,22 +133,46 @@ impl Error {
         error
     }
 
-    pub(crate) fn invalid(message: impl Into<String>) -> Self {
+    #[doc(hidden)]
+    pub fn invalid(message: impl Into<String>) -> Self {
         Self::new(ErrorKind::Invalid, message)
     }
 
     /// A refusal inside a successful response.
-    pub(crate) fn refusal(kind: ErrorKind, code: Option<String>, message: Option<String>) -> Self {
+    #[doc(hidden)]
+    pub fn refusal(kind: ErrorKind, code: Option<String>, message: Option<String>) -> Self {
         let kind = if is_full(code.as_deref()) { ErrorKind::Full } else { kind };
         Self { code, is_from_broker: true, ..Self::new(kind, message.unwrap_or_default()) }
     }
 
-    pub(crate) fn of_push(self, transaction_id: &str) -> Self {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn of_push(self, transaction_id: &str) -> Self {
         Self { transaction_id: Some(transaction_id.into()), ..self }
     }
 
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_code(self, code: &str) -> Self {
+        Self { code: Some(code.to_owned()), ..self }
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_message(self, message: String) -> Self {
+        Self { message, ..self }
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_effect(self, may_have_taken_effect: bool) -> Self {
+        Self { may_have_taken_effect, ..self }
+    }
+
     /// Combines this failure with one at another URL. A response says more than the lack of one.
-    pub(crate) fn after(self, earlier: Self) -> Self {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn after(self, earlier: Self) -> Self {
         let may_have_taken_effect = self.may_have_taken_effect || earlier.may_have_taken_effect;
         if !self.is_transient() {
             return Self { may_have_taken_effect, ..self };
@@ -157,13 +182,15 @@ impl Error {
         Self { message, may_have_taken_effect, ..if is_silent { earlier } else { self } }
     }
 
-    pub(crate) fn is_transient(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_transient(&self) -> bool {
         self.kind == ErrorKind::Unavailable
     }
 
     /// Whether one queue can have caused this transient refusal, as an encrypted one does on a node
     /// without a key.
-    pub(crate) fn may_concern_one_queue(&self) -> bool {
+    #[doc(hidden)]
+    pub fn may_concern_one_queue(&self) -> bool {
         self.status == Some(503) && self.code.as_deref() == Some("retry")
     }
 
@@ -173,13 +200,14 @@ impl Error {
     }
 
     /// Whether one item of the request can have caused the refusal.
-    pub(crate) fn is_about_content(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_about_content(&self) -> bool {
         matches!(self.kind, ErrorKind::Invalid | ErrorKind::Forbidden)
     }
 }
 
 /// Joins the texts of an error and its sources.
-pub(crate) fn describe(error: &(dyn std::error::Error + 'static)) -> String {
+pub fn describe(error: &(dyn std::error::Error + 'static)) -> String {
     let chain = std::iter::successors(Some(error), |error| error.source());
     chain.map(ToString::to_string).collect::<Vec<_>>().join(": ")
 }

@@ -13,18 +13,19 @@ use crate::transport::{Attempt, Reported, Request, VersionCheck};
 /// The `raft.kinds` of release 0.8.0.
 const KINDS_MIN: u64 = 14;
 /// The cluster version of progress, checkpoints and repairs.
-pub(crate) const NOTES_VERSION: u64 = 14;
+pub const NOTES_VERSION: u64 = 14;
 /// The cluster version from which the broker enqueues and reads jobs.
-pub(crate) const ENQUEUE_VERSION: u64 = 15;
+pub const ENQUEUE_VERSION: u64 = 15;
 const TOO_OLD: &str = "cluster_version";
 
 impl Connection {
     /// Precedes a request whose fields need this cluster version (rule D8).
-    pub(crate) async fn require(&self, version: u64) -> Result<(), Error> {
+    pub async fn require(&self, version: u64) -> Result<(), Error> {
         self.require_until(version, self.deadline()).await
     }
 
-    pub(crate) async fn require_until(&self, version: u64, deadline: Moment) -> Result<(), Error> {
+    /// As [`Connection::require`], with a deadline.
+    pub async fn require_until(&self, version: u64, deadline: Moment) -> Result<(), Error> {
         if self.cluster_version.load(Relaxed) < version {
             let health: Value =
                 Box::pin(self.call_until(deadline, &Request::health(), |_| true)).await?;
@@ -32,7 +33,7 @@ impl Connection {
             self.cluster_version.fetch_max(seen, Relaxed);
             if seen < version {
                 let text = format!("this call needs cluster version {version}: upgrade every node");
-                return Err(Error { code: Some(TOO_OLD.to_owned()), ..Error::invalid(text) });
+                return Err(Error::invalid(text).with_code(TOO_OLD));
             }
         }
         Ok(())
@@ -104,5 +105,5 @@ fn shows_version(url: &str, health: &[u8]) -> Result<bool, Error> {
         "{url} runs release {release} (cluster version {kinds}): \
          upgrade the broker to 0.8.0 or later"
     );
-    Err(Error { code: Some(TOO_OLD.to_owned()), ..Error::invalid(text) })
+    Err(Error::invalid(text).with_code(TOO_OLD))
 }

@@ -15,7 +15,8 @@ pub struct Moment(Duration);
 
 impl Moment {
     /// A time that has always passed.
-    pub(crate) const PAST: Self = Self(Duration::ZERO);
+    #[doc(hidden)]
+    pub const PAST: Self = Self(Duration::ZERO);
 
     /// The current time.
     pub fn now() -> Self {
@@ -46,17 +47,18 @@ impl Moment {
 }
 
 /// The API counts TTLs and leases in whole seconds. This rounds up.
-pub(crate) fn seconds(duration: Duration) -> u64 {
+pub fn seconds(duration: Duration) -> u64 {
     duration.as_secs().saturating_add((duration.subsec_nanos() > 0).into())
 }
 
 /// A random time between half of `duration` and all of it.
-pub(crate) fn jittered(duration: Duration) -> Duration {
+pub fn jittered(duration: Duration) -> Duration {
     // The last byte of the ID is random.
     let [.., random] = uuid::Uuid::now_v7().into_bytes();
     duration.saturating_sub(duration / 512 * u32::from(random))
 }
 
-pub(crate) fn millis(duration: Duration) -> u64 {
+/// It saturates instead of overflowing.
+pub fn millis(duration: Duration) -> u64 {
     duration.as_millis().try_into().unwrap_or(u64::MAX)
 }

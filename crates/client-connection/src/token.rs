@@ -10,8 +10,8 @@ use tokio::sync::Mutex;
 use crate::error::{Error, ErrorKind};
 use crate::transport::BoxFuture;
 
-pub(crate) type Callback =
-    Arc<dyn Fn() -> BoxFuture<'static, Result<String, String>> + Send + Sync>;
+/// Supplies the bearer token, or says why it cannot.
+pub type Callback = Arc<dyn Fn() -> BoxFuture<'static, Result<String, String>> + Send + Sync>;
 
 #[derive(Clone)]
 pub(crate) struct Token {
