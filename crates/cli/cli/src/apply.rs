@@ -51,7 +51,7 @@ pub struct Args {
 pub(crate) fn run(args: &Args) -> Result<(), Failure> {
     let document = args.file.as_deref().map(read).transpose()?;
     let node = Node::new(&args.connection)?;
-    let get = |request: &Request| match retry::patiently(|| node.call(&Call::of(request))) {
+    let get = |request: &Request| match retry::patiently(|| node.call(&call_of(request))) {
         Err(error) if error.is_missing() => Ok(None),
         reply => reply.map(|reply| Some(reply.into_body())).map_err(|error| error.text),
     };
@@ -112,7 +112,7 @@ fn warn(warnings: &[String]) {
 }
 
 fn send(node: &Node, change: &Change) -> Result<(), CallError> {
-    retry::patiently(|| node.call(&Call::of(&change.request))).map(drop)
+    retry::patiently(|| node.call(&call_of(&change.request))).map(drop)
 }
 
 fn read(path: &Path) -> Result<Document, Failure> {
@@ -154,4 +154,14 @@ fn print(document: &Document) -> Result<(), Failure> {
         note(&format!("warning: the payload of {timer} is not JSON, so the file omits it"));
     }
     Ok(())
+}
+
+/// Every request of a plan is safe to repeat.
+fn call_of(request: &Request) -> Call {
+    let path: Vec<&str> = request.path.iter().map(String::as_str).collect();
+    let mut call = Call::new(request.method, &path).repeatable();
+    if let Some(body) = &request.body {
+        call = call.body(body.to_string().into_bytes());
+    }
+    request.query.iter().fold(call, |call, (name, value)| call.query(name, value))
 }

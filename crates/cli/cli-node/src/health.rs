@@ -16,16 +16,16 @@ const WATCH_TIME: Duration = Duration::from_secs(4);
 
 /// What is used of `/health`.
 #[derive(Debug, Deserialize)]
-pub(crate) struct Health {
+pub struct Health {
     /// Why it does not serve.
     #[serde(default)]
-    pub(crate) reason: Option<String>,
+    pub reason: Option<String>,
     /// Damage that it has met.
     #[serde(default)]
-    pub(crate) damage: Option<String>,
+    pub damage: Option<String>,
     /// The queues whose expiry is suspended after a restore.
     #[serde(default, rename = "expirySuspended")]
-    pub(crate) expiry_suspended: u64,
+    pub expiry_suspended: u64,
     status: Option<String>,
     raft: Option<RaftHealth>,
 }
@@ -44,7 +44,7 @@ struct LinkHealth {
 
 impl Health {
     /// Whether the node has an empty directory and does not serve yet.
-    pub(crate) fn is_waiting_to_join(&self) -> bool {
+    pub fn is_waiting_to_join(&self) -> bool {
         self.status.as_deref() != Some("healthy")
             && self.raft.as_ref().is_some_and(|raft| raft.applied == Some(0))
     }
@@ -52,7 +52,7 @@ impl Health {
 
 /// How well a node suits a command, best first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Rank {
+pub(crate) enum Rank {
     Serving,
     /// A voter of a cluster that accepts writes. It may be in an election.
     NotServing,
@@ -81,7 +81,7 @@ impl Rank {
 
 /// Asks all nodes at once, and returns them best first, otherwise in their order. It does not wait for the nodes behind the
 /// first one that serves, so they count as silent if they are slower.
-pub(super) async fn rank(http: Arc<Http>) -> Vec<(Rank, String)> {
+pub(crate) async fn rank(http: Arc<Http>) -> Vec<(Rank, String)> {
     let ask = |url: &str| {
         let (http, url) = (http.with_urls(vec![url.to_owned()]).without_token(), url.to_owned());
         tokio::spawn(async move {
@@ -105,7 +105,7 @@ pub(super) async fn rank(http: Arc<Http>) -> Vec<(Rank, String)> {
 
 /// Completes when a node does not respond to `/health` either. A frozen node keeps its connections open, and a request would
 /// wait for its whole timeout.
-pub(super) async fn until_silent(http: &Http, url: &str) -> Error {
+pub(crate) async fn until_silent(http: &Http, url: &str) -> Error {
     loop {
         tokio::time::sleep(WATCH_TIME).await;
         let checked = http.exchange(url, &Call::get(&["health"]).request, WATCH_TIME).await;

@@ -6,8 +6,9 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use queen_terminal::failure::Failure;
+
 use super::{Call, CallError, Node, Reply};
-use crate::failure::Failure;
 use crate::retry;
 
 /// A connection that closes under a smaller body has another cause than its size.
@@ -16,34 +17,40 @@ const CUT_OFF_BYTES_MIN: usize = 16 << 10;
 const REMEMBERED: Duration = Duration::from_mins(1);
 
 /// The size of the body that was last refused, and when.
-pub(super) type Refused = Mutex<Option<(usize, Instant)>>;
+pub(crate) type Refused = Mutex<Option<(usize, Instant)>>;
 
 /// Whether a batch may be split between two items.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Cut {
+pub enum Cut {
+    /// The split does no harm.
     Freely,
+    /// Only if the batch has no place to split freely.
     AsLastResort,
+    /// They must be in one request.
     Never,
 }
 
 /// The items of a batch that have not been sent yet.
-pub(crate) struct Parts<'a, T> {
-    pub(crate) rest: &'a [T],
-    pub(crate) cut: fn(&T, &T) -> Cut,
+pub struct Parts<'a, T> {
+    /// The items, in order.
+    pub rest: &'a [T],
+    /// Whether a request may end between these neighbours.
+    pub cut: fn(&T, &T) -> Cut,
     /// Whether temporary failures are retried.
-    pub(crate) is_patient: bool,
+    pub is_patient: bool,
 }
 
 /// The items of one request, and its result.
-pub(crate) type Sent<'a, T> = (&'a [T], Result<Reply, CallError>);
+pub type Sent<'a, T> = (&'a [T], Result<Reply, CallError>);
 
 impl<'a, T> Parts<'a, T> {
-    pub(crate) fn of(items: &'a [T]) -> Self {
+    /// Items that may be split anywhere, and are retried.
+    pub fn of(items: &'a [T]) -> Self {
         Self { rest: items, cut: |_, _| Cut::Freely, is_patient: true }
     }
 
     /// Sends the next items, as many as are accepted in one request; `None` after the last.
-    pub(crate) fn send(
+    pub fn send(
         &mut self,
         node: &Node,
         request: impl Fn(&[T]) -> Result<Call, Failure>,

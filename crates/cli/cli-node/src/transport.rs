@@ -14,6 +14,8 @@ use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use queen_client::{Attempt, BoxFuture, Error, Request, Transport, parse_retry_after};
+use queen_terminal::failure::Failure;
+use queen_terminal::output::note;
 use queen_tls::rustls::ClientConfig;
 use tokio::task::spawn_blocking;
 
@@ -21,7 +23,6 @@ use super::body::{self, Body};
 use super::health::Rank;
 use super::tls::{self, TlsFiles};
 use super::{Call, address, error, health, release};
-use crate::failure::Failure;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Below the idle timeout of a node and of common proxies.
@@ -44,7 +45,7 @@ impl Lost {
 }
 
 /// The connections to a list of URLs, which is not empty.
-pub(super) struct Http {
+pub(crate) struct Http {
     /// Each with whether it has ever responded. Before that, a failure suggests a wrong address.
     urls: Vec<(String, AtomicBool)>,
     /// The index of the URL that responded last.
@@ -61,7 +62,7 @@ pub(super) struct Http {
 }
 
 impl Http {
-    pub(super) fn new(
+    pub(crate) fn new(
         urls: Vec<String>,
         files: &TlsFiles,
         authorization: Option<HeaderValue>,
@@ -92,50 +93,50 @@ impl Http {
     }
 
     /// The same connections, certificates and token for other URLs.
-    pub(super) fn with_urls(&self, urls: Vec<String>) -> Self {
+    pub(crate) fn with_urls(&self, urls: Vec<String>) -> Self {
         let pool = lock(&self.pool).clone();
         let http = Self::of(urls, pool, self.tls.clone(), self.authorization.clone());
         Self { tenant: self.tenant.clone(), checked: self.checked.clone(), ..http }
     }
 
-    pub(super) fn refusing_old_nodes(self) -> Self {
+    pub(crate) fn refusing_old_nodes(self) -> Self {
         Self { checked: Some(Arc::default()), ..self }
     }
 
-    pub(super) fn with_tenant(self, tenant: Option<String>) -> Self {
+    pub(crate) fn with_tenant(self, tenant: Option<String>) -> Self {
         Self { tenant, ..self }
     }
 
     /// As [`Http::with_urls`], for nodes that were just asked for their health.
-    pub(super) fn with_ranked(&self, ranked: Vec<(Rank, String)>) -> Self {
+    pub(crate) fn with_ranked(&self, ranked: Vec<(Rank, String)>) -> Self {
         let urls = ranked.into_iter().map(|(rank, url)| (url, (rank != Rank::Silent).into()));
         Self { urls: urls.collect(), ..self.with_urls(Vec::new()) }
     }
 
-    pub(super) fn without_token(self) -> Self {
+    pub(crate) fn without_token(self) -> Self {
         Self { authorization: None, ..self }
     }
 
     /// All URLs, from the one that responded last.
-    pub(super) fn urls(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn urls(&self) -> impl Iterator<Item = &str> {
         let urls = self.urls.iter().map(|(url, _)| url.as_str());
         urls.cycle().skip(self.responding.load(SeqCst)).take(self.urls.len())
     }
 
-    pub(super) fn url(&self) -> &str {
+    pub(crate) fn url(&self) -> &str {
         self.urls().next().unwrap_or_default()
     }
 
-    pub(super) fn is_list(&self) -> bool {
+    pub(crate) fn is_list(&self) -> bool {
         self.urls.len() > 1
     }
 
-    pub(super) fn has_responded(&self) -> bool {
+    pub(crate) fn has_responded(&self) -> bool {
         self.urls.iter().any(|(_, has_responded)| has_responded.load(SeqCst))
     }
 
     /// Returns the response, whatever its status.
-    pub(super) async fn exchange(
+    pub(crate) async fn exchange(
         &self,
         url: &str,
         request: &Request,
@@ -175,7 +176,7 @@ impl Http {
     }
 
     /// Returns the unread body of a successful response from [`Http::url`].
-    pub(super) async fn open(&self, request: &Request, limit: Duration) -> Result<Incoming, Error> {
+    pub(crate) async fn open(&self, request: &Request, limit: Duration) -> Result<Incoming, Error> {
         let url = self.url();
         self.check(url, request, limit).await?;
         let response = self.within(url, limit, self.head(url, request)).await?;
@@ -282,16 +283,16 @@ impl Http {
             if is_new {
                 let text = format!("warning: {}", String::from_utf8_lossy(warning.as_bytes()));
                 // Standard error can be a full pipe. The task fails only when the program is ending.
-                spawn_blocking(move || crate::note(&text)).await.unwrap_or_default();
+                spawn_blocking(move || note(&text)).await.unwrap_or_default();
             }
         }
     }
 }
 
-pub(super) struct NodeTransport {
-    pub(super) http: Arc<Http>,
+pub(crate) struct NodeTransport {
+    pub(crate) http: Arc<Http>,
     /// Whether a request is given up when its node has frozen.
-    pub(super) watches: bool,
+    pub(crate) watches: bool,
 }
 
 impl Transport for NodeTransport {

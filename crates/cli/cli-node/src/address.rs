@@ -3,11 +3,10 @@
 use hyper::Uri;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, PercentEncode, utf8_percent_encode};
 use queen_client::Request;
-
-use crate::failure::Failure;
+use queen_terminal::failure::Failure;
 
 /// Where a node listens by default.
-pub(super) const DEFAULT: &str = "http://127.0.0.1:6632";
+pub(crate) const DEFAULT: &str = "http://127.0.0.1:6632";
 
 /// A dot is encoded too: a name may be `..`, which a proxy would take for a step up.
 const NAME: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_');
@@ -18,7 +17,7 @@ fn encoded(name: &str) -> PercentEncode<'_> {
 }
 
 /// The URL of a request to the node at `base`.
-pub(super) fn of_request(base: &str, request: &Request) -> String {
+pub(crate) fn of_request(base: &str, request: &Request) -> String {
     let mut url = base.to_owned();
     for segment in &request.path {
         url.push('/');
@@ -31,12 +30,12 @@ pub(super) fn of_request(base: &str, request: &Request) -> String {
     url
 }
 
-pub(super) fn is_https(base: &str) -> bool {
+pub(crate) fn is_https(base: &str) -> bool {
     base.get(.."https:".len()).is_some_and(|scheme| scheme.eq_ignore_ascii_case("https:"))
 }
 
 /// The [`base`] of each of the URLs, which are separated by commas. A comma in the path of a single URL stays there.
-pub(super) fn list(flag: &str, text: &str) -> Result<Vec<String>, Failure> {
+pub(crate) fn list(flag: &str, text: &str) -> Result<Vec<String>, Failure> {
     let has_path_with_comma = text.split_once("://").is_some_and(|(_, rest)| {
         let path = rest.find('/').and_then(|start| rest.split_at_checked(start));
         path.is_some_and(|(host, path)| !host.contains(',') && !path.contains(':'))
@@ -54,7 +53,7 @@ pub(super) fn list(flag: &str, text: &str) -> Result<Vec<String>, Failure> {
 }
 
 /// The part before the path of every route: scheme, host and port, and the prefix of a proxy. An error names `flag`.
-pub(super) fn base(flag: &str, url: &str) -> Result<String, Failure> {
+pub(crate) fn base(flag: &str, url: &str) -> Result<String, Failure> {
     let refused = |reason: &str| {
         Failure::said(format!(
             "the address ({flag}) {reason}: use a URL such as {DEFAULT}, or several separated by commas"

@@ -6,14 +6,14 @@ use serde_json::Value;
 
 /// The `raft.kinds` of release 0.8.0.
 const KINDS_MIN: u64 = 14;
-pub(super) const JOBS_VERSION: u64 = 14;
+pub(crate) const JOBS_VERSION: u64 = 14;
 /// The cluster version from which the broker enqueues jobs, and keeps their checkpoints for a replay.
-pub(crate) const ENQUEUE_VERSION: u64 = 15;
+pub const ENQUEUE_VERSION: u64 = 15;
 /// The code of the refusal.
-pub(super) const TOO_OLD: &str = "cluster_version";
+pub(crate) const TOO_OLD: &str = "cluster_version";
 
 /// Whether a response to `/health`, of any status, has a version. It fails if that is too old.
-pub(super) fn shows_version(url: &str, health: &[u8]) -> Result<bool, Error> {
+pub(crate) fn shows_version(url: &str, health: &[u8]) -> Result<bool, Error> {
     let Ok(health) = serde_json::from_slice::<Value>(health) else { return Ok(false) };
     let Some(kinds) = health.pointer("/raft/kinds").and_then(Value::as_u64) else {
         return Ok(false);
@@ -31,7 +31,7 @@ pub(super) fn shows_version(url: &str, health: &[u8]) -> Result<bool, Error> {
     Err(error)
 }
 
-pub(super) fn cluster_version(health: &[u8]) -> Option<u64> {
+pub(crate) fn cluster_version(health: &[u8]) -> Option<u64> {
     let health: Value = serde_json::from_slice(health).unwrap_or_default();
     health.pointer("/raft/clusterVersion").and_then(Value::as_u64)
 }
@@ -39,11 +39,11 @@ pub(super) fn cluster_version(health: &[u8]) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use clap::Parser;
+    use queen_terminal::failure::Failure;
     use queen_testkit::relay::{Action, Relay};
     use serde_json::json;
 
-    use crate::failure::Failure;
-    use crate::node::{Call, Connection, Node};
+    use crate::{Call, Connection, Node};
 
     #[derive(Parser)]
     struct Flags {

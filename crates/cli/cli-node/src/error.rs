@@ -4,10 +4,10 @@ use std::io;
 use std::time::Duration;
 
 use queen_client::{Error, ErrorKind};
+use queen_terminal::failure::Failure;
 use serde::Deserialize;
 
 use super::tls;
-use crate::failure::Failure;
 
 /// Letters of a foreign body that are worth showing.
 const SHOWN_MAX: usize = 200;
@@ -18,26 +18,27 @@ const NO_ROUTE: &str = "no_such_route";
 /// The code with which a standby or demoted cluster refuses a write.
 const STANDBY: &str = "standby";
 
-pub(super) const TIMED_OUT: &str = "request timed out";
+pub(crate) const TIMED_OUT: &str = "request timed out";
 
 const UNREACHABLE_ADVICE: &str = ": start the node, or set another address with --url or QUEEN_URL";
 
 /// A call without success.
 #[derive(Debug, Default)]
-pub(crate) struct CallError {
+pub struct CallError {
     /// One line: what is wrong and what to do.
-    pub(crate) text: String,
+    pub text: String,
     /// The cause alone, without the address and advice.
-    pub(crate) reason: String,
+    pub reason: String,
     /// None when there was no answer.
-    pub(crate) status: Option<u16>,
-    pub(crate) code: Option<String>,
+    pub status: Option<u16>,
+    /// The error code in the response.
+    pub code: Option<String>,
     /// Whether the same call may succeed a little later.
-    pub(crate) is_passing: bool,
+    pub is_passing: bool,
     /// Whether the connection ended after the request had begun, and before a response.
-    pub(crate) is_cut_off: bool,
+    pub is_cut_off: bool,
     /// When, if the node said so.
-    pub(crate) retry_after: Option<Duration>,
+    pub retry_after: Option<Duration>,
 }
 
 /// What a node says when it refuses; any of its shapes.
@@ -50,13 +51,13 @@ struct Refusal {
 }
 
 /// A request that HTTP cannot express.
-pub(super) fn invalid(reason: &dyn std::error::Error) -> Error {
+pub(crate) fn invalid(reason: &dyn std::error::Error) -> Error {
     let text = format!("cannot send the request ({reason}): check the names in the arguments");
     with_cause(Error::new(ErrorKind::Invalid, text), reason.to_string())
 }
 
 /// A request without a response.
-pub(super) fn no_response(
+pub(crate) fn no_response(
     base: &str,
     error: &(dyn std::error::Error + 'static),
     has_responded: bool,
@@ -75,7 +76,7 @@ pub(super) fn no_response(
 }
 
 /// The innermost cause of an error below HTTP, in plain words.
-pub(super) fn reason(error: &(dyn std::error::Error + 'static)) -> String {
+pub(crate) fn reason(error: &(dyn std::error::Error + 'static)) -> String {
     const CLOSED: &str = "the connection was closed before the response was complete";
     let known = causes(error).find_map(|cause| {
         if cause.downcast_ref().is_some_and(hyper::Error::is_incomplete_message) {
@@ -102,7 +103,7 @@ fn causes<'a>(
 }
 
 /// An answer that is no success.
-pub(super) fn of_status(base: &str, status: u16, body: &[u8], with_token: bool) -> Error {
+pub(crate) fn of_status(base: &str, status: u16, body: &[u8], with_token: bool) -> Error {
     let refusal: Refusal = serde_json::from_slice(body).unwrap_or_default();
     // A node says what it does not find; this one answers for something else.
     let is_foreign = refusal.error.is_none();
@@ -172,7 +173,7 @@ fn with_cause(mut error: Error, cause: String) -> Error {
 
 impl CallError {
     /// The lack of a response can pass if a node has responded before: it is restarting, or its certificates are being rotated.
-    pub(super) fn new(error: Error, has_responded: bool) -> Self {
+    pub(crate) fn new(error: Error, has_responded: bool) -> Self {
         let Error {
             kind, message, status, code, retry_after, cause, may_have_taken_effect, ..
         } = error;
@@ -193,7 +194,7 @@ impl CallError {
     }
 
     /// The failure of a write that is not safe to repeat without checking.
-    pub(crate) fn into_write_failure(self) -> Failure {
+    pub fn into_write_failure(self) -> Failure {
         if self.is_passing && !self.is_standby() && !matches!(self.status, Some(408 | 429)) {
             let advice = "the request may have taken effect, so check before you repeat it";
             return Failure::said(format!("{}: {advice}", self.text));
@@ -202,27 +203,27 @@ impl CallError {
     }
 
     /// Whether a standby refused the request. Nothing was changed.
-    pub(crate) fn is_standby(&self) -> bool {
+    pub fn is_standby(&self) -> bool {
         self.code.as_deref() == Some(STANDBY)
     }
 
     /// Whether the node is shedding load, as it does with listings under memory pressure. Other requests may still succeed.
-    pub(crate) fn is_overloaded(&self) -> bool {
+    pub fn is_overloaded(&self) -> bool {
         matches!(self.status, Some(429 | 503)) && !self.is_standby()
     }
 
     /// Whether the node or its cluster has to be upgraded first.
-    pub(crate) fn needs_upgrade(&self) -> bool {
+    pub fn needs_upgrade(&self) -> bool {
         self.code.as_deref() == Some(super::release::TOO_OLD)
     }
 
     /// Whether the token may not send this request.
-    pub(crate) fn is_forbidden(&self) -> bool {
+    pub fn is_forbidden(&self) -> bool {
         self.status == Some(403)
     }
 
     /// Whether the object that the route names does not exist.
-    pub(crate) fn is_missing(&self) -> bool {
+    pub fn is_missing(&self) -> bool {
         self.status == Some(404) && self.code.is_none()
     }
 }

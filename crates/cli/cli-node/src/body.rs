@@ -20,13 +20,13 @@ const HELD_ABOVE_BYTES: usize = 1024 * 1024;
 /// A proxy may never send `100 Continue`.
 const HOLD_TIME: Duration = Duration::from_secs(1);
 
-pub(super) struct Body {
+pub(crate) struct Body {
     bytes: Bytes,
     hold: Option<BoxFuture<'static, ()>>,
 }
 
 /// Gives `request` its body.
-pub(super) fn attach(mut request: Request<()>, bytes: Bytes) -> Request<Body> {
+pub(crate) fn attach(mut request: Request<()>, bytes: Bytes) -> Request<Body> {
     if bytes.len() <= HELD_ABOVE_BYTES {
         return request.map(|()| Body { bytes, hold: None });
     }

@@ -4,8 +4,9 @@
 
 use std::time::{Duration, Instant};
 
-use super::node::CallError;
-use super::note;
+use queen_terminal::output::note;
+
+use crate::CallError;
 
 /// How long one call is tried.
 const PATIENCE: Duration = Duration::from_mins(2);
@@ -21,12 +22,12 @@ const PAUSE_MAX: Duration = Duration::from_secs(30);
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 
 /// Makes a call until it succeeds, cannot succeed, or patience ends; says once that it waits.
-pub(super) fn patiently<T>(call: impl FnMut() -> Result<T, CallError>) -> Result<T, CallError> {
+pub fn patiently<T>(call: impl FnMut() -> Result<T, CallError>) -> Result<T, CallError> {
     patiently_with(PATIENCE, call, pause)
 }
 
 /// The same for a call that somebody waits for until then.
-pub(super) fn patiently_until<T>(
+pub fn patiently_until<T>(
     until: Instant,
     call: impl FnMut() -> Result<T, CallError>,
 ) -> Result<T, CallError> {
@@ -63,7 +64,7 @@ fn patiently_with<T>(
 }
 
 /// Lets time pass. What is waited for happens on another machine and tells nobody.
-pub(super) fn pause(time: Duration) {
+pub fn pause(time: Duration) {
     let until = Instant::now() + time;
     loop {
         let left = until.saturating_duration_since(Instant::now());

@@ -1,4 +1,6 @@
-//! Blocking calls to a running node, or to any node of a list. `queen_client` chooses the URL, and [`transport`] sends the request.
+//! Blocking calls to a running node, or to any node of a list. `queen_client` chooses the URL, and `transport` sends the request.
+#![forbid(unsafe_code)]
+#![expect(clippy::missing_errors_doc, reason = "a `Failure` is a message for the user")]
 
 mod address;
 mod body;
@@ -6,6 +8,7 @@ mod call;
 mod error;
 mod health;
 mod release;
+pub mod retry;
 mod split;
 mod tls;
 mod transport;
@@ -20,13 +23,15 @@ use http_body_util::BodyExt;
 use hyper::body::{Buf, Bytes, Incoming};
 use hyper::header::HeaderValue;
 use queen_client::{Client, ClientOptions, Error};
+use queen_terminal::failure::Failure;
+use queen_terminal::output::note;
 
-use super::failure::Failure;
-pub(super) use call::{Call, Reply};
-pub(super) use error::CallError;
-use health::{Health, Rank};
-pub(super) use release::ENQUEUE_VERSION;
-pub(super) use split::{Cut, Parts};
+pub use call::{Call, Reply};
+pub use error::CallError;
+pub use health::Health;
+use health::Rank;
+pub use release::ENQUEUE_VERSION;
+pub use split::{Cut, Parts, Sent};
 use tls::TlsFiles;
 use transport::{Http, NodeTransport};
 
@@ -34,7 +39,7 @@ const URL_FLAG: &str = "--url, QUEEN_URL";
 
 /// Connection options, accepted before or after a subcommand.
 #[derive(Debug, clap::Args)]
-pub(super) struct Connection {
+pub struct Connection {
     /// URL of a node, or several separated by commas; https uses the system's root certificates, or --ca-file.
     #[arg(long, global = true, env = "QUEEN_URL", value_name = "URL",
         default_value = address::DEFAULT)]
@@ -63,13 +68,13 @@ impl Connection {
     }
 
     /// The UUID of the tenant that the user has named.
-    pub(super) fn tenant(&self) -> Option<&str> {
+    pub fn tenant(&self) -> Option<&str> {
         self.tenant.as_deref()
     }
 
     /// The flags that another command in this environment needs to reach the same nodes and
     /// tenant. The token is not among them.
-    pub(super) fn flags(&self) -> Vec<(&'static str, String)> {
+    pub fn flags(&self) -> Vec<(&'static str, String)> {
         let mut flags = Vec::from_iter(self.tenant.clone().map(|tenant| ("--tenant", tenant)));
         for (flag, variable, value) in [
             ("--url", "QUEEN_URL", Some(&self.url)),
@@ -84,7 +89,7 @@ impl Connection {
     }
 
     /// Adds those flags to a `queen` command, after its subcommands.
-    pub(super) fn in_command(&self, command: &str) -> String {
+    pub fn in_command(&self, command: &str) -> String {
         let flags = self.flags().into_iter();
         let flags = flags.map(|(flag, value)| format!("{flag}={}", queen_shell::quoted(&value)));
         let is_nested = matches!(command.split(' ').nth(1), Some("limits" | "cluster" | "standby"));
@@ -114,7 +119,7 @@ fn tenant_id(name: &str) -> Result<String, &'static str> {
 
 /// A token; it is never shown.
 #[derive(Clone)]
-pub(super) struct Token(String);
+pub struct Token(String);
 
 impl fmt::Debug for Token {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -131,7 +136,7 @@ impl FromStr for Token {
 }
 
 /// One node, or the nodes that can stand in for each other.
-pub(super) struct Node {
+pub struct Node {
     http: Arc<Http>,
     client: Client,
     refused: split::Refused,
@@ -145,7 +150,7 @@ impl Node {
     /// # Errors
     /// A URL or the token is invalid, a certificate for https is missing or invalid, or a node might
     /// ignore the tenant.
-    pub(super) fn new(connection: &Connection) -> Result<Self, Failure> {
+    pub fn new(connection: &Connection) -> Result<Self, Failure> {
         let node = Self::for_tenant_routes(connection)?;
         if connection.tenant.is_some() {
             node.require_version("--tenant")?;
@@ -154,12 +159,12 @@ impl Node {
     }
 
     /// For quotas, exports and imports. No node ignores their tenant, so its version may be hidden.
-    pub(super) fn for_tenant_routes(connection: &Connection) -> Result<Self, Failure> {
+    pub fn for_tenant_routes(connection: &Connection) -> Result<Self, Failure> {
         Self::ranked(connection.http(URL_FLAG, connection.urls(), None)?.refusing_old_nodes())
     }
 
     /// For the commands that an upgrade needs.
-    pub(super) fn of_any_release(connection: &Connection) -> Result<Self, Failure> {
+    pub fn of_any_release(connection: &Connection) -> Result<Self, Failure> {
         Self::ranked(connection.http(URL_FLAG, connection.urls(), None)?)
     }
 
@@ -167,7 +172,7 @@ impl Node {
     ///
     /// # Errors
     /// As [`Node::new`].
-    pub(super) fn other(
+    pub fn other(
         connection: &Connection,
         flag: &str,
         urls: &str,
@@ -183,7 +188,7 @@ impl Node {
         if http.is_list() {
             let ranked = runtime.handle.block_on(health::rank(Arc::clone(&http)));
             if let Some((Rank::Standby, url)) = ranked.first() {
-                crate::note(&format!(
+                note(&format!(
                     "warning: using {url}, a standby whose data may be behind, because no primary of the list responds"
                 ));
             }
@@ -199,44 +204,44 @@ impl Node {
     }
 
     /// A client of the same nodes, which begins with the one that responded last.
-    pub(super) fn client(&self, options: ClientOptions) -> Result<Client, Failure> {
+    pub fn client(&self, options: ClientOptions) -> Result<Client, Failure> {
         client(NodeTransport { http: Arc::clone(&self.http), watches: false }, options)
     }
 
     /// The URL that responded last, or else the first. It has no trailing slash.
-    pub(super) fn url(&self) -> &str {
+    pub fn url(&self) -> &str {
         self.http.url()
     }
 
-    pub(super) fn is_list(&self) -> bool {
+    /// Whether it has several URLs.
+    pub fn is_list(&self) -> bool {
         self.http.is_list()
     }
 
-    pub(super) fn urls(&self) -> impl Iterator<Item = &str> {
+    /// Its URLs, best first.
+    pub fn urls(&self) -> impl Iterator<Item = &str> {
         self.http.urls()
     }
 
-    pub(super) fn is_https(&self) -> bool {
+    /// Whether [`Node::url`] uses TLS.
+    pub fn is_https(&self) -> bool {
         address::is_https(self.url())
     }
 
     /// One of [`Node::urls`] without the tenant, for an operator's routes.
-    pub(super) fn only(&self, url: &str) -> Result<Self, Failure> {
+    pub fn only(&self, url: &str) -> Result<Self, Failure> {
         let http = self.http.with_urls(vec![url.to_owned()]).with_tenant(None);
         Self::over(http.into(), Arc::clone(&self.runtime))
     }
 
     /// The node at [`Node::url`] without the token and the tenant.
-    pub(super) fn anonymous(&self) -> Result<Self, Failure> {
+    pub fn anonymous(&self) -> Result<Self, Failure> {
         let http = self.http.with_urls(vec![self.url().to_owned()]).with_tenant(None);
         Self::over(http.without_token().into(), Arc::clone(&self.runtime))
     }
 
     /// The same nodes without those that pass the test, or `None` if all do.
-    pub(super) fn without(
-        &self,
-        is_excluded: impl Fn(&Self) -> bool,
-    ) -> Result<Option<Self>, Failure> {
+    pub fn without(&self, is_excluded: impl Fn(&Self) -> bool) -> Result<Option<Self>, Failure> {
         let mut urls = Vec::new();
         for url in self.urls() {
             if !is_excluded(&self.only(url)?) {
@@ -252,13 +257,13 @@ impl Node {
     ///
     /// # Errors
     /// The address is invalid.
-    pub(super) fn member(&self, address: &str) -> Result<Self, Failure> {
+    pub fn member(&self, address: &str) -> Result<Self, Failure> {
         let url = address::base("a member's HTTP address", &self.url_of(address))?;
         Self::over(self.http.with_urls(vec![url]).without_token().into(), Arc::clone(&self.runtime))
     }
 
     /// The URL of the node at `host:port`, with this node's scheme.
-    pub(super) fn url_of(&self, address: &str) -> String {
+    pub fn url_of(&self, address: &str) -> String {
         let scheme = if self.is_https() { "https" } else { "http" };
         format!("{scheme}://{address}")
     }
@@ -267,7 +272,7 @@ impl Node {
     ///
     /// # Errors
     /// There is no response, or it is not a success.
-    pub(super) fn call(&self, call: &Call) -> Result<Reply, CallError> {
+    pub fn call(&self, call: &Call) -> Result<Reply, CallError> {
         let body = self.try_request(call).map_err(|error| self.failed(error))?;
         Ok(Reply { base: self.url().to_owned(), body })
     }
@@ -276,7 +281,7 @@ impl Node {
     ///
     /// # Errors
     /// As [`Node::call`].
-    pub(super) fn stream(&self, call: &Call) -> Result<impl Read + Send + use<>, CallError> {
+    pub fn stream(&self, call: &Call) -> Result<impl Read + Send + use<>, CallError> {
         let (http, call) = (Arc::clone(&self.http), call.clone());
         let body = self.runtime.run(async move { http.open(&call.request, call.limit()).await });
         let body = body.map_err(|error| self.failed(error))?;
@@ -292,12 +297,12 @@ impl Node {
     ///
     /// # Errors
     /// There is no response, or it is not a node's.
-    pub(super) fn health(&self) -> Result<Health, Failure> {
+    pub fn health(&self) -> Result<Health, Failure> {
         Ok(self.health_within(call::TIMEOUT)?)
     }
 
     /// As [`Node::health`], with a timeout.
-    pub(super) fn health_within(&self, timeout: Duration) -> Result<Health, CallError> {
+    pub fn health_within(&self, timeout: Duration) -> Result<Health, CallError> {
         let body = self.health_body(timeout)?;
         serde_json::from_slice(&body).map_err(|error| {
             let reason = format!("invalid /health response: {error}");
@@ -307,7 +312,7 @@ impl Node {
     }
 
     /// For a flag that an old node would ignore: fails also if the node's version is hidden.
-    pub(super) fn require_version(&self, flag: &str) -> Result<(), Failure> {
+    pub fn require_version(&self, flag: &str) -> Result<(), Failure> {
         let (body, url) = (self.health_body(call::TIMEOUT)?, self.url());
         if release::shows_version(url, &body).map_err(|error| self.failed(error))? {
             return Ok(());
@@ -318,11 +323,12 @@ impl Node {
     }
 
     /// For a request that a leader of 0.7.0 would not obey. A node of 0.8.0 can still have one.
-    pub(super) fn require_jobs(&self, flag: &str) -> Result<(), Failure> {
+    pub fn require_jobs(&self, flag: &str) -> Result<(), Failure> {
         self.require_cluster(release::JOBS_VERSION, flag)
     }
 
-    pub(super) fn require_cluster(&self, version: u64, flag: &str) -> Result<(), Failure> {
+    /// Fails unless the cluster has this version, which `flag` needs.
+    pub fn require_cluster(&self, version: u64, flag: &str) -> Result<(), Failure> {
         if release::cluster_version(&self.health_body(call::TIMEOUT)?) >= Some(version) {
             return Ok(());
         }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use queen_terminal::failure::Failure;
 use queen_tls::rustls::client::WantsClientCert;
 use queen_tls::rustls::crypto::ring;
 use queen_tls::rustls::pki_types::CertificateDer;
@@ -10,11 +11,9 @@ use queen_tls::rustls::{
 };
 use queen_tls::{KeyPairFiles, PemFile, TlsError};
 
-use crate::failure::Failure;
-
 /// The TLS options. They are read only for an https URL, and an empty value is the same as none.
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct TlsFiles {
+pub(crate) struct TlsFiles {
     /// PEM certificates of the CAs to trust for https, instead of the system's.
     #[arg(
         long = "ca-file",
@@ -23,7 +22,7 @@ pub(super) struct TlsFiles {
         env = "QUEEN_CA_FILE",
         value_name = "FILE"
     )]
-    pub(super) ca: Option<String>,
+    pub(crate) ca: Option<String>,
     /// PEM client certificate, if the node requires one.
     #[arg(
         long = "cert-file",
@@ -32,7 +31,7 @@ pub(super) struct TlsFiles {
         env = "QUEEN_CERT_FILE",
         value_name = "FILE"
     )]
-    pub(super) certificate: Option<String>,
+    pub(crate) certificate: Option<String>,
     /// PEM private key of --cert-file.
     #[arg(
         long = "key-file",
@@ -41,7 +40,7 @@ pub(super) struct TlsFiles {
         env = "QUEEN_KEY_FILE",
         value_name = "FILE"
     )]
-    pub(super) key: Option<String>,
+    pub(crate) key: Option<String>,
 }
 
 impl TlsFiles {
@@ -49,7 +48,7 @@ impl TlsFiles {
     ///
     /// # Errors
     /// A file is invalid, or only one of certificate and key is given.
-    pub(super) fn configuration(&self) -> Result<ClientConfig, Failure> {
+    pub(crate) fn configuration(&self) -> Result<ClientConfig, Failure> {
         let roots = match file("--ca-file", self.ca.as_deref()) {
             Some(file) => file.certificates().map_err(|error| invalid(&error))?,
             None => system_roots()?,
@@ -73,7 +72,7 @@ impl TlsFiles {
 }
 
 /// The configuration of a client that makes no https request.
-pub(super) fn without_roots() -> Result<ClientConfig, Failure> {
+pub(crate) fn without_roots() -> Result<ClientConfig, Failure> {
     Ok(trusting(Vec::new())?.with_no_client_auth())
 }
 
@@ -107,7 +106,7 @@ fn system_roots() -> Result<Vec<CertificateDer<'static>>, Failure> {
 }
 
 /// The cause of a failure that needs other certificates or settings, and the advice for it; `None` for other errors.
-pub(super) fn diagnose(error: &Error) -> Option<(String, &'static str)> {
+pub(crate) fn diagnose(error: &Error) -> Option<(String, &'static str)> {
     use AlertDescription as Alert;
     let advice = match error {
         Error::InvalidCertificate(
