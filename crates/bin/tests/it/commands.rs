@@ -2,6 +2,7 @@
 
 mod admin;
 mod apply;
+mod batches;
 mod check;
 mod delivery;
 mod filters;

@@ -32,6 +32,7 @@ use filter::{Filter, FilterArgs};
   queen dlq redrive orders --error TimeoutError
   queen dlq redrive orders --since 2h --failed-group-only
   queen dlq redrive orders --key acme
+  queen dlq redrive imports --batch ID
   queen dlq purge orders --until 30d
 
 The newest failure is listed first. --since and --until apply to the time of the failure. Only --json includes payloads,

@@ -7,6 +7,7 @@ use indicatif::{ProgressBar, ProgressFinish};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
+use crate::batch::Batch;
 use crate::failure::Failure;
 use crate::node::{Call, Connection, Node};
 use crate::output::Output;
@@ -27,7 +28,8 @@ pub enum JobCommand {
   queen job orders order-13 --partition customer-42 --json
 
 Lists every timer, message and dead letter with the ID, and exits with 1 if there is none. In a large queue,
---partition or --key makes it faster.")]
+--partition or --key makes it faster. For a batch's finishing job or part, it also shows the batch's state and counts.
+`queen cancel --batch` cancels a whole batch.")]
 pub struct Args {
     /// Queue name.
     #[arg(value_parser = NonEmptyStringValueParser::new())]
@@ -68,6 +70,7 @@ struct Job {
     created_at: Option<String>,
     timer_key: Option<String>,
     warning: Option<String>,
+    batch: Option<Batch>,
     groups: Vec<Group>,
     timeline: Vec<Event>,
     timeline_enabled: bool,
@@ -121,7 +124,7 @@ fn run(args: &Args) -> Result<(), Failure> {
             output.json(row)?;
         } else {
             let separator = is_found.then(String::new);
-            for line in separator.into_iter().chain(job.lines()) {
+            for line in separator.into_iter().chain(job.lines(&args.connection)) {
                 output.line(&escape::text(&line))?;
             }
             lacks_timeline |= !job.timeline_enabled && job.offset.is_some();
@@ -180,7 +183,7 @@ fn group_name(name: &str) -> &str {
 }
 
 impl Job {
-    fn lines(&self) -> Vec<String> {
+    fn lines(&self, connection: &Connection) -> Vec<String> {
         let status = match self.status.as_str() {
             "not_stored" => "no longer stored".to_owned(),
             status => status.replace('_', " "),
@@ -198,6 +201,8 @@ impl Job {
             lines.push(format!("  {}", self.explanation));
         }
         lines.extend(self.warning.as_ref().map(|warning| format!("  Warning: {warning}")));
+        let batch = self.batch.iter().flat_map(|batch| batch.lines(connection));
+        lines.extend(batch.map(|line| format!("  {line}")));
         for group in &self.groups {
             lines.push(format!("  {}: {}", group_name(&group.name), group.explanation));
             if let Some(Progress { value, at }) = &group.progress {

@@ -17,6 +17,7 @@ mod ack;
 mod activity;
 mod apply;
 pub mod backup;
+mod batch;
 mod check;
 mod cluster;
 mod delivery;

@@ -25,7 +25,7 @@ const POLL_EVERY: Duration = Duration::from_millis(500);
 /// Commands that remove or restore one customer's work.
 #[derive(Debug, clap::Subcommand)]
 pub enum RemovalCommand {
-    /// Cancel one job for all groups, also while it is delayed.
+    /// Cancel one job for all groups, also while it is delayed, or a whole batch.
     Cancel(cancel::Cancel),
     /// Remove the messages and delayed jobs of some partitions, and keep everything else.
     Purge(Purge),

@@ -78,7 +78,13 @@ fn an_old_cluster_gets_no_flag_that_it_would_ignore() {
     ] {
         assert!(cli(line).failed().contains("needs cluster version 14"), "{line}");
     }
-    for line in ["enqueue q bill 1", "dlq replay 1 --fresh", "dlq redrive q --fresh -y"] {
+    for line in [
+        "enqueue q bill 1",
+        "dlq replay 1 --fresh",
+        "dlq redrive q --fresh -y",
+        "dlq q --batch 1",
+        "cancel q --batch --kind done --id 1 -y",
+    ] {
         assert!(cli(line).failed().contains("needs cluster version 15"), "{line}");
     }
     assert!(relay.seen("/api").is_empty());

@@ -6,7 +6,7 @@ use clap::builder::NonEmptyStringValueParser;
 
 use crate::failure::Failure;
 use crate::names;
-use crate::node::{Call, Node};
+use crate::node::{Call, ENQUEUE_VERSION, Node};
 use crate::scope::ScopeArgs;
 use crate::time::{Range, RangeArgs};
 
@@ -21,6 +21,9 @@ pub(super) struct FilterArgs {
     /// Only dead letters whose message meets this filter, as for `queen pop`.
     #[arg(long = "where", value_name = "FILTER", value_parser = NonEmptyStringValueParser::new())]
     condition: Option<String>,
+    /// Only dead letters of the parts of this batch; `queen job` shows its ID if parts have failed.
+    #[arg(long, value_name = "ID", value_parser = NonEmptyStringValueParser::new())]
+    batch: Option<String>,
     #[command(flatten)]
     partitions: ScopeArgs,
     #[command(flatten)]
@@ -29,7 +32,7 @@ pub(super) struct FilterArgs {
 
 impl FilterArgs {
     pub(super) fn is_set(&self) -> bool {
-        [&self.group, &self.error, &self.condition].iter().any(|it| it.is_some())
+        [&self.group, &self.error, &self.condition, &self.batch].iter().any(|it| it.is_some())
             || self.partitions.field().is_some()
             || self.range.is_set()
     }
@@ -43,11 +46,15 @@ impl FilterArgs {
         if self.error.is_some() || self.condition.is_some() {
             node.require_jobs(if self.error.is_some() { "--error" } else { "--where" })?;
         }
+        if self.batch.is_some() {
+            node.require_cluster(ENQUEUE_VERSION, "--batch")?;
+        }
         Ok(Filter {
             queue,
             group: self.group.as_deref(),
             error: self.error.as_deref(),
             condition: self.condition.as_deref(),
+            batch: self.batch.as_deref(),
             partitions: &self.partitions,
             range: self.range.resolve()?,
         })
@@ -61,6 +68,7 @@ pub(super) struct Filter<'a> {
     group: Option<&'a str>,
     error: Option<&'a str>,
     condition: Option<&'a str>,
+    batch: Option<&'a str>,
     partitions: &'a ScopeArgs,
     /// Of the time of the failure.
     pub(super) range: Range,
@@ -74,6 +82,7 @@ impl Filter<'_> {
             .query_some("consumerGroup", self.group)
             .query_some("error", self.error)
             .query_some("where", self.condition)
+            .query_some("batch", self.batch)
             .query_some("from", self.range.since.as_ref())
             .query_some("to", self.range.until.as_ref())
     }
@@ -95,7 +104,9 @@ impl Filter<'_> {
 
 impl Display for Filter<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (label, name) in [("of queue", self.queue), ("for group", self.group)] {
+        for (label, name) in
+            [("of queue", self.queue), ("for group", self.group), ("in batch", self.batch)]
+        {
             if let Some(name) = name {
                 write!(f, " {label} {name}")?;
             }

@@ -1,7 +1,8 @@
 //! `queen enqueue`: enqueues jobs of a kind. It reads its input as `queen push` does.
 
-use clap::ArgGroup;
 use clap::builder::NonEmptyStringValueParser as Text;
+use clap::{ArgGroup, ValueEnum};
+use queen_input::durations::millis;
 use serde::Serialize;
 
 use super::{Form, Messages};
@@ -12,10 +13,12 @@ use crate::timer::{Due, due};
 
 /// The arguments of `queen enqueue`.
 #[derive(Debug, clap::Args)]
-#[command(group = ArgGroup::new("debounced").requires("due"), after_help = r#"Examples:
+#[command(group = ArgGroup::new("debounced").requires("due"),
+    group = ArgGroup::new("of_group").multiple(true).requires("group"), after_help = r#"Examples:
   queen enqueue mail mail.send '{"to":"ada"}' --key acme --id welcome-ada
   queen enqueue mail mail.send '{"to":"ada"}' --in 1h
   queen enqueue search index '{"document":7}' --unique document-7
+  queen enqueue mail mail.code '{"to":"ada"}' --priority high --expiry 5m --on-failure mail.failed --group senders
   queen enqueue reports digest '{}' --schedule nightly --cron '0 3 * * *'
   queen enqueue mail mail.send --key-field tenant --id-field id --format csv --file mails.csv
 
@@ -62,6 +65,26 @@ pub struct Args {
     /// The IANA time zone of --cron, such as Europe/Rome; defaults to UTC.
     #[arg(long, value_name = "ZONE", requires = "cron")]
     timezone: Option<String>,
+    /// How urgent the jobs are among those of their customer; normal by default.
+    #[arg(long, value_enum, conflicts_with_all = ["partition", "partition_field"])]
+    priority: Option<Priority>,
+    /// A job becomes a dead letter instead of starting, or being retried, this long after it became ready.
+    #[arg(long, value_name = "DURATION", group = "of_group", value_parser = expiry_ms)]
+    expiry: Option<u64>,
+    /// For each dead letter, the broker enqueues a job of this kind with the same payload.
+    #[arg(long, value_name = "KIND", group = "of_group", value_parser = Text::new())]
+    on_failure: Option<String>,
+    /// The consumer group to which --expiry and --on-failure apply.
+    #[arg(long, requires = "of_group", value_parser = Text::new())]
+    group: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, Serialize, ValueEnum)]
+#[serde(rename_all = "lowercase")]
+enum Priority {
+    High,
+    Normal,
+    Low,
 }
 
 /// What a job has in a request beside its message. The broker takes null as absent.
@@ -78,6 +101,10 @@ pub(super) struct Fields<'a> {
     schedule: Option<&'a str>,
     cron: Option<&'a str>,
     timezone: Option<&'a str>,
+    priority: Option<Priority>,
+    expiry_ms: Option<u64>,
+    on_failure: Option<&'a str>,
+    consumer_group: Option<&'a str>,
 }
 
 fn kind(text: &str) -> Result<String, &'static str> {
@@ -85,6 +112,10 @@ fn kind(text: &str) -> Result<String, &'static str> {
         return Err("give the name of a kind before the payload");
     }
     Ok(text.to_owned())
+}
+
+fn expiry_ms(text: &str) -> Result<u64, String> {
+    Some(millis(text)?).filter(|ms| *ms > 0).ok_or_else(|| "use at least 1ms".to_owned())
 }
 
 pub(crate) fn run(args: &Args) -> Result<(), Failure> {
@@ -136,6 +167,10 @@ impl Args {
             schedule: self.schedule.as_deref(),
             cron: self.cron.as_deref(),
             timezone: self.timezone.as_deref(),
+            priority: self.priority,
+            expiry_ms: self.expiry,
+            on_failure: self.on_failure.as_deref(),
+            consumer_group: self.group.as_deref(),
         })
     }
 }

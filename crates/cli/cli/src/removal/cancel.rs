@@ -1,23 +1,26 @@
-//! `queen cancel`: cancels one job by its ID.
+//! `queen cancel`: cancels one job or one batch by its ID.
 
 use clap::builder::NonEmptyStringValueParser;
 use serde::Deserialize;
 use serde_json::json;
 
+use crate::batch::Batch;
 use crate::confirm::Confirmation;
-use crate::counted;
 use crate::failure::Failure;
 use crate::node::{Call, CallError, Connection, ENQUEUE_VERSION, Node};
 use crate::output::print_line;
 use crate::scope::ScopeArgs;
+use crate::{counted, retry};
 
 /// The arguments of `queen cancel`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   queen cancel exports --id export-7 --key acme
   queen cancel orders --id order-1 --partition acme/7
+  queen cancel imports --batch --kind import.done --id archive-7 --key acme
 
-Without --key or --partition, the whole queue is searched. If several partitions have the ID, nothing is cancelled.")]
+Without --key or --partition, the whole queue is searched. If several partitions have the ID, nothing is cancelled.
+A batch has the queue, kind, ID and customer key of its finishing job, which `queen job` shows for each of its parts.")]
 pub struct Cancel {
     /// Queue name.
     #[arg(value_parser = NonEmptyStringValueParser::new())]
@@ -34,6 +37,9 @@ pub struct Cancel {
     /// Only the job of this kind. Without it, the jobs of all kinds with the ID are cancelled.
     #[arg(long, value_parser = NonEmptyStringValueParser::new())]
     kind: Option<String>,
+    /// Cancel the batch that this job finishes, with its pending parts. The finishing job still runs.
+    #[arg(long, requires = "kind", conflicts_with = "partition")]
+    batch: bool,
     #[command(flatten)]
     confirmation: Confirmation,
     #[command(flatten)]
@@ -52,8 +58,11 @@ struct Cancelled {
 }
 
 pub(super) fn run(args: &Cancel) -> Result<(), Failure> {
-    let Cancel { queue, partition, key, id, kind, confirmation, connection } = args;
+    let Cancel { queue, partition, key, id, kind, batch, confirmation, connection } = args;
     let node = Node::new(connection)?;
+    if *batch {
+        return cancel_batch(args, &node);
+    }
     if kind.is_some() {
         node.require_cluster(ENQUEUE_VERSION, "--kind")?;
     } else if partition.is_none() {
@@ -79,6 +88,25 @@ pub(super) fn run(args: &Cancel) -> Result<(), Failure> {
             Some(reply) => reply,
         };
     print_line(&reply.map_err(CallError::into_write_failure)?.read::<Cancelled>()?.line())
+}
+
+fn cancel_batch(args: &Cancel, node: &Node) -> Result<(), Failure> {
+    let Cancel { queue, key, id, kind, confirmation, .. } = args;
+    node.require_cluster(ENQUEUE_VERSION, "--batch")?;
+    let scope = ScopeArgs { key: key.clone(), partition: None, prefix: None };
+    let place = scope.describe(queue, None);
+    confirmation.ask(&format!("this cancels batch {id} in {place}, with all its pending parts"))?;
+    let body = scope.in_body(json!({"queue": queue, "kind": kind, "transactionId": id}));
+    let call = Call::post(&["api", "v1", "jobs", "batch", "cancel"], &body)?.repeatable();
+    let reply = retry::patiently(|| node.call(&call)).map_err(|error| {
+        if error.code.as_deref() != Some("batch_not_found") {
+            return error.into();
+        }
+        Failure::said(format!(
+            "no batch {id} in {place}: --kind and --key must be those of its finishing job"
+        ))
+    })?;
+    print_line(&reply.read::<Batch>()?.after_cancel())
 }
 
 impl Cancelled {
