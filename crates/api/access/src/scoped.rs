@@ -4,6 +4,7 @@
     reason = "each method fails like the broker's method of the same name, or with `Forbidden`"
 )]
 
+mod batches;
 mod control;
 mod enqueue;
 mod ephemeral;

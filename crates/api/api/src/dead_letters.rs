@@ -23,6 +23,8 @@ pub struct DeadLetterQuery {
     pub error: Option<String>,
     /// Only those whose error has this [`queen_model::error_signature`].
     pub signature: Option<String>,
+    /// Only the parts of the batch with this ID.
+    pub batch: Option<Uuid>,
     /// Only those whose message meets these conditions.
     pub filter: Option<crate::Filter>,
     /// Rows at most.
@@ -34,7 +36,10 @@ pub struct DeadLetterQuery {
 impl DeadLetterQuery {
     /// Whether it selects by what a dead letter contains.
     pub fn reads_content(&self) -> bool {
-        self.error.is_some() || self.signature.is_some() || self.filter.is_some()
+        self.error.is_some()
+            || self.signature.is_some()
+            || self.filter.is_some()
+            || self.batch.is_some()
     }
 }
 

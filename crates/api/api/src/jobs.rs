@@ -33,6 +33,8 @@ pub struct JobStamp {
     pub kind: Option<String>,
     /// The subject of the token that pushed it.
     pub producer: Option<String>,
+    /// The ID of the batch that it finishes, or is a part of.
+    pub batch: Option<Uuid>,
 }
 
 /// A job as an application names it.
@@ -179,4 +181,15 @@ pub struct JobStatus {
     pub error: Option<String>,
     /// Whether the values were left out, because the jobs before it have filled the response.
     pub is_cut: bool,
+}
+
+/// Why an unfinished batch needs attention.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum BatchStall {
+    /// Its producer has not sealed it for a long time.
+    Unsealed,
+    /// All its pending parts are held, or are behind held messages. This is the queue of one.
+    Held(String),
+    /// It waits only for such parts, or for groups that do not exist. This is one queue and group.
+    NoGroup(String, String),
 }

@@ -93,8 +93,8 @@ pub use job_lookup::{
     JobWait, ReadFilter,
 };
 pub use jobs::{
-    CancelledJob, JobName, JobQueue, JobRead, JobStamp, JobState, JobStatus, JobValue, Resolution,
-    ResolvedJob, RunningState,
+    BatchStall, CancelledJob, JobName, JobQueue, JobRead, JobStamp, JobState, JobStatus, JobValue,
+    Resolution, ResolvedJob, RunningState,
 };
 pub use keys::{KeyOrder, KeyPage, KeyQuery, KeyRow, QueueCounters};
 pub use kv::{KvNamespace, KvPage, KvQuery, KvRow};
@@ -129,7 +129,10 @@ pub use queen_filter::{Filter, InvalidFilter, Limits as FilterLimits};
 pub use queen_model::{FilterConflict, INTERNAL_TENANT, RefusalKind};
 pub use queen_ops::consume::Throttle;
 pub use queen_ops::consume::{BatchSettled, BatchStep, NotUnblocked, UnblockAction};
-pub use queen_ops::enqueue::{JobCall, JobStart, JobTerms, NewJob, PlacedJob, TimerVerdict};
+pub use queen_ops::enqueue::{
+    BatchRole, JobCall, JobStart, JobTerms, NewBatch, NewJob, NewPart, PlacedJob, TimerVerdict,
+    batch_id, part_identity,
+};
 pub use queen_ops::job::{JobNote, JobPlace, NoteKind, RESULTS_NAMESPACE};
 pub use queen_ops::kafka;
 pub use queen_ops::kv::{

@@ -1,7 +1,7 @@
 //! Pushes and their results.
 
 use bytes::Bytes;
-use queen_model::Refusal;
+use queen_model::{Priority, Refusal};
 use queen_ops::enqueue::{JobTerms, TimerVerdict};
 use queen_record::frame::any_has_headers;
 use queen_record::headers::{HeaderBlock, HeaderLimits};
@@ -154,6 +154,8 @@ pub enum PushStatus {
     Duplicate(Offset),
     /// A job that is a timer, or that repeats one.
     Timer(TimerVerdict),
+    /// A job that repeats one which was enqueued with this other priority.
+    OtherLevel(Priority, Box<PushStatus>),
     /// Refused, nothing stored.
     Refused(Refusal),
 }

@@ -1,6 +1,6 @@
 //! What a JSON answer takes up: counted where it is decided what the answer holds, and reserved before it is rendered.
 
-use queen_record::headers::HeaderBlock;
+use queen_record::headers::{HeaderBlock, is_reserved, own};
 
 /// Bytes of a delivered message in a JSON answer at most, its payload, its texts and the names around it aside.
 pub const MESSAGE_JSON_MAX: u64 = 384;
@@ -27,7 +27,20 @@ pub fn headers_json_len(headers: HeaderBlock<'_>) -> u64 {
     if headers.is_empty() {
         return 0;
     }
-    16 + headers.iter().map(|(name, value)| 6 + name.len() as u64 + escaped_len(value)).sum::<u64>()
+    16 + headers
+        .iter()
+        .map(|(name, value)| 6 + name.len() as u64 + value_len(name, value))
+        .sum::<u64>()
+}
+
+/// The broker's own headers are shown as fields, which are longer.
+fn value_len(name: &str, value: &str) -> u64 {
+    match name {
+        // It may have yet to be decrypted.
+        own::ERROR => 6 * value.len() as u64,
+        _ if is_reserved(name) => 96 + escaped_len(value),
+        _ => escaped_len(value),
+    }
 }
 
 #[cfg(test)]

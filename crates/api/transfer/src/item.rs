@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use queen_model::MessageMetadata;
-use queen_model::PartitionTraits;
-use queen_record::headers::{HeaderLimits, HeadersBuilder};
+use queen_model::{OWN_TIMER_PREFIX, PartitionTraits, Priority};
+use queen_record::headers::{HeaderLimits, HeadersBuilder, own};
 use queen_record::ids::{Micros, Uuid};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 
-use crate::{Kind, bounds};
+use crate::{BatchPart, ExportedBatch, Kind, bounds};
 
 /// A message, a dead letter or a timer.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -62,6 +62,15 @@ pub struct Item {
     /// Whether the partition of this message or timer is that of a unique or debounced job's name.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub conflates: bool,
+    /// The priority of that partition, unless it is `normal`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub priority: Option<String>,
+    /// Set if this message is a part of an unfinished batch.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub batch_part: Option<BatchPart>,
+    /// Set if this timer is the finishing job of an unfinished batch.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub batch: Option<ExportedBatch>,
     /// Whether this timer is a job that an enqueue has accepted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub enqueued: bool,
@@ -136,7 +145,39 @@ impl Item {
 
     /// The traits of its partition.
     pub fn traits(&self) -> PartitionTraits {
-        PartitionTraits { conflates: self.conflates }
+        PartitionTraits {
+            conflates: self.conflates,
+            expires: self.headers.contains_key(own::EXPIRY),
+            priority: self.priority.as_deref().and_then(Priority::named).unwrap_or_default(),
+        }
+    }
+
+    /// An empty item of a partition with these traits.
+    pub fn with_traits(traits: PartitionTraits) -> Self {
+        let priority =
+            (traits.priority != Priority::Normal).then(|| traits.priority.name().to_owned());
+        Self { conflates: traits.conflates, priority, ..Self::default() }
+    }
+
+    /// The ID of a batch in one of its headers.
+    pub fn batch_id(&self, header: &str) -> Option<Uuid> {
+        Uuid::parse(self.headers.get(header)?)
+    }
+
+    /// Whether its fields about priorities and batches agree with each other.
+    fn has_valid_job_fields(&self) -> bool {
+        let has = |name| self.headers.contains_key(name);
+        let is_own = self.kind == Kind::Timer
+            && self.timer_key.as_ref().is_some_and(|it| it.starts_with(OWN_TIMER_PREFIX));
+        let is_part =
+            self.kind == Kind::Message && self.batch_id(own::PART_OF).is_some() && has(own::GROUP);
+        let is_batch = |it: &ExportedBatch| {
+            it.batch().is_some() && self.batch_id(own::FINISHES).is_some() && self.due().is_some()
+        };
+        self.priority.as_deref().is_none_or(|it| Priority::named(it).is_some())
+            && (self.batch_part.is_none() || is_part)
+            && self.batch.is_some() == (is_own && has(own::FINISHES) && !has(own::RESULT))
+            && self.batch.as_ref().is_none_or(is_batch)
     }
 
     /// When a one-time timer fires.
@@ -202,6 +243,10 @@ impl Item {
             ),
             (self.deliver_at.is_some() && self.due().is_none(), "deliverAt is not a time"),
             (
+                !self.has_valid_job_fields(),
+                "priority, batch or batchPart is invalid, or does not fit the headers",
+            ),
+            (
                 of_letter && !is_letter
                     || self.conflates && is_letter
                     || of_timer && !is_timer
@@ -214,7 +259,7 @@ impl Item {
         }
         let mut headers = HeadersBuilder::new(HeaderLimits::WIDEST);
         for (name, value) in &self.headers {
-            headers.add(name, value).map_err(|error| format!("invalid headers: {error}"))?;
+            headers.add_any(name, value).map_err(|error| format!("invalid headers: {error}"))?;
         }
         let metadata = MessageMetadata::new(
             uuid("traceId", self.trace_id.as_deref())?,

@@ -4,6 +4,7 @@
 //! or change some. An unknown field is an error, because ignoring one of a later release could lose data.
 #![forbid(unsafe_code)]
 
+mod batch;
 mod bounds;
 mod consumed;
 mod header;
@@ -12,6 +13,7 @@ mod item;
 use queen_record::ids::Micros;
 use serde::{Deserialize, Serialize};
 
+pub use batch::{BatchPart, ExportedBatch};
 pub use consumed::ConsumedRuns;
 pub use header::{Group, Header, option_to_json, options_from_json, options_to_json};
 pub use item::Item;

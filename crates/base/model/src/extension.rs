@@ -22,12 +22,14 @@
 //! | 0x81c1 | partition u64, group, changes (see `span.rs`); version 12 |
 //! | 0x81d0 | partition u64; version 14 |
 //! | 0x81e0 | partition u64, traits u8; version 15 |
+//! | 0x81e1 to 0x81e5 | see `batch.rs`; version 15 |
 
 use std::sync::Arc;
 
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant, Uuid};
 
 use crate::PartitionTraits;
+use crate::batch::{self, BatchEffect};
 use crate::cleanup::{COMPACTION, Compaction};
 use crate::codec::{DecodeError, Put, Take, length};
 use crate::filter::{EVALUATED, Evaluated, FILTER_SET, FilterSet};
@@ -193,6 +195,8 @@ pub enum ExtensionEffect {
         /// All its traits.
         traits: PartitionTraits,
     },
+    /// Changes a batch of jobs. Needs cluster version 15.
+    Batch(Box<BatchEffect>),
     /// Begins, changes or ends a period in which entry time may be behind the real time. Needs
     /// cluster version 12.
     ClockDoubt {
@@ -251,7 +255,7 @@ impl From<ExtensionEffect> for Effect {
 impl ExtensionEffect {
     /// Whether the effect is stored in any log that its entry writes to, instead of that of its [`Self::owner`].
     pub fn is_stored_anywhere(&self) -> bool {
-        matches!(self, Self::Timer { .. })
+        matches!(self, Self::Timer { .. } | Self::Batch(_))
     }
 
     /// What the effect belongs to. It must agree with the route that the planner gives the effect.
@@ -277,9 +281,10 @@ impl ExtensionEffect {
             Self::FilterSet(set) => EffectOwner::of_queue(set.tenant, &set.queue),
             Self::Evaluated(result) => EffectOwner::of_partition(result.id),
             // No partition has this number, so these are stored in the system log.
-            Self::Transaction(..) | Self::Timer { .. } | Self::ClockDoubt { .. } => {
-                EffectOwner::of_partition(PartitionId(0))
-            }
+            Self::Transaction(..)
+            | Self::Timer { .. }
+            | Self::Batch(_)
+            | Self::ClockDoubt { .. } => EffectOwner::of_partition(PartitionId(0)),
             Self::Pause { tenant, queue, .. } => EffectOwner::of_queue(*tenant, queue),
         }
     }
@@ -304,6 +309,7 @@ impl ExtensionEffect {
             Self::Purged { .. } => "purge",
             Self::ReadByOffset { .. } => "read by offset",
             Self::Traits { .. } => "partition traits",
+            Self::Batch(_) => "batch",
             Self::ClockDoubt { .. } => "doubted clock",
             Self::CursorSpans { .. } => "spans of a cursor",
         }
@@ -330,6 +336,7 @@ impl ExtensionEffect {
             Self::Purged { .. } => PURGED,
             Self::ReadByOffset { .. } => READ_BY_OFFSET,
             Self::Traits { .. } => TRAITS,
+            Self::Batch(effect) => effect.kind(),
             Self::ClockDoubt { .. } => CLOCK_DOUBT,
             Self::CursorSpans { .. } => CURSOR_SPANS,
         }
@@ -415,6 +422,7 @@ impl ExtensionEffect {
                 out.put_uuid(copy.message_id);
             }
             Self::Compaction(step) => step.encode(out),
+            Self::Batch(effect) => effect.encode(out),
             Self::FilterSet(set) => set.encode(out),
             Self::Evaluated(result) => result.encode(out),
             Self::Timer { tenant, queue, key, effect } => {
@@ -480,6 +488,7 @@ impl ExtensionEffect {
                 id: PartitionId(body.u64("partition id")?),
                 traits: PartitionTraits::take(body)?,
             },
+            batch::OPEN..=batch::REMOVE => Self::Batch(Box::new(BatchEffect::decode(kind, body)?)),
             READ_BY_OFFSET => Self::ReadByOffset { id: PartitionId(body.u64("partition id")?) },
             PURGED => Self::Purged { id: PartitionId(body.u64("partition id")?) },
             CLOCK_DOUBT => Self::ClockDoubt {

@@ -27,7 +27,7 @@ pub enum Feature {
     LinkedClusters,
     /// A cursor that moves back forgets that it had settled the cancelled messages above it.
     RewoundCancels,
-    /// The operation `enqueue` with all that it stores: the traits of partitions and timers, the
+    /// The operation `enqueue` with all that it stores: batches, the broker's own headers, the traits of partitions and timers, the
     /// kinds in stripped records, and the rows of cancelled messages until their hashes go.
     Jobs,
 }

@@ -1,29 +1,78 @@
 //! What the broker stores about jobs besides their messages.
 
+use queen_record::headers::{HeaderBlock, own};
+
 use crate::codec::{DecodeError, Take};
+
+/// How urgent a job is among those of its customer. The numbers are stored.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Priority {
+    /// The default.
+    #[default]
+    Normal = 0,
+    /// Mostly before the others.
+    High = 1,
+    /// Mostly after the others.
+    Low = 2,
+}
+
+impl Priority {
+    /// All levels, by their numbers.
+    pub const ALL: [Self; 3] = [Self::Normal, Self::High, Self::Low];
+
+    /// The name in requests and exports.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Normal => "normal",
+            Self::High => "high",
+            Self::Low => "low",
+        }
+    }
+
+    /// The level with this name.
+    pub fn named(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|level| level.name() == name)
+    }
+
+    /// The level with this number.
+    pub fn numbered(number: u8) -> Option<Self> {
+        Self::ALL.get(usize::from(number)).copied()
+    }
+}
 
 /// Properties that an enqueue gives to a partition. They last as long as the partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PartitionTraits {
     /// Every group receives only the newest waiting message.
     pub conflates: bool,
+    /// Some of its jobs may have an expiry, so a pop must look at their headers.
+    pub expires: bool,
+    /// The level of its jobs.
+    pub priority: Priority,
 }
 
 impl PartitionTraits {
-    /// Those of a partition that has both sets.
+    /// Those of a partition that has these, and gets messages with `newer`. The partition of a
+    /// unique job takes the level of its newest job.
     #[must_use]
-    pub fn with(self, other: Self) -> Self {
-        Self { conflates: self.conflates || other.conflates }
+    pub fn with(self, newer: Self) -> Self {
+        let sets_level = newer.conflates || newer.priority != Priority::Normal;
+        Self {
+            conflates: self.conflates || newer.conflates,
+            expires: self.expires || newer.expires,
+            priority: if sets_level { newer.priority } else { self.priority },
+        }
     }
 
-    /// The stored form.
+    /// The stored form: bit 0 is `conflates`, bit 1 `expires`, and the next two are the level.
     pub fn to_byte(self) -> u8 {
-        self.conflates.into()
+        u8::from(self.conflates) | u8::from(self.expires) << 1 | (self.priority as u8) << 2
     }
 
     /// `None` if the byte has a trait that this build does not know.
     pub fn from_byte(byte: u8) -> Option<Self> {
-        (byte <= 1).then_some(Self { conflates: byte == 1 })
+        let priority = Priority::numbered(byte >> 2)?;
+        Some(Self { conflates: byte & 1 != 0, expires: byte & 2 != 0, priority })
     }
 
     pub(crate) fn take(body: &mut Take<'_>) -> Result<Self, DecodeError> {
@@ -41,4 +90,10 @@ impl PartitionTraits {
 pub fn celery_task_of(id: &str) -> Option<&str> {
     let (task, unique) = id.rsplit_once(':')?;
     (unique.len() == 32 && unique.bytes().all(|byte| byte.is_ascii_hexdigit())).then_some(task)
+}
+
+/// The expiry of a job for a consumer group, in microseconds from its append.
+pub fn expiry_us(headers: HeaderBlock<'_>, group: &str) -> Option<i64> {
+    let millis: i64 = headers.get(own::EXPIRY)?.parse().ok()?;
+    (headers.get(own::GROUP) == Some(group)).then_some(millis.saturating_mul(1000))
 }

@@ -5,6 +5,7 @@
 #![forbid(unsafe_code)]
 
 mod ahead;
+mod batch;
 mod cleanup;
 mod clock_reading;
 mod codec;
@@ -40,6 +41,7 @@ mod timeline;
 mod timer;
 
 pub use ahead::Ahead;
+pub use batch::{Batch, BatchCounts, BatchEffect, BatchEnd, BatchNumber, BatchResult, Finished};
 pub use cleanup::{CleanupOptions, Compaction, CompactionMarks};
 pub use clock_reading::ClockReading;
 pub use codec::DecodeError;
@@ -68,7 +70,7 @@ pub use failure::{FailedRange, Failure, FailureCounts, Failures};
 pub use features::{Feature, Features};
 pub use filter::{Evaluated, FilterSet};
 pub use flag::{Flag, Flags};
-pub use job::{PartitionTraits, celery_task_of};
+pub use job::{PartitionTraits, Priority, celery_task_of, expiry_us};
 pub use letter::{MessageMetadata, PassReason, PassedRange, SharedCopy};
 pub use limits_patch::{LimitField, LimitsPatch};
 pub use link::{LINK_VERSION, Link, LinkEffect, LinkRole, LogPosition};
@@ -88,9 +90,9 @@ pub use refusal::{
 pub use retry::{DelaySource, RETRY_DELAY_DEFAULT_MS, RetryPolicy, RetryState};
 pub use scope::{Partitions, PauseScope};
 pub use span::{Breaker, Span, SpanChanges, Trial};
-pub use spread::spread_prefix;
+pub use spread::{spread_at, spread_prefix};
 pub use timeline::JobEventKind;
-pub use timer::{TimerEffect, TimerOptions, TimerSchedule};
+pub use timer::{OWN_TIMER_PREFIX, TimerEffect, TimerOptions, TimerSchedule};
 
 /// The key namespace that holds the permits of locks and semaphores.
 pub const LOCK_NAMESPACE: &str = "queen-locks";

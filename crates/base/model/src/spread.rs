@@ -1,5 +1,18 @@
 //! The names of the partitions over which the client libraries spread jobs.
 
+use crate::Priority;
+
+/// What the number of each level adds to the number of a spread partition.
+const LEVEL_STEP: u32 = 1_000_000;
+
+/// The spread partition that has the same jobs at another level. `None` for any other partition.
+pub fn spread_at(partition: &str, level: Priority) -> Option<String> {
+    let stem = partition.trim_end_matches(|it: char| it.is_ascii_digit());
+    let number: u32 =
+        partition.get(stem.len()..).filter(|_| stem.ends_with("spread-"))?.parse().ok()?;
+    Some(format!("{stem}{}", number % LEVEL_STEP + level as u32 * LEVEL_STEP))
+}
+
 /// For the name `spread-N`, an empty text. For `KEY/spread-N`, the key and its slash.
 pub fn spread_prefix(partition: &str) -> Option<&str> {
     let stem = partition.trim_end_matches(|it: char| it.is_ascii_digit());

@@ -12,6 +12,9 @@ use queen_record::ids::{Micros, Uuid};
 use crate::PartitionTraits;
 use crate::codec::{DecodeError, Put, Take};
 
+/// Starts the keys of the timers that hold failure jobs and finishing jobs. No client can name one.
+pub const OWN_TIMER_PREFIX: char = '\0';
+
 pub(crate) const OPTIONS: u16 = 0x8150;
 pub(crate) const ADVANCE: u16 = 0x8151;
 pub(crate) const RELATIVE: u16 = 0x8152;

@@ -18,6 +18,37 @@ pub const BLOCK_BYTES_MAX: usize = 65_535;
 pub const RESERVED_PREFIX: &str = "queen-";
 /// The header that names a job's kind.
 pub const KIND_HEADER: &str = "kind";
+/// The headers that only the broker sets. They need cluster version 15, and clients never see them.
+pub mod own {
+    /// The consumer group to which the next three apply, or the only one that gets a failure job.
+    pub const GROUP: &str = "queen-group";
+    /// The kind of the job that follows a dead letter of this one.
+    pub const ON_FAILURE: &str = "queen-on-failure";
+    /// The milliseconds from its append within which the job must start.
+    pub const EXPIRY: &str = "queen-expiry";
+    /// The ID of the batch of which the job is a part.
+    pub const PART_OF: &str = "queen-part-of";
+    /// When a delayed job was enqueued, in microseconds.
+    pub const ENQUEUED: &str = "queen-enqueued";
+    /// The ID of the batch whose finishing job this is.
+    pub const FINISHES: &str = "queen-finishes";
+    /// How that batch has finished, as a `BatchResult` writes it.
+    pub const RESULT: &str = "queen-result";
+    /// The ID of the dead letter whose failure job this is.
+    pub const LETTER: &str = "queen-letter";
+    /// The kind of that dead letter.
+    pub const FAILED_KIND: &str = "queen-failed-kind";
+    /// Its error text, in the stored form, which is encrypted if its queue is.
+    pub const ERROR: &str = "queen-error";
+    /// Present if it has expired.
+    pub const EXPIRED: &str = "queen-expired";
+}
+
+/// Whether only the broker may set a header.
+pub fn is_reserved(name: &str) -> bool {
+    name.starts_with(RESERVED_PREFIX)
+}
+
 /// The size of a block's count.
 const COUNT_BYTES: usize = 2;
 
@@ -59,7 +90,7 @@ fn check_name(name: &str) -> Result<(), HeaderError> {
 }
 
 fn check_unreserved(name: &str) -> Result<(), HeaderError> {
-    if name.starts_with(RESERVED_PREFIX) {
+    if is_reserved(name) {
         return Err(HeaderError::Reserved(name.to_owned()));
     }
     Ok(())
@@ -161,6 +192,36 @@ impl<'a> HeaderBlock<'a> {
         std::iter::from_fn(move || take_header(&mut reader))
     }
 
+    /// The same without the reserved ones, which clients must not see.
+    pub fn shown(self) -> impl Iterator<Item = (&'a str, &'a str)> {
+        self.iter().filter(|(name, _)| !is_reserved(name))
+    }
+
+    /// A copy that has the headers which `is_kept` selects, and `added` in place of any with the
+    /// same names. Names may be reserved.
+    ///
+    /// # Errors
+    /// A name is invalid or added twice, or the block would be too large for its format.
+    pub fn edited(
+        self,
+        is_kept: impl Fn(&str) -> bool,
+        added: &[(&str, &str)],
+    ) -> Result<Headers, HeaderError> {
+        let mut builder = HeadersBuilder::new(HeaderLimits::WIDEST);
+        let kept =
+            self.iter().filter(|(name, _)| is_kept(name) && added.iter().all(|it| it.0 != *name));
+        for (name, value) in kept.chain(added.iter().copied()) {
+            builder.add_any(name, value)?;
+        }
+        Ok(builder.finish())
+    }
+
+    /// A copy without some headers.
+    pub fn without(self, is_removed: impl Fn(&str) -> bool) -> Headers {
+        self.edited(|name| !is_removed(name), &[])
+            .unwrap_or_else(|error| unreachable!("a part of a block is valid: {error}"))
+    }
+
     /// The value of one header.
     #[must_use]
     pub fn get(self, name: &str) -> Option<&'a str> {
@@ -220,14 +281,24 @@ impl<S: AsRef<str>> HeadersBuilder<S> {
     /// # Errors
     /// The name is invalid, reserved or repeated, or a limit would be exceeded. Nothing is added.
     pub fn add(&mut self, name: S, value: S) -> Result<(), HeaderError> {
+        check_unreserved(name.as_ref())?;
+        self.add_any(name, value)
+    }
+
+    /// Adds a header whose name may be reserved.
+    ///
+    /// # Errors
+    /// As [`HeadersBuilder::add`].
+    pub fn add_any(&mut self, name: S, value: S) -> Result<(), HeaderError> {
         let text = name.as_ref();
         check_name(text)?;
-        check_unreserved(text)?;
         let Err(at) = self.sorted.binary_search_by(|(other, _)| other.as_ref().cmp(text)) else {
             return Err(HeaderError::Repeated(text.to_owned()));
         };
         let bytes = self.bytes + 3 + text.len() + value.as_ref().len();
-        self.limits.check_size(self.sorted.len() + 1, bytes)?;
+        // The broker's own headers do not count towards the limits of clients.
+        let limits = if is_reserved(text) { HeaderLimits::WIDEST } else { self.limits };
+        limits.check_size(self.sorted.len() + 1, bytes)?;
         self.bytes = bytes;
         self.sorted.insert(at, (name, value));
         Ok(())

@@ -60,13 +60,16 @@ pub(crate) fn print_overdue(
     environment: &Environment,
     output: &mut Output,
 ) -> Result<(), Failure> {
-    let mut lines = Vec::new();
+    let (mut lines, mut jobs) = (Vec::new(), Vec::new());
     for group in 0..groups::count(root)? {
         match overdue_lines(
             &doctor::target(&layout::group_dir(root, group), environment)?,
             environment,
         ) {
-            Ok(found) => lines.extend(found),
+            Ok([overdue, expired]) => {
+                lines.extend(overdue);
+                jobs.extend(expired);
+            }
             Err(error) => {
                 note(&format!("cannot tell what has expired since the copy was taken: {error}"));
             }
@@ -79,28 +82,42 @@ pub(crate) fn print_overdue(
             "expiry by age is suspended for these queues until you run `queen resume-expiry`: consume it first",
         )?;
     }
+    if !jobs.is_empty() {
+        output.line("these jobs are past the expiry of their kinds, and become dead letters when a worker polls:")?;
+        jobs.iter().try_for_each(|line| output.line(line))?;
+    }
     Ok(())
 }
 
+/// The lines about data that is past its age limit, and those about expired jobs.
 fn overdue_lines(
     target: &queen_doctor::Target,
     environment: &Environment,
-) -> anyhow::Result<Vec<String>> {
+) -> anyhow::Result<[Vec<String>; 2]> {
     let disk: Arc<dyn Disk> = Arc::new(ScratchDisk::new(Arc::new(RealDisk), &target.dir));
     let opened = queen_doctor::start(&disk, target)?;
     let letter_age_s = Settings::read(environment)?.dlq_max_age_s;
     let found = queen_lookup::overdue(&opened.state, &opened.qlog, target.now, letter_age_s)?;
+    let named = |tenant: Tenant, queue: &str| {
+        let tenant =
+            if tenant == Tenant::DEFAULT { String::new() } else { format!(" of tenant {tenant}") };
+        format!("  queue {}{tenant}", escape::text(queue))
+    };
     let line = |it: &queen_lookup::Overdue<'_>| {
-        let tenant = if it.queue.tenant == Tenant::DEFAULT {
-            String::new()
-        } else {
-            format!(" of tenant {}", it.queue.tenant)
-        };
         let (messages, letters) =
             (counted(it.messages, "unconsumed message"), counted(it.dead_letters, "dead letter"));
-        format!("  queue {}{tenant}: {messages}, {letters}", escape::text(&it.queue.name))
+        format!("{}: {messages}, {letters}", named(it.queue.tenant, &it.queue.name))
     };
-    Ok(found.iter().map(line).collect())
+    let mut jobs = Vec::new();
+    for queue in opened.state.catalog().all_queues() {
+        let count = queen_lookup::expired_jobs(&opened.state, &opened.qlog, queue, target.now)?;
+        jobs.extend(
+            (count > 0).then(|| {
+                format!("{}: {}", named(queue.tenant, &queue.name), counted(count, "job"))
+            }),
+        );
+    }
+    Ok([found.iter().map(line).collect(), jobs])
 }
 
 /// Marks every Raft group of a data directory.

@@ -30,6 +30,7 @@ pub enum Code {
     FailingKey,
     StuckPartition,
     UnknownKind,
+    StalledBatch,
     Cap,
     LongJob,
     TooFewWorkers,

@@ -3,6 +3,7 @@
 //! The rules are pure. `queen-http-monitor` collects their evidence.
 #![forbid(unsafe_code)]
 
+pub mod batches;
 mod finding;
 pub mod node;
 pub mod queues;

@@ -18,6 +18,7 @@ use queen_http_core::warning::clamp;
 use queen_http_core::wire::{self, Digits, ErrorResponse, Id, Payload, TimeMicros};
 use queen_http_core::{group_filter, parameters, routes};
 use queen_model::Partitions;
+use queen_record::ids::Uuid;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -30,6 +31,7 @@ parameters!(pub(crate) FilterParameters {
     "to": String = "Only failures before this time",
     "error": String = "Only those whose error contains this text, in the same case. The error's stack is not searched",
     "signature": String = "Only those whose error has this signature, which is a `text` of the [most frequent errors](api/dead-letters.md#get-the-most-frequent-dead-letter-errors)",
+    "batch": String = "Only the parts of the [batch](job-reference.md#batches) with this `id`",
     "where": String = "Only those whose message meets this [filter](filters.md)",
 });
 
@@ -102,6 +104,13 @@ fn page_query(call: &Call<'_>) -> Result<DeadLetterQuery, ApiError> {
         to: query.time("to")?,
         error: owned("error")?,
         signature: owned("signature")?,
+        batch: owned("batch")?
+            .map(|id| {
+                Uuid::parse(&id).ok_or_else(|| {
+                    ApiError::bad_request("batch must be the id of a batch, which is a UUID")
+                })
+            })
+            .transpose()?,
         filter: owned("where")?
             .map(|text| Filter::parse(&text, call.filters.limits).map_err(group_filter::invalid))
             .transpose()?,
@@ -121,7 +130,7 @@ fn scope_of(
 
 /// A filter that is present and empty. An unset variable of a script must not widen a deletion or a replay.
 fn empty_filter(call: &Call<'_>) -> Option<&'static str> {
-    ["consumerGroup", "partition", "from", "to", "error", "signature", "where"]
+    ["consumerGroup", "partition", "from", "to", "error", "signature", "batch", "where"]
         .into_iter()
         .find(|name| call.query.pairs().any(|pair| pair == (name, "")))
 }
@@ -209,7 +218,7 @@ async fn replay(
     let letter = match partition.zip(transaction_id) {
         Some((partition, transaction_id)) => partition_ref(partition)
             .map(|partition| LetterRef::Message { partition, transaction_id }),
-        None => id.and_then(queen_record::ids::Uuid::parse).map(LetterRef::Id),
+        None => id.and_then(Uuid::parse).map(LetterRef::Id),
     };
     let to = if read::is_empty(body) {
         ReplayRequest::default()
@@ -279,7 +288,7 @@ fn render_replay(replay: &Replay) -> Handled {
             status: if is_moved { "queued" } else { "duplicate" },
             offset: match &answer.status {
                 PushStatus::Queued(offset) | PushStatus::Duplicate(offset) => Some(offset.0),
-                PushStatus::Timer(_) | PushStatus::Refused(_) => None,
+                PushStatus::Timer(_) | PushStatus::OtherLevel(..) | PushStatus::Refused(_) => None,
             },
         },
         dlq_row_removed: is_moved,
@@ -454,7 +463,7 @@ pub(crate) struct PurgeRefused<'a> {
 )]
 async fn delete(call: &Call<'_>, id: &str) -> Handled {
     let missing = || ApiError::unsuccessful_missing("Dead letter not found");
-    let id = queen_record::ids::Uuid::parse(id).ok_or_else(missing)?;
+    let id = Uuid::parse(id).ok_or_else(missing)?;
     match call.api()?.delete_dead_letter(call.tenant, id, call.deadline()).await? {
         0 => Err(missing()),
         deleted => wire::ok(&DeleteLetterResponse { success: true, deleted }),

@@ -218,7 +218,10 @@ fn items(limits: queen_record::headers::HeaderLimits, body: &[u8]) -> Result<Vec
         };
         let item: Item = serde_json::from_slice(line).map_err(|error| invalid(&error))?;
         let (_, metadata) = item.check().map_err(|problem| invalid(&problem))?;
-        headers::check_block(limits, metadata.headers.block())?;
+        headers::check_block(
+            limits,
+            metadata.headers.block().without(queen_record::headers::is_reserved).block(),
+        )?;
         serde_json::from_slice::<queen_http_core::read::Raw<'_>>(item.payload())
             .map_err(|error| invalid(&error))?;
         // Each can move a cursor, as an ack does.

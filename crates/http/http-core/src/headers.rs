@@ -4,7 +4,7 @@ use std::fmt;
 
 use queen_api::{NewMessage, TimerChange};
 use queen_record::headers::HeaderError;
-use queen_record::headers::{HeaderBlock, HeaderLimits, Headers, HeadersBuilder};
+use queen_record::headers::{HeaderBlock, HeaderLimits, Headers, HeadersBuilder, is_reserved};
 use serde::de::{Deserializer, Error, MapAccess, Visitor};
 use serde::{Deserialize, Serialize, Serializer};
 use utoipa::ToSchema;
@@ -99,19 +99,27 @@ impl<'a> ShownHeaders<'a> {
 
 impl Serialize for ShownHeaders<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_map(self.0.iter())
+        serializer.collect_map(self.0.shown())
     }
 }
 
-/// Appends the field `headers`, unless there are none.
+/// Appends the field `headers`, unless there are none, and the fields for the broker's own.
 #[inline]
 pub fn write(json: &mut Json, headers: &Headers) {
     if !headers.is_empty() {
         json.field("headers").raw("{");
         // Valid names need no escapes.
+        let mut has_own = false;
         for (name, value) in headers.block().iter() {
-            json.field(name).string(value);
+            if is_reserved(name) {
+                has_own = true;
+            } else {
+                json.field(name).string(value);
+            }
         }
         json.raw("}");
+        if has_own {
+            crate::job_fields::write(json, headers.block());
+        }
     }
 }

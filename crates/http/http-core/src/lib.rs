@@ -24,6 +24,7 @@ pub mod guard;
 pub mod headers;
 pub mod holder;
 pub mod item;
+pub mod job_fields;
 pub mod json;
 pub mod kafka;
 pub mod link;

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use hyper::StatusCode;
 use queen_api::{CallError, ClusterRole, Place, WorkQuery, WorkReport};
 use queen_findings::Finding;
+use queen_findings::batches::of_batch;
 use queen_findings::queues::{self, QueueState};
 use queen_http_core::call::Call;
 use queen_http_core::error::{self, ApiError, Handled};
@@ -63,7 +64,7 @@ async fn findings(call: &Call<'_>) -> Handled {
     let queue = call.query.filled("queue")?.map(Cow::into_owned);
     let lists_queues = call.query.boolean("queues")?.unwrap_or(false);
     let has_led = leads(call);
-    let (nodes, report) = tokio::join!(node::of_all(call), report(call, queue));
+    let (nodes, report) = tokio::join!(node::of_all(call), report(call, queue.clone()));
     let mut nodes = nodes?;
     if has_led && nodes.findings.iter().any(Finding::may_be_election) {
         tokio::time::sleep(SECOND_LOOK).await;
@@ -85,6 +86,13 @@ async fn findings(call: &Call<'_>) -> Handled {
             findings.retain(|finding| !finding.may_be_election());
         }
         findings.extend(work::judge(call, report, &fetched_queues).await?);
+        let mut stalled = if report.queues.is_empty() {
+            Vec::new()
+        } else {
+            call.api()?.stalled_batches(call.tenant).await?
+        };
+        stalled.retain(|(batch, _)| queue.as_ref().is_none_or(|name| *name == batch.queue));
+        findings.extend(stalled.iter().map(|(batch, stall)| of_batch(batch, stall, report.now)));
     }
     findings.sort_by_key(Finding::rank);
     if let (Ok(report), true) = (&report, lists_queues) {

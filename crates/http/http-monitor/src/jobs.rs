@@ -9,6 +9,7 @@ use queen_access::Scoped;
 use queen_api::{DuplicateOf, JobCursor, JobMatch, JobQuery, QUEUE_MODE};
 use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
+use queen_http_core::job_fields::JobBatch;
 use queen_http_core::scope::{Purpose, ScopeFields, ScopeParameters};
 use queen_http_core::shared::{MessageStatus, shown_status};
 use queen_http_core::wire::{ErrorResponse, Id, TimeMicros};
@@ -125,6 +126,12 @@ fn row<'a>(
 ) -> Result<JobRow<'a>, ApiError> {
     let timer = job.timer.as_ref();
     let own_id = timer.map(|timer| &timer.transaction_id).or(job.transaction_id.as_ref());
+    // An earlier batch can have had the same ID.
+    let batch = job.stamp.batch.and_then(|id| api.batch(query.tenant, id));
+    let batch = batch.filter(|it| {
+        job.stamp.message_id == Some(it.message_id) || job.created.is_none_or(|at| at >= it.opened)
+    });
+    let awaits_batch = batch.as_ref().is_some_and(|it| it.finished.is_none()) && timer.is_some();
     let (source, status) = match job.status {
         Some(status) => (Source::Message, Status::Message(shown_status(status))),
         None if timer.is_some() => (Source::Timer, Status::Absent(Absent::Scheduled)),
@@ -138,9 +145,10 @@ fn row<'a>(
         transaction_id: own_id.unwrap_or(&query.transaction_id),
         message_id: job.stamp.message_id.map(Id),
         kind: job.stamp.kind.as_deref(),
+        batch: batch.map(JobBatch::from),
         source,
         status,
-        explanation: explanation(job),
+        explanation: explanation(job, awaits_batch),
         offset: job.offset.map(|offset| offset.0),
         created_at: job.created.map(TimeMicros),
         scheduled_for: timer.map(|timer| TimeMicros(timer.due)),
@@ -154,8 +162,11 @@ fn row<'a>(
     })
 }
 
-fn explanation(job: &JobMatch) -> String {
+fn explanation(job: &JobMatch, awaits_batch: bool) -> String {
     match (&job.timer, job.replay_for.as_deref()) {
+        (Some(timer), _) if awaits_batch => {
+            format!("It runs when its batch has finished, at the latest at {}.", time(timer.due))
+        }
         (Some(timer), _) => format!("Scheduled for {}.", time(timer.due)),
         _ if job.status.is_none() && job.dead_letters.is_empty() => {
             "The message is no longer stored. A job that is removed while running may have taken \
@@ -223,6 +234,9 @@ pub(crate) struct JobRow<'a> {
     /// The header `kind`.
     #[schema(required)]
     kind: Option<&'a str>,
+    /// For the finishing job of a batch, and for a part.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    batch: Option<JobBatch>,
     #[schema(inline)]
     source: Source,
     /// A message status, `scheduled` or `not_stored`.

@@ -301,7 +301,9 @@ fn pushed<'a>(item: &NewMessage<'a>, push: &PushAnswer) -> CyclePush<'a> {
             .transaction_id
             .map_or_else(|| push.message_id.to_string().into(), Cow::Borrowed),
         status: match &push.status {
-            PushStatus::Queued(_) | PushStatus::Timer(_) => CyclePushStatus::Created,
+            PushStatus::Queued(_) | PushStatus::Timer(_) | PushStatus::OtherLevel(..) => {
+                CyclePushStatus::Created
+            }
             PushStatus::Duplicate(_) => CyclePushStatus::Duplicate,
             PushStatus::Refused(_) => CyclePushStatus::Refused,
         },

@@ -7,6 +7,7 @@ mod browse;
 mod changed;
 mod enqueue;
 pub(crate) mod fetch;
+mod job_batches;
 mod job_reads;
 mod jobs;
 mod lease;
@@ -33,6 +34,6 @@ use transaction::batch;
 pub(crate) use transaction::{Bundle, Shape, framed};
 
 queen_http_core::routes_of! {
-    pub(crate) mod push, pop, transaction, batch, ack, next, ack_parts, lease, polls, pop_keys, browse, search, messages, outcomes, enqueue, job_reads, jobs,
+    pub(crate) mod push, pop, transaction, batch, ack, next, ack_parts, lease, polls, pop_keys, browse, search, messages, outcomes, enqueue, job_batches, job_reads, jobs,
     positions, fetch, changed, state, admin, monitor, page,
 }

@@ -38,7 +38,7 @@ fn may_copy(call: &Call<'_>, topic: &str) -> bool {
 /// Appends the message's headers to a record, except those whose names the record has in any case.
 pub(crate) fn add_to<'a>(record: &mut Record<'a>, headers: HeaderBlock<'a>) {
     let own = record.headers.len();
-    for (name, value) in headers.iter() {
+    for (name, value) in headers.shown() {
         if !record.headers.iter().take(own).any(|(other, _)| other.eq_ignore_ascii_case(name)) {
             record.headers.push((name.into(), Some(value.as_bytes().into())));
         }

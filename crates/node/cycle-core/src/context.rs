@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use queen_clock::Calendar;
 use queen_lookup::Reader;
-use queen_model::{DeliveryEffect, Effect, Entry, ExtensionEffect, Flags, TransactionEffect};
+use queen_model::{
+    DeliveryEffect, Effect, Entry, ExtensionEffect, Flags, Priority, TransactionEffect,
+};
 use queen_planner::consume::Engine;
 use queen_planner_ingest::draft::Stamp;
 use queen_planner_ingest::kv::KvOverlay;
@@ -146,6 +148,11 @@ impl Context {
                         self.engine.pause_ended(*tenant, queue, scope);
                     }
                     ExtensionEffect::Compaction(step) => self.engine.appended(state, step.id),
+                    ExtensionEffect::Traits { id, traits }
+                        if traits.priority != Priority::Normal =>
+                    {
+                        self.engine.level_applied(state, *id)
+                    }
                     ExtensionEffect::Cancelled { id, .. } => {
                         self.engine.messages_removed(state, *id);
                         self.engine.appended(state, *id);

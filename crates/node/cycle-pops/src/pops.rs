@@ -3,6 +3,7 @@
 mod appended;
 mod claims;
 mod declared;
+mod expiry;
 mod filtered;
 mod groups;
 mod lease_ids;

@@ -1,10 +1,10 @@
-//! Reads and dead-letters the messages that have reached `maxDeliveries`, and logs stuck and held
+//! Reads and dead-letters the messages that have reached `maxDeliveries` or have expired, and logs stuck and held
 //! partitions.
 
 use queen_cycle_core::{ClaimData, Round, Table};
 use queen_lookup::{Known, Lookup, LookupError};
 use queen_model::{OnRetriesExhausted, RetryState};
-use queen_planner::consume::{AckQuestion, DeadMessage, Exhausted, FILED_FROM_AT_ONCE};
+use queen_planner::consume::{AckQuestion, DeadMessage, Exhausted, Expired, FILED_FROM_AT_ONCE};
 use queen_planner_ingest::overlay::QueueView;
 use queen_record::ids::{Micros, Offset, PartitionId};
 use queen_state::State;
@@ -15,9 +15,17 @@ const LINES_PER_SECOND: u32 = 10;
 /// The exhausted messages that are being read, and the rate of the log lines.
 #[derive(Default)]
 pub struct Retries {
-    /// Exhausted messages that are being read, by ticket.
-    reading: Table<u64, Exhausted>,
+    /// The messages that are being read, by ticket.
+    reading: Table<u64, GivingUp>,
     log_rate: LogRate,
+}
+
+/// Messages that are read so that they can be given up.
+pub enum GivingUp {
+    /// It has reached `maxDeliveries`.
+    Exhausted(Exhausted),
+    /// They are past their expiry.
+    Expired(Expired),
 }
 
 /// The current second, and the lines logged in it.
@@ -35,31 +43,37 @@ impl LogRate {
 }
 
 impl Retries {
-    /// Takes the exhausted message for which the lookup with this ticket was made, if there is one.
-    pub fn take(&mut self, ticket: u64) -> Option<Exhausted> {
+    /// Takes the messages for which the lookup with this ticket was made, if there are any.
+    pub fn take(&mut self, ticket: u64) -> Option<GivingUp> {
         self.reading.remove(&ticket)
     }
 
-    /// Starts to read exhausted messages.
+    /// Starts to read exhausted and expired messages.
     pub fn read_exhausted(&mut self, round: &mut Round<'_>) {
         while self.reading.len() < FILED_FROM_AT_ONCE
-            && let Some(exhausted) = round.engine.take_exhausted()
+            && let Some(next) = round
+                .engine
+                .take_exhausted()
+                .map(GivingUp::Exhausted)
+                .or_else(|| round.engine.take_expired().map(GivingUp::Expired))
         {
-            let Exhausted { partition, offset, .. } = exhausted;
+            let (partition, offsets) = match &next {
+                GivingUp::Exhausted(it) => (it.partition, vec![it.offset]),
+                GivingUp::Expired(it) => (it.partition, it.offsets.clone()),
+            };
             let Some((_, view)) = live_queue_of(round, partition) else { continue };
-            let is_readable = round
-                .state
-                .partition(partition)
-                .is_some_and(|row| (row.log_start()..row.next_offset()).contains(&offset));
+            let is_readable = round.state.partition(partition).is_some_and(|row| {
+                offsets.iter().all(|it| (row.log_start()..row.next_offset()).contains(it))
+            });
             if is_readable {
                 let ticket = round.lookups.ticket();
-                let question = AckQuestion::Messages { route: view.route, offsets: vec![offset] };
+                let question = AckQuestion::Messages { route: view.route, offsets };
                 round.lookups.push(Lookup::Ack {
                     ack: (ticket, 0),
                     of: Known::of(round.state, partition),
                     question,
                 });
-                self.reading.insert(ticket, exhausted);
+                self.reading.insert(ticket, next);
             }
         }
     }
@@ -81,21 +95,38 @@ impl Retries {
         }
     }
 
-    /// An exhausted message was read. After a failure, the next pop of its partition tries again.
-    pub fn exhausted_read(
+    /// The messages were read. After a failure, the next pop of their partition tries again.
+    pub fn read(
+        &mut self,
+        round: &mut Round<'_>,
+        of: &GivingUp,
+        messages: Result<Vec<(Offset, DeadMessage)>, LookupError>,
+    ) {
+        let mut messages = messages.unwrap_or_else(|error| {
+            round.lookups.failed(&error);
+            Vec::new()
+        });
+        match of {
+            GivingUp::Exhausted(exhausted) => self.give_up(round, exhausted, messages.pop()),
+            GivingUp::Expired(expired) => {
+                let Some((queue, _)) = live_queue_of(round, expired.partition) else { return };
+                let state = round.state;
+                let filed = messages.into_iter().map(|it| {
+                    round.engine.dead_letter_expired(state, &mut round.draft, expired, it)
+                });
+                let jobs = filed.take_while(|is_filed| *is_filed).count();
+                tracing::debug!(queue, group = &*expired.group, jobs, "jobs have expired");
+            }
+        }
+    }
+
+    fn give_up(
         &mut self,
         round: &mut Round<'_>,
         exhausted: &Exhausted,
-        messages: Result<Vec<(Offset, DeadMessage)>, LookupError>,
+        message: Option<(Offset, DeadMessage)>,
     ) {
         let state = round.state;
-        let message = match messages {
-            Ok(mut messages) => messages.pop(),
-            Err(error) => {
-                round.lookups.failed(&error);
-                None
-            }
-        };
         if let Some((offset, message)) = message
             && let Some((queue, view)) = live_queue_of(round, exhausted.partition)
             && round.engine.dead_letter_exhausted(state, &mut round.draft, exhausted, message)

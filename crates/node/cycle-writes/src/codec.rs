@@ -38,6 +38,11 @@ pub fn put_verdict(out: &mut Vec<u8>, verdict: &PushVerdict) {
             out.put_i64_le(created.0);
             out.put_slice(&id.0);
         }
+        PushVerdict::OtherLevel(level, original) => {
+            out.put_u8(3);
+            out.put_u8(*level as u8);
+            put_verdict(out, original);
+        }
         PushVerdict::Timer(timer) => {
             out.put_u8(2);
             out.put_slice(&timer.id.0);
@@ -63,6 +68,10 @@ pub fn verdict(from: &mut Bytes) -> Read<PushVerdict> {
             is_duplicate: flag(from)?,
             has_second_key: flag(from)?,
         }),
+        3 if from.get(1) != Some(&3) => {
+            let level = queen_model::Priority::numbered(from.try_get_u8()?).ok_or(Unread)?;
+            PushVerdict::OtherLevel(level, Box::new(verdict(from)?))
+        }
         _ => return Err(Unread),
     })
 }

@@ -27,6 +27,7 @@ use queen_state::internal::{
 };
 
 use super::{flags, replay, timers};
+use crate::batches::ImportedBatches;
 use crate::participants::Participants;
 
 /// How long the rows of an import are kept after its last step.
@@ -74,6 +75,8 @@ pub struct ImportStep {
     pub known_letters: BTreeMap<usize, Uuid>,
     /// The timers to set.
     pub timers: Vec<TimerChange>,
+    /// The batches of jobs, and their parts.
+    pub batches: ImportedBatches,
     /// See [`queen_api::ImportBatch::redelivers`].
     pub redelivers: bool,
     /// See [`queen_api::ImportBatch::reports`].
@@ -103,10 +106,10 @@ pub(super) fn import(
     reply: Reply<Imported>,
 ) {
     let has_traits = step.parts.iter().any(|part| part.traits != PartitionTraits::default());
-    let has_jobs = has_traits || step.timers.iter().any(|timer| timer.options.job.is_some());
-    if has_jobs
-        && let Err(refusal) =
-            round.features().require(Feature::Jobs, "an export with unique or delayed jobs")
+    let has_batches = !(step.batches.parts.is_empty() && step.batches.batches.is_empty());
+    let has_jobs =
+        has_traits || has_batches || step.timers.iter().any(|timer| timer.options.job.is_some());
+    if has_jobs && let Err(refusal) = round.features().require(Feature::Jobs, "an export with jobs")
     {
         return round.respond(reply, Err(refusal.into()));
     }
@@ -284,7 +287,16 @@ fn carry_out(
     let matched: Vec<_> = step.matched.iter().filter_map(number).collect();
     let settled = settled::runs(&step);
     let ImportStep {
-        tenant, queue, parts, consumed, readers, addressed, superseded, letters, ..
+        tenant,
+        queue,
+        parts,
+        consumed,
+        readers,
+        addressed,
+        superseded,
+        letters,
+        batches,
+        ..
     } = step;
     let (plan, now, route) = (round.plan, round.now, view.route);
     let mut stored = Vec::with_capacity(parts.len());
@@ -297,6 +309,9 @@ fn carry_out(
             verdicts,
         ));
     }
+    participants.batches.import(round, participants.timers, tenant, batches, |at| {
+        Some((parts.get(at as usize)?, &*stored.get(at as usize)?.1))
+    });
     let place = |(part, item): Item| {
         let (id, verdicts) = stored.get(part as usize)?;
         let PushVerdict::Queued { offset, .. } = verdicts.get(item as usize)? else { return None };

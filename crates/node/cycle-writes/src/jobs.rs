@@ -2,6 +2,7 @@
 //!
 //! - J1: a job is a duplicate of a pending one-time timer, or of the newest message in the window,
 //!   that has its partition, kind and ID. Unique, debounced and recurring jobs are never duplicates.
+//!   For an unordered job, the partitions of all three priorities count as one.
 //! - J2: a job that was cancelled does not count, and neither does the one whose commit or
 //!   checkpoint enqueues the new one.
 //! - J3: a repeated call gets the result of its first attempt, whatever has become of its job
@@ -116,7 +117,7 @@ impl JudgedPart {
             facts,
         );
         let judge = duplicates::Judge { round, timers, part, namesakes, own };
-        let (mut questions, mut earlier) = (Vec::new(), Table::default());
+        let (mut asked, mut questions, mut earlier) = (None, Vec::new(), Table::default());
         for (at, (item, job)) in part.items.iter().zip(&part.jobs).enumerate() {
             let Some(job) = job else { continue };
             let needs_row = calls::needs_row(job, judge.namesakes.since.is_some());
@@ -128,8 +129,9 @@ impl JudgedPart {
                 Ok(Some(fate)) => fate,
                 Ok(None) if job.timer.is_some() => Fate::Timer,
                 Ok(None) => Fate::Pushed,
-                Err(question) => {
-                    questions.push(question);
+                // One lookup is about one partition. The other questions come up again afterwards.
+                Err((id, question)) => {
+                    questions.extend((*asked.get_or_insert(id) == id).then_some(question));
                     continue;
                 }
             };
@@ -144,10 +146,13 @@ impl JudgedPart {
                 self.add(part, Decision { item: at, fate, remembered_s });
             }
         }
-        match judge.namesakes.partition {
-            Some(id) if !questions.is_empty() => Err(Undecided::NeedLog(id, questions)),
-            _ => Ok(self),
-        }
+        asked.map_or(Ok(self), |id| Err(Undecided::NeedLog(id, questions)))
+    }
+
+    /// Leaves out an item that its batch does not store as a message.
+    pub(super) fn leave_out(&mut self, part: &PushPart, item: usize) {
+        let fate = Fate::Duplicate(PushVerdict::Duplicate(LEFT_OUT));
+        self.add(part, Decision { item, fate, remembered_s: None });
     }
 
     fn add(&mut self, part: &PushPart, decision: Decision) {
@@ -222,7 +227,7 @@ impl Decision {
                 PushVerdict::Timer(timer) => {
                     PushVerdict::Timer(TimerVerdict { is_duplicate: true, ..timer })
                 }
-                duplicate @ PushVerdict::Duplicate(_) => duplicate,
+                duplicate @ (PushVerdict::Duplicate(_) | PushVerdict::OtherLevel(..)) => duplicate,
             },
             Fate::Duplicate(verdict) | Fate::Repeated(verdict) => verdict.clone(),
         };

@@ -5,8 +5,10 @@
 #![forbid(unsafe_code)]
 
 mod acks;
+mod batches;
 pub mod codec;
 mod duplicates;
+mod failure_jobs;
 mod flags;
 mod idempotency;
 mod import;
@@ -28,6 +30,7 @@ mod unknown_kinds;
 mod writer;
 
 pub use acks::{AckDoneItem, AckFact};
+pub use batches::{BatchCommand, ImportedBatches, ImportedPart};
 pub use duplicates::note_leaders;
 pub use flags::{FlagsCommand, set_flags};
 pub use import::ImportStep;

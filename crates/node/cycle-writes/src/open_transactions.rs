@@ -123,7 +123,7 @@ impl OpenTransactions {
     ) {
         let mut queued = verdicts.iter().filter_map(|verdict| match verdict {
             PushVerdict::Queued { offset, .. } => Some(*offset),
-            PushVerdict::Duplicate(_) | PushVerdict::Timer(_) => None,
+            PushVerdict::Duplicate(_) | PushVerdict::Timer(_) | PushVerdict::OtherLevel(..) => None,
         });
         let Some(first) = queued.next() else { return };
         let offsets = first..Offset(queued.next_back().unwrap_or(first).0 + 1);

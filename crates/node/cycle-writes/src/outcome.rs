@@ -4,6 +4,7 @@
 //! transaction = acks u32, each: flags u8 (1 lease released, 2 dead-lettered, 4 no-op)
 //!             | parts u32, each: verdicts u32, each: u8 0, offset u64, id 16 | u8 1, offset u64, created i64, id 16
 //!               | u8 2 (version 15), id 16, due i64, duplicate u8, second key u8
+//!                 | u8 3 (version 15), level u8, one of the others
 //!             | keys | timers | opt cycle
 //! acks        = runs u32, each: count u32 | u8 0, flags u8 as above | u8 1, blob error
 //! cycle       = blob queue, opt settled: count u64, lease released u8

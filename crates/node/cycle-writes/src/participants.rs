@@ -2,6 +2,7 @@
 
 use queen_cycle_pops::Scans;
 
+use crate::batches::Batches;
 use crate::job_notes::JobNotes;
 use crate::open_transactions::OpenTransactions;
 use crate::replay::{CopiesInFlight, MarkedCopies};
@@ -13,6 +14,7 @@ use crate::timers::Timers;
 pub(super) struct Participants<'a> {
     pub(super) requests: &'a mut Requests,
     pub(super) timers: &'a mut Timers,
+    pub(super) batches: &'a mut Batches,
     pub(super) open_transactions: &'a mut OpenTransactions,
     pub(super) job_notes: &'a mut JobNotes,
     pub(super) streams: &'a mut Streams,

@@ -259,7 +259,7 @@ fn plan_part(
                 senders.open_transactions.add_uncommitted(round, id, part, &verdicts);
             }
             if let Some(timers) = timers {
-                senders.timers.fired(round, part, timers);
+                senders.timers.fired(round, part, timers, &verdicts);
             }
             Ok(verdicts)
         }

@@ -368,7 +368,7 @@ pub(super) fn move_letters(
         (plan.tenant, participants);
     let appended = |(part, item): Place| match verdicts.get(part as usize)?.get(item as usize)? {
         PushVerdict::Queued { offset, id } => Some((&parts.get(part as usize)?.0, *offset, *id)),
-        PushVerdict::Duplicate(_) | PushVerdict::Timer(_) => None,
+        _ => None,
     };
     for ((id, original), place) in plan.shared {
         let Some((part, offset, message_id)) = appended(place) else { continue };
@@ -446,7 +446,7 @@ fn offset_of(verdicts: &[Vec<PushVerdict>], (part, item): Place) -> Option<Offse
         PushVerdict::Queued { offset, .. } | PushVerdict::Duplicate(Original { offset, .. }) => {
             Some(*offset)
         }
-        PushVerdict::Timer(_) => None,
+        PushVerdict::Timer(_) | PushVerdict::OtherLevel(..) => None,
     }
 }
 

@@ -9,6 +9,7 @@
 
 mod ended;
 mod hidden;
+mod own;
 mod realign;
 mod recurring;
 mod waiting;
@@ -22,13 +23,13 @@ use queen_model::PartitionTraits;
 use queen_model::{Entry, Flag, Refusal};
 use queen_ops::timer::{TimerAction, TimerChange, TimerResult};
 use queen_planner_ingest::origin::Origin;
-use queen_planner_ingest::push::{IdsOf, PushPart, PushPartItem};
+use queen_planner_ingest::push::{IdsOf, PushPart, PushPartItem, PushVerdict};
 use queen_planner_ingest::timer::Pending;
 use queen_planner_ingest::timer::{self, TimerOverlay};
 use queen_record::frame::Frame;
 use queen_record::hash::tx_hash;
 use queen_record::ids::{Micros, Tenant, Uuid};
-use queen_state::{State, StoredTimer, TimerView};
+use queen_state::{State, StoredTimer};
 use queen_time::Schedule;
 
 use crate::duplicates::note_leaders;
@@ -97,8 +98,16 @@ struct InFlight {
 
 impl InFlight {
     /// Whether an applied timer is still set, and its message is not being pushed already.
-    fn may_fire(&self, state: &State, tenant: Tenant, queue: &str, timer: &TimerView<'_>) -> bool {
-        !self.firing.contains_key(&timer.id)
+    fn may_fire(
+        &self,
+        state: &State,
+        tenant: Tenant,
+        queue: &str,
+        stored: &StoredTimer<'_>,
+    ) -> bool {
+        let timer = &stored.view;
+        !own::awaits_batch(stored)
+            && !self.firing.contains_key(&timer.id)
             && self.overlay.is_pending(state, (tenant, queue, timer.key), timer.id)
     }
 }
@@ -251,7 +260,7 @@ impl Timers {
             admitted.into_iter().flatten().chain(all.into_iter().flatten())
         {
             let timer = stored.view;
-            if !self.in_flight.may_fire(state, tenant, queue, &timer) {
+            if !self.in_flight.may_fire(state, tenant, queue, &stored) {
                 continue;
             }
             if has_message_of(round, tenant, queue, timer.partition) {
@@ -298,6 +307,7 @@ impl Timers {
                             key: key.to_owned(),
                             id,
                             schedule: schedule.map(Box::new),
+                            only_for: own::addressee(&timer),
                         });
                     }
                     Ok(_) => {}
@@ -356,7 +366,14 @@ impl Timers {
     }
 
     /// The messages of a part are stored by this plan, or were before: their timers are removed or advanced with it.
-    pub(super) fn fired(&mut self, round: &mut Round<'_>, part: &PushPart, fired: &[Fired]) {
+    pub(super) fn fired(
+        &mut self,
+        round: &mut Round<'_>,
+        part: &PushPart,
+        fired: &[Fired],
+        verdicts: &[PushVerdict],
+    ) {
+        own::address(round, part, fired, verdicts);
         if let Some(first) = fired.first() {
             self.hidden.fired(round.state, round.now, part, &first.key);
         }
@@ -401,6 +418,8 @@ pub(super) struct Fired {
     key: String,
     id: Uuid,
     schedule: Option<Box<Schedule>>,
+    /// The only group that receives its message.
+    only_for: Option<String>,
 }
 
 /// Two timers with one transactionId push one message, unless either is debounced or a job (F2).

@@ -20,6 +20,7 @@ use queen_planner_ingest::push::{PushFacts, PushPart};
 use queen_state::QUEUE_MODE;
 
 use crate::acks::{self, AckFact, AckGroup};
+use crate::batches::BatchCalls;
 use crate::jobs::{self, JudgedPart};
 use crate::participants::Participants;
 use crate::requests::Arrival;
@@ -80,8 +81,12 @@ impl PendingTransaction {
     }
 }
 
-/// The decision on each part. Empty for a replay, whose copies are no duplicates.
-type Duplicates = Vec<JudgedPart>;
+/// The decisions on the pushes. A replay has none, because its copies are no duplicates.
+#[derive(Default)]
+struct Duplicates {
+    parts: Vec<JudgedPart>,
+    batches: BatchCalls,
+}
 
 /// What judging came to.
 enum Judged {

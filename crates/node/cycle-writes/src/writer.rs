@@ -7,10 +7,12 @@ use queen_cycle_pops::Scans;
 use queen_model::{Entry, Flags};
 use queen_ops::timer::TimerResult;
 use queen_planner_ingest::push::PushPart;
-use queen_record::ids::Micros;
+use queen_record::ids::{Micros, Tenant};
 use queen_state::State;
 
 use crate::acks::{AckDoneItem, PendingAcks};
+use crate::batches::{BatchCommand, Batches};
+use crate::failure_jobs;
 use crate::import::{self, ImportStep};
 use crate::job_notes::JobNotes;
 use crate::kv::{self, KvCommand};
@@ -31,6 +33,7 @@ pub struct Writer {
     transactions: Transactions,
     requests: Requests,
     timers: Timers,
+    batches: Batches,
     open_transactions: OpenTransactions,
     job_notes: JobNotes,
     streams: Streams,
@@ -101,6 +104,23 @@ impl Writer {
         self.timers.set(round, &mut self.requests, changes, reply);
     }
 
+    /// Cancels or forgets batches of jobs.
+    pub fn change_batches(
+        &mut self,
+        round: &mut Round<'_>,
+        command: BatchCommand,
+        reply: Reply<()>,
+    ) {
+        self.batches.command(round, &mut self.timers, command, reply);
+    }
+
+    /// Removes the batches and the failure jobs of a queue that this plan deletes. Their timers
+    /// would create it again.
+    pub fn drop_queue(&mut self, round: &mut Round<'_>, tenant: Tenant, queue: &str) {
+        self.batches.remove_in(round, &mut self.timers, tenant, queue);
+        self.timers.remove_own_in(round, tenant, queue);
+    }
+
     /// Registers a stream query.
     pub fn register_query(&mut self, round: &mut Round<'_>, command: RegisterCommand) {
         self.streams.register(round, command);
@@ -141,6 +161,7 @@ impl Writer {
         let participants = Participants {
             requests: &mut self.requests,
             timers: &mut self.timers,
+            batches: &mut self.batches,
             open_transactions: &mut self.open_transactions,
             job_notes: &mut self.job_notes,
             streams: &mut self.streams,
@@ -156,6 +177,16 @@ impl Writer {
     /// Corrects the due times of some recurring timers, if entry time has moved against the clock.
     pub fn realign_timers(&mut self, round: &mut Round<'_>) {
         self.timers.realign(round);
+    }
+
+    /// Finishes, cancels and forgets the batches that are due.
+    pub fn tend_batches(&mut self, round: &mut Round<'_>) {
+        self.batches.step(round, &mut self.timers);
+    }
+
+    /// Enqueues the failure jobs of this plan's dead letters.
+    pub fn enqueue_failure_jobs(&mut self, round: &mut Round<'_>) {
+        failure_jobs::enqueue(round, &mut self.timers);
     }
 
     /// Pushes the messages of the timers that are due.
@@ -188,8 +219,12 @@ impl Writer {
 
     /// When a plan is due for a timer, a deadline or a sweep.
     pub fn next_due(&self, flags: Flags) -> Option<Micros> {
-        let all =
-            [self.timers.next_due(flags), self.open_transactions.due(), self.job_notes.sweep_due()];
+        let all = [
+            self.timers.next_due(flags),
+            self.batches.next_due(),
+            self.open_transactions.due(),
+            self.job_notes.sweep_due(),
+        ];
         all.into_iter().flatten().min()
     }
 }
@@ -204,6 +239,7 @@ impl Writer {
             transactions: Transactions::default(),
             requests: Requests::default(),
             timers: Timers::new(state),
+            batches: Batches::new(state),
             open_transactions: OpenTransactions::new(state),
             job_notes: JobNotes::new(state),
             streams: Streams::default(),
@@ -221,6 +257,7 @@ impl Writer {
     /// The entry of a plan is applied to `state`.
     pub fn applied(&mut self, state: &State, plan: u64, entry: &Entry) {
         self.timers.applied(state, plan, entry);
+        self.batches.applied(state, plan);
         self.job_notes.applied(state, plan);
         self.streams.applied(plan);
         self.marked_copies.applied(plan);

@@ -73,6 +73,8 @@ pub enum Command {
     Kv(KvCommand),
     /// Operations on timers.
     Timers(TimerChanges, Reply<Vec<queen_api::TimerResult>>),
+    /// Cancels or forgets batches of jobs.
+    Batches(super::BatchCommand, Reply<()>),
     /// Registers a stream query.
     Register(RegisterCommand),
     /// Declares an ephemeral queue, or removes its declaration.
@@ -143,6 +145,7 @@ impl Command {
             | Self::DeleteGroup(_)
             | Self::DeleteLetters(_)
             | Self::Cancel(..)
+            | Self::Batches(..)
             | Self::Erase(..)
             | Self::Trim(..) => "delete",
             Self::Resubscribe(_) | Self::Seek(_) | Self::Unblock(..) | Self::Retry(..) => "seek",

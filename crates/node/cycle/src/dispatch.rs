@@ -27,6 +27,7 @@ impl Planners {
             Command::Import(step, reply) => writer.import(round, pops.scans_mut(), *step, reply),
             Command::Kv(command) => writer.kv(round, command),
             Command::Timers(request, reply) => writer.set_timers(round, request, reply),
+            Command::Batches(command, reply) => writer.change_batches(round, command, reply),
             Command::Register(command) => writer.register_query(round, command),
             Command::Claim(request, reply) => claim_quiet(round, &request, reply),
             Command::Flags(command) => set_flags(round, command),
@@ -71,7 +72,10 @@ impl Planners {
 
             Command::Declare(command) => ephemeral::declare(round, &mut self.ephemeral, command),
             Command::ConfigureQueue(request, reply) => admin::configure(round, request, reply),
-            Command::DeleteQueue(command) => admin::delete_queue(round, command),
+            Command::DeleteQueue(command) => {
+                writer.drop_queue(round, command.0.0, &command.0.1);
+                admin::delete_queue(round, command);
+            }
             Command::DeleteGroup(command) => {
                 pops.retry_pinned(command.tenant, &command.group);
                 admin::delete_group(round, pops.scans_mut(), writer.job_notes(), command);
@@ -136,8 +140,8 @@ impl Planners {
                     return self.unblocks.blocker_read(round, request, reply, messages);
                 }
                 let retries = self.pops.retries_mut();
-                if let Some(exhausted) = retries.take(ack.0) {
-                    return retries.exhausted_read(round, &exhausted, messages);
+                if let Some(of) = retries.take(ack.0) {
+                    return retries.read(round, &of, messages);
                 }
                 (ack, Fact::Ack(AckFact::Messages(messages)))
             }

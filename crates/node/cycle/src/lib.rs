@@ -62,9 +62,9 @@ pub use upkeep::RetentionDone;
 pub use queen_cycle_core::{ClaimData, CycleLimits, PopGranted, Reply, hash_window_s};
 pub use queen_cycle_pops::FilterStats;
 pub use queen_cycle_writes::{
-    AckDoneItem, FlagsCommand, ImportStep, KvCommand, Missing, PartAnswer, PreparedTransaction,
-    Pushed, RegisterCommand, ReplayedLetter, TimerChanges, TransactionOutcome, Writes, codec,
-    note_leaders, take_spare_parts, wants_digest,
+    AckDoneItem, BatchCommand, FlagsCommand, ImportStep, ImportedBatches, ImportedPart, KvCommand,
+    Missing, PartAnswer, PreparedTransaction, Pushed, RegisterCommand, ReplayedLetter,
+    TimerChanges, TransactionOutcome, Writes, codec, note_leaders, take_spare_parts, wants_digest,
 };
 pub use queen_tallies::{Tallies, TimersFired};
 

@@ -73,6 +73,7 @@ impl Planners {
         self.upkeep.collect_groups(round, &self.pops);
         // A timer whose due time is wrong must be corrected before it can fire.
         self.writer.realign_timers(round);
+        self.writer.tend_batches(round);
         self.writer.fire_timers(round);
         self.writer.time_out_transactions(round);
     }
@@ -126,6 +127,7 @@ impl Planners {
     /// This follows the last step that can claim or settle a message, so each cursor gets one row.
     fn record(&mut self, round: &mut Round<'_>) {
         debug_assert!(self.pops.are_settled(round.now), "no pop claims after the flush");
+        self.writer.enqueue_failure_jobs(round);
         self.pops.retries_mut().read_exhausted(round);
         self.pops.retries_mut().log_held(round);
         throttle::store_key_delays(round);

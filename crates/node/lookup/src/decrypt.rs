@@ -5,8 +5,10 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use queen_cipher::{CipherError, Vault};
+use queen_model::sealed_text::is_sealed;
 use queen_qlog::StoredRecord;
 use queen_record::frame::{Frame, FrameReader};
+use queen_record::headers::{Headers, own};
 use queen_record::ids::{Offset, PartitionId};
 
 use crate::{ClaimRead, LookupError, frames_of};
@@ -77,8 +79,12 @@ fn open_frames(
     for offset in (base.0..).map(Offset) {
         let Some(frame) = walk.next() else { break };
         let frame = frame.ok()?;
-        if frame.encrypted && wanted.contains(&offset) {
-            let data = match vault.opened(frame.data, true) {
+        let error = frame.headers.get(own::ERROR).filter(|it| is_sealed(it));
+        if (frame.encrypted || error.is_some()) && wanted.contains(&offset) {
+            let shown = error
+                .map(|it| frame.headers.edited(|_| true, &[(own::ERROR, &vault.shown_error(it))]));
+            let shown = shown.transpose().ok()?;
+            let data = match vault.opened(frame.data, frame.encrypted) {
                 Ok(data) => data,
                 Err(error) => {
                     let before = opened.map_or_else(|| frames.slice(..at), Bytes::from);
@@ -87,6 +93,7 @@ fn open_frames(
             };
             let mut frame: Frame<'_> = frame;
             (frame.data, frame.encrypted) = (&data, false);
+            frame.headers = shown.as_ref().map_or(frame.headers, Headers::block);
             let opened = opened.get_or_insert_with(|| frames.slice(..at).to_vec());
             frame.encode(opened).ok()?;
         } else if let Some(opened) = &mut opened {

@@ -16,7 +16,7 @@ pub use budget::Reservation;
 pub use evaluate::{Scan, ScanRange, Scanned, ScannedRange};
 pub use filtered::{FilterAnswer, FilterRead};
 pub use message::stored_message;
-pub use overdue::{Overdue, overdue};
+pub use overdue::{Overdue, expired_jobs, overdue};
 pub use record_cache::{CacheUsage, Unpacked, decompressed};
 use std::ops::Range;
 use std::sync::Arc;

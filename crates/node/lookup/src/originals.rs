@@ -85,7 +85,7 @@ impl Reader {
         let mut facts = PushFacts::default();
         for (hash, Search { mut found, .. }) in searches {
             found.reverse();
-            facts.put(hash, found);
+            facts.put(partition, hash, found);
         }
         Ok(facts)
     }

@@ -1,10 +1,14 @@
 //! What expiry by age would delete at once, although no consumer has finished it. After a restore, that is the backlog that
 //! was saved.
 
+use queen_model::expiry_us;
 use queen_planner::retention::{Cutoffs, RetentionTerms, holds};
 use queen_planner_ingest::overlay::Overlay;
-use queen_qlog::{Qlog, ReadError};
-use queen_record::ids::{Micros, Offset};
+use queen_qlog::{Qlog, ReadError, ReadLimit};
+use queen_record::frame::FrameReader;
+use queen_record::headers::own;
+use queen_record::ids::{Micros, Offset, PartitionId};
+use queen_state::internal::{JobNoteTable, NoteKey, NoteKind};
 use queen_state::{Queue, State};
 
 /// The overdue data of one queue.
@@ -81,4 +85,59 @@ fn unconsumed_before(
         }
     }
     Ok(count)
+}
+
+/// The jobs of a queue that are past their expiry, and that their groups have not finished.
+///
+/// # Errors
+/// A log cannot be read.
+pub fn expired_jobs(
+    state: &State,
+    qlog: &Qlog,
+    queue: &Queue,
+    now: Micros,
+) -> Result<u64, ReadError> {
+    let mut count = 0;
+    for id in queue.partitions() {
+        let Some(row) = state.partition(id).filter(|row| row.traits.expires) else { continue };
+        let done = queue.groups().filter_map(|group| state.done_by(queue, group, (id, row))).min();
+        let mut next = Offset((done.unwrap_or(-1) + 1).cast_unsigned());
+        while let from = state.next_stored(id, next)
+            && from < row.next_offset()
+        {
+            let limit = ReadLimit { messages: 4096, bytes: 4 << 20 };
+            let records = qlog.read(qlog.log_of(queue.route, Some(id)), id, from, limit)?;
+            let Some(last) = records.last() else { break };
+            next = crate::end_of(last);
+            for record in &records {
+                let (frames, age_us) = (
+                    crate::frames_of(record).unwrap_or_default(),
+                    now.0 - state.real_time(record.created).0,
+                );
+                let all = (record.base.0..)
+                    .map(Offset)
+                    .zip(FrameReader::new(&frames).map_while(Result::ok));
+                let expired = all.filter(|(offset, frame)| {
+                    let group = frame.headers.get(own::GROUP).unwrap_or_default();
+                    *offset >= from
+                        && expiry_us(frame.headers, group).is_some_and(|us| age_us > us)
+                        && would_expire(state, queue, (id, *offset), group)
+                });
+                count += expired.count() as u64;
+            }
+        }
+    }
+    Ok(count)
+}
+
+/// Whether a group has yet to finish a job, and has no checkpoint of it.
+fn would_expire(
+    state: &State,
+    queue: &Queue,
+    (partition, offset): (PartitionId, Offset),
+    group: &str,
+) -> bool {
+    let Some(group) = queue.group(group) else { return !state.is_cancelled(partition, offset) };
+    let key = NoteKey { partition, group: group.number, offset, kind: NoteKind::Checkpoint };
+    state.is_note_needed(key) && state.row::<JobNoteTable>(key).is_none()
 }

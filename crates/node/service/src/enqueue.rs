@@ -3,16 +3,19 @@
 use std::time::Duration;
 
 use queen_api::{CallError, JobQueue, NewMessage, PushAnswer, Pushes, RequestId};
-use queen_cycle::{Command, awaits_jobs_preset};
-use queen_model::Refusal;
+use queen_cycle::{BatchCommand, Command, awaits_jobs_preset};
+use queen_model::{Batch, OWN_TIMER_PREFIX, Refusal};
 use queen_planner_ingest::push::PushPart;
-use queen_record::ids::Tenant;
+use queen_record::ids::{Tenant, UUID_TEXT_LEN};
 use queen_state::internal::{LimitKey, LimitTable};
 use tokio::time::Instant;
 
 use crate::handed::{Handed, hand_over, push_answers};
 use crate::timers::check_key_length;
 use crate::{Node, Service};
+
+/// The length of the timer key of a finishing job.
+const OWN_KEY_BYTES: usize = 1 + UUID_TEXT_LEN;
 
 #[expect(clippy::missing_errors_doc, reason = "as `Api`")]
 impl<N: Node> Service<N> {
@@ -49,11 +52,25 @@ impl<N: Node> Service<N> {
         Ok(push_answers(&places, &minted, &pushed))
     }
 
+    /// Seals a batch, and begins to cancel its pending parts.
+    pub async fn cancel_batch(&self, batch: &Batch, deadline: Duration) -> Result<(), CallError> {
+        let command = BatchCommand::Cancel(batch.tenant, batch.id, batch.message_id);
+        self.call(deadline, |reply| Command::Batches(command, reply)).await
+    }
+
     /// Checks the keys of the jobs' timers, and adds what depends on the node to their calls.
     pub(crate) fn complete_jobs(&self, parts: &mut [PushPart]) -> Result<(), Refusal> {
         for PushPart { queue, jobs, .. } in parts {
             for job in jobs.iter_mut().flatten() {
+                if job.batch.is_some() {
+                    check_key_length(queue, OWN_KEY_BYTES)?;
+                }
                 if let Some(timer) = &job.timer {
+                    if timer.key.starts_with(OWN_TIMER_PREFIX) {
+                        return Err(Refusal::BadRequest(
+                            "a name must not start with a NUL character".to_owned(),
+                        ));
+                    }
                     check_key_length(queue, timer.second_key.as_ref().unwrap_or(&timer.key).len())?;
                 }
                 // Nothing forwards a request to a single node.

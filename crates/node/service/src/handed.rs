@@ -68,6 +68,10 @@ fn answer_of(verdict: &PushVerdict) -> PushAnswer {
         PushVerdict::Queued { offset, id } => (id, PushStatus::Queued(offset)),
         PushVerdict::Duplicate(original) => (original.id, PushStatus::Duplicate(original.offset)),
         PushVerdict::Timer(timer) => (timer.id, PushStatus::Timer(timer)),
+        PushVerdict::OtherLevel(level, ref original) => {
+            let PushAnswer { message_id, status } = answer_of(original);
+            (message_id, PushStatus::OtherLevel(level, Box::new(status)))
+        }
     };
     PushAnswer { message_id, status }
 }

@@ -16,6 +16,7 @@ use queen_kafka_wire::envelope::Record;
 use queen_kafka_wire::record_id;
 use queen_model::{DlqInsert, MessageMetadata, NIL, Partitions, Refusal};
 use queen_record::hash::tx_hash;
+use queen_record::headers::own;
 use queen_record::ids::{Micros, Tenant, Uuid};
 use queen_state::LetterEntry;
 use queen_views::{self as views, LoadedLetter};
@@ -90,6 +91,11 @@ impl<N: Node> Service<N> {
             found.letter.transaction_id = id;
         }
         found.partition.clone_from(&partition);
+        if let Some(metadata) = metadata.as_mut().filter(|_| is_moved) {
+            // These terms belong to the job's own place.
+            let is_term = |name: &str| [own::ON_FAILURE, own::EXPIRY, own::PART_OF].contains(&name);
+            metadata.headers = metadata.headers.block().without(is_term);
+        }
         let copies = Copies { is_group_only, is_repaired: repair.is_some(), is_fresh };
         if let Some(Repair { payload, subject }) = repair {
             self.check_repair(&found.letter, &payload)?;

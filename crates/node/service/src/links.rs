@@ -12,6 +12,7 @@ use queen_api::{
 use queen_cipher::Sealing;
 use queen_cycle::PreparedTransaction;
 use queen_kafka_wire::record_id;
+use queen_record::headers::is_reserved;
 use queen_record::headers::{Headers, HeadersBuilder};
 use queen_record::ids::Tenant;
 
@@ -35,10 +36,15 @@ fn merged(
     message: &StoredMessage,
 ) -> Result<Headers, Rollback> {
     if item.headers.is_empty() {
-        return Ok(message.headers.clone());
+        let has_own = message.headers.block().iter().any(|(name, _)| is_reserved(name));
+        return Ok(if has_own {
+            message.headers.block().without(is_reserved)
+        } else {
+            message.headers.clone()
+        });
     }
     let mut builder = HeadersBuilder::new(link.header_limits);
-    let kept = message.headers.block().iter().filter(|(name, _)| item.headers.get(name).is_none());
+    let kept = message.headers.block().shown().filter(|(name, _)| item.headers.get(name).is_none());
     for (name, value) in kept.chain(item.headers.iter()) {
         let invalid = |error| Rollback {
             reason: RefusalKind::BadRequest,

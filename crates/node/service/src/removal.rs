@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use queen_api::{CallError, PurgeRequest, Purged, Selection};
 use queen_cycle::{Command, DeleteQueueCommand};
-use queen_model::{Erasure, Partitions, Quota, Refusal, Removed};
+use queen_model::{Erasure, OWN_TIMER_PREFIX, Partitions, Quota, Refusal, Removed};
 use queen_ops::kafka;
 use queen_planner::cleanup::Trim;
 use queen_planner_ingest::limits::check_names;
@@ -73,6 +73,9 @@ impl<N: Node> Service<N> {
         let limit = (!is_dry_run).then_some(deadline);
         let scope = (selection.tenant, &*selection.queue, &selection.partitions);
         let timers = self.cancel_timers(TimerWalk::sparing_replacements(scope), limit, |timer| {
+            if timer.view.key.starts_with(OWN_TIMER_PREFIX) {
+                return false;
+            }
             let goes =
                 cancels_timers && timer.options.schedule.is_none() && timer.view.updated <= cutoff;
             purged.timers_left += u64::from(!goes);

@@ -1,5 +1,6 @@
 //! Turns the lines of an export into the steps of an import.
 
+mod batches;
 mod letters;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,6 +17,7 @@ use queen_model::{
     TimerSchedule,
 };
 use queen_planner_ingest::limits::cut_reason;
+use queen_record::headers::own;
 use queen_record::ids::{Micros, PartitionId, Tenant, Uuid};
 use queen_state::internal::{ImportKey, ImportPositionTable};
 use queen_transfer::{ConsumedRuns, Item, Kind};
@@ -153,8 +155,12 @@ impl<N: Node> Service<N> {
     ) -> Result<Imported, CallError> {
         let ImportBatch { tenant, queue, export, positions: (from, to), mut items, .. } = batch;
         let mut runs = ConsumedRuns::default();
+        let is_encrypted = self.sealing().of(tenant, &queue).is_due();
         for item in &mut items {
             runs.correct(item);
+            if let Some(error) = item.headers.get_mut(own::ERROR) {
+                *error = self.data.reader.vault().stored_error(cut_reason(error), is_encrypted);
+            }
         }
         let checked: Result<Vec<_>, _> =
             items.iter().map(|item| Ok((item, item.check()?))).collect();
@@ -200,7 +206,7 @@ impl<N: Node> Service<N> {
             let source = item.offset.map(|offset| (&item.partition, offset));
             if item.kind == Kind::Timer {
                 self.check_growth(Some(ROW_COPIES * item.payload().len()))?;
-                step.timers.push(timer_of(&queue, item, metadata)?);
+                batches::add_timer(&mut step, item, timer_of(&queue, item, metadata)?);
                 continue;
             }
             if item.kind == Kind::Message {
@@ -212,6 +218,7 @@ impl<N: Node> Service<N> {
                 step.matched.extend(item.matched_by.iter().map(|group| (place, group.clone())));
                 step.addressed.extend(item.only_for.clone().map(|group| (place, group)));
                 step.superseded.extend(item.superseded.then_some(place));
+                step.batches.parts.extend(batches::part(&queue, item, place));
                 continue;
             }
             self.check_growth(Some(ROW_COPIES * item.payload().len()))?;
@@ -246,6 +253,9 @@ impl<N: Node> Service<N> {
         step.readers =
             readers.into_iter().map(|(name, group)| (name.clone(), group.clone())).collect();
         crate::timers::prepare(tenant, &mut step.timers, self.sealing())?;
+        for (_, timer) in &mut step.batches.batches {
+            crate::timers::prepare(tenant, std::slice::from_mut(timer), self.sealing())?;
+        }
         step.queue = queue;
         self.call(deadline, |reply| Command::Import(Box::new(step), reply)).await
     }

@@ -1,5 +1,6 @@
 //! The pages of an export. It goes through the partitions that existed at its start, each up to where it ended when its turn came.
 
+mod batches;
 mod groups;
 mod letters;
 mod timers;
@@ -8,6 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use queen_api::{CallError, ExportPage, Selection};
 use queen_model::{MessageMetadata, Refusal};
+use queen_record::headers::own;
 use queen_record::ids::{LogId, Micros, Offset, PartitionId, Uuid};
 use queen_state::{Queue, State};
 use queen_transfer::{End, Group, Header, Item, Kind};
@@ -381,7 +383,7 @@ impl Page<'_> {
     ) -> Result<(), CallError> {
         let (offset, text) =
             (message.offset, |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned());
-        let (only_for, superseded, conflates, mut settled_by) = {
+        let (only_for, superseded, (traits, batch_part), mut settled_by) = {
             let state = self.views.state.read();
             let addressed = state
                 .progress()
@@ -391,7 +393,10 @@ impl Page<'_> {
             (
                 addressed.map(|(_, group)| group.to_string()),
                 state.progress().is_superseded_copy(source.id, offset),
-                state.partition(source.id).is_some_and(|row| row.traits.conflates),
+                (
+                    state.partition(source.id).map(|row| row.traits).unwrap_or_default(),
+                    batches::standing(&state, (source.id, offset), message.headers.block()),
+                ),
                 groups::settled_by(&state, source, offset),
             )
         };
@@ -413,8 +418,8 @@ impl Page<'_> {
             matched_by: exceptions.groups_at(offset),
             only_for,
             superseded,
-            conflates,
-            ..Item::default()
+            batch_part,
+            ..Item::with_traits(traits)
         };
         (source.at.next, self.counts.0) = (offset.0 + 1, self.counts.0.saturating_add(1));
         let metadata =
@@ -429,6 +434,9 @@ impl Page<'_> {
         metadata: &MessageMetadata,
     ) -> Result<(), CallError> {
         item.set_metadata(metadata);
+        if let Some(error) = item.headers.get_mut(own::ERROR) {
+            *error = self.views.reader.vault().shown_error(error).into_owned();
+        }
         item.set_payload(payload).map_err(|error| not_json(&error))?;
         self.write(&item)
     }

@@ -21,6 +21,7 @@ use queen_record::frame::FrameReader;
 use queen_record::hash::tx_hash;
 use queen_record::headers::HeaderBlock;
 use queen_record::headers::KIND_HEADER;
+use queen_record::headers::own;
 use queen_record::ids::{EntryIndex, LogId, Micros, Offset, PartitionId, TxHash, Uuid};
 
 use crate::backlog::only_name;
@@ -449,7 +450,9 @@ pub(crate) fn stamp(
     producer: Option<&str>,
 ) -> JobStamp {
     let kind = headers.get(KIND_HEADER).map(str::to_owned);
-    JobStamp { message_id, kind, producer: producer.map(str::to_owned) }
+    let batch =
+        headers.get(own::PART_OF).or_else(|| headers.get(own::FINISHES)).and_then(Uuid::parse);
+    JobStamp { message_id, kind, producer: producer.map(str::to_owned), batch }
 }
 
 fn match_cost(found: &JobMatch) -> u64 {

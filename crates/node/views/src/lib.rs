@@ -8,6 +8,7 @@
 
 pub mod arrivals;
 mod backlog;
+mod batches;
 mod browse;
 mod changed;
 mod context;
@@ -65,6 +66,7 @@ mod walk;
 mod work;
 mod workers;
 
+pub use batches::stalled_batches;
 pub use browse::list_messages;
 pub use changed::changed;
 pub use context::{Storage, Views};

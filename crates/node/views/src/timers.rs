@@ -10,6 +10,8 @@ use queen_state::TimerView;
 use super::opened::opened;
 use crate::Views;
 
+/// Lower keys are those of failure jobs and finishing jobs, which clients do not see as timers.
+const FIRST_KEY: &str = "\u{1}";
 /// Rows counted under one hold of the state.
 const HELD_ROWS: usize = 2000;
 
@@ -34,7 +36,8 @@ pub fn timer(
 /// A page of a queue's timers, without their payloads.
 pub fn list_timers(views: &Views, query: &TimerQuery) -> TimerPage {
     let state = views.state.read();
-    let from = query.after.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
+    let after = query.after.as_deref().filter(|key| *key >= FIRST_KEY);
+    let from = after.map_or(Bound::Included(FIRST_KEY), Bound::Excluded);
     let mut timers = state.stored_timers_from(query.tenant, &query.queue, from);
     let rows =
         timers.by_ref().take(query.limit).map(|timer| row(&timer.view, timer.options)).collect();
@@ -46,7 +49,7 @@ pub fn timer_count(views: &Views, tenant: Tenant, queue: &str, prefix: &str) -> 
     let (mut count, mut last) = (0, None::<String>);
     loop {
         let state = views.state.read();
-        let from = last.as_deref().map_or(Bound::Included(prefix), Bound::Excluded);
+        let from = last.as_deref().map_or(Bound::Included(prefix.max(FIRST_KEY)), Bound::Excluded);
         let keys = state.timers_from(tenant, queue, from).map(|timer| timer.key);
         let keys: Vec<&str> =
             keys.take(HELD_ROWS).take_while(|key| key.starts_with(prefix)).collect();

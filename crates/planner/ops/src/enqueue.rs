@@ -7,11 +7,13 @@ mod names;
 #[cfg(test)]
 mod tests;
 
-use queen_model::{PartitionTraits, Refusal, TimerSchedule};
-use queen_record::hash::KindHash;
-use queen_record::ids::{Micros, Tenant, Uuid};
+use std::sync::Arc;
 
-pub use names::key_of_delayed;
+use queen_model::{PartitionTraits, Priority, Refusal, TimerSchedule};
+use queen_record::hash::KindHash;
+use queen_record::ids::{Micros, Tenant, TxHash, Uuid};
+
+pub use names::{batch_id, key_of_delayed, part_identity};
 
 /// A debounced job waits at most this many of its delays, unless its producer says otherwise.
 const MAX_WAIT_DELAYS: i64 = 10;
@@ -51,6 +53,10 @@ pub struct NewJob<'a> {
     pub start: JobStart,
     /// The longest time from the first job of a debounced burst.
     pub max_wait_us: Option<i64>,
+    /// Its level among the jobs of its customer.
+    pub priority: Priority,
+    /// Whether it has an expiry.
+    pub expires: bool,
 }
 
 /// A job with its whole partition name.
@@ -77,6 +83,55 @@ pub struct JobTerms {
     pub replaced_keys: Vec<String>,
     /// Set if its request can arrive again.
     pub call: Option<JobCall>,
+    /// Set if it belongs to a batch. Only a transaction has such jobs.
+    pub batch: Option<Arc<BatchRole>>,
+}
+
+/// What a job is to a batch.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum BatchRole {
+    /// Its finishing job.
+    Finishes(NewBatch),
+    /// One of its parts.
+    Part(NewPart),
+}
+
+/// A call that opens a batch unless it exists.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NewBatch {
+    /// See [`batch_id`].
+    pub id: Uuid,
+    /// The customer key of its finishing job.
+    pub key: Option<String>,
+    /// The time from now to its deadline.
+    pub deadline_us: i64,
+    /// Set if the call seals the batch: see [`queen_model::Batch::sealed_by`].
+    pub sealed_by: Option<Uuid>,
+    /// If set, the call only continues the batch whose finishing job has this message ID.
+    pub message_id: Option<Uuid>,
+}
+
+/// A part that is added to a batch.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NewPart {
+    /// See [`batch_id`].
+    pub batch: Uuid,
+    /// See [`part_identity`].
+    pub identity: TxHash,
+    /// The group that runs it.
+    pub group: String,
+    /// Whether a running part adds it. Otherwise the same transaction has the finishing job.
+    pub is_from_part: bool,
+}
+
+impl JobTerms {
+    /// Makes the job belong to a batch, which then finds its duplicates.
+    pub fn join(&mut self, role: BatchRole) {
+        if let BatchRole::Part(_) = role {
+            self.kind = self.kind.of_part();
+        }
+        (self.is_deduplicated, self.batch) = (false, Some(Arc::new(role)));
+    }
 }
 
 /// The timer of a delayed or recurring job.
@@ -159,7 +214,12 @@ impl NewJob<'_> {
         let terms = JobTerms {
             kind: KindHash::of(self.kind),
             is_deduplicated: !(has_name || is_schedule),
-            traits: PartitionTraits { conflates: has_name && self.partition.is_none() },
+            traits: PartitionTraits {
+                conflates: has_name && self.partition.is_none(),
+                expires: self.expires,
+                priority: self.priority,
+            },
+            batch: None,
             timer,
             replaced_keys: names.replaced_keys(&partition),
             call: None,
@@ -191,6 +251,8 @@ impl NewJob<'_> {
         let is_delayed = matches!(self.start, JobStart::After(_) | JobStart::At(_));
         let problem = if self.unique.is_some() && self.partition.is_some() {
             "a job with a partition cannot be unique, because it would replace the other jobs there"
+        } else if self.priority != Priority::Normal && self.partition.is_some() {
+            "a job with a partition cannot have a priority, because it runs in the order of that partition"
         } else if self.debounce.is_some() && !is_delayed {
             "debounce needs delayMs or deliverAt"
         } else if self.max_wait_us.is_some() && self.debounce.is_none() {

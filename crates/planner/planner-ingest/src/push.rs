@@ -12,8 +12,8 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
-use queen_model::PartitionTraits;
 use queen_model::{Append, AppendPayload, Effect, PartitionCreate, Refusal};
+use queen_model::{PartitionTraits, Priority};
 use queen_ops::enqueue::JobTerms;
 use queen_ops::enqueue::TimerVerdict;
 use queen_record::frame;
@@ -152,18 +152,20 @@ pub enum PushVerdict {
     Duplicate(Original),
     /// A job that is a timer, or that repeats one.
     Timer(TimerVerdict),
+    /// A job that repeats one which was enqueued with another priority.
+    OtherLevel(Priority, Box<PushVerdict>),
 }
 
 /// What the log knows about hashes that may have been stored before.
 #[derive(Clone, Debug, Default)]
 pub struct PushFacts {
-    found: HashMap<TxHash, Vec<Namesake>, FixedState>,
+    found: HashMap<(PartitionId, TxHash), Vec<Namesake>, FixedState>,
 }
 
 impl PushFacts {
     /// Notes the messages found under a hash, oldest first; empty when there is none.
-    pub fn put(&mut self, hash: TxHash, found: Vec<Namesake>) {
-        self.found.insert(hash, found);
+    pub fn put(&mut self, id: PartitionId, hash: TxHash, found: Vec<Namesake>) {
+        self.found.insert((id, hash), found);
     }
 
     /// Whether the log has not been asked.
@@ -363,7 +365,8 @@ impl PushContext<'_> {
     fn check(&self, part: &PushPart) -> Result<(), Refusal> {
         check_names(&part.queue, &part.partition)?;
         let (bytes, max) = (part.bytes(), self.limits.command_bytes_max);
-        if bytes > max {
+        // Nobody would learn that a timer is refused. A failure job can be larger than its original.
+        if bytes > max && part.ids != IdsOf::Earlier {
             return Err(Refusal::TooLarge { bytes, max });
         }
         Ok(())
@@ -394,7 +397,7 @@ impl PushContext<'_> {
                         || Origin::of(item.id, item.hash).repeats(original.id, item.hash))
             };
             let mut original = self.overlay.original(id, item.hash).filter(counts);
-            if let Some(found) = facts.found.get(&item.hash) {
+            if let Some(found) = facts.found.get(&(id, item.hash)) {
                 // What the log holds is older than what is in flight: the lowest offset in the window counts.
                 let first = found.iter().map(|it| it.original).find(counts);
                 original = first.or(original);

@@ -335,3 +335,18 @@ pub fn remove(
     let (queue, key) = (queue.to_owned(), key.to_owned());
     draft.add(Effect::TimerDelete { tenant, queue, key }, Route::Anywhere, bytes);
 }
+
+/// Gives a pending one-time timer other options, and makes it due now. It keeps its message ID.
+pub fn release(
+    overlay: &mut TimerOverlay,
+    draft: &mut Draft<'_>,
+    plan: u64,
+    place: (Tenant, &str, &str),
+    timer: Pending,
+    options: TimerOptions,
+) {
+    let bytes = 64 + place.1.len() + place.2.len() + options.bytes();
+    draft.add(change(place, TimerEffect::Options(options)), Route::Anywhere, bytes);
+    let due = draft.now();
+    move_to(overlay, draft, plan, place, Pending { due, ..timer });
+}

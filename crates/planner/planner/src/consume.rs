@@ -53,7 +53,9 @@ pub use engine::{Engine, EngineStats, GroupLoad};
 pub use groups::EngineGroup;
 use groups::{GroupName, GroupSet, Groups, PerGroup};
 pub use holds::Passes;
-pub use outcomes::{DeadMessage, DeliveryEvent, DiskLedger, DiskRoom, Exhausted, JobResult};
+pub use outcomes::{
+    DeadMessage, DeliveryEvent, DiskLedger, DiskRoom, Exhausted, Expired, FailedJob, JobResult,
+};
 pub use settling::{
     AckFacts, AckOutcome, AckQuestion, AckResult, BatchDecision, BundleStep, BundleVerdict,
     CursorMove, FILED_FROM_AT_ONCE, GroupAcks, ItemResult, MessageAck, PartitionAcks, Unsettled,

@@ -8,7 +8,8 @@
 //!     is asked for by an answer of its own kind, and the command is planned again with the facts.
 #![forbid(unsafe_code)]
 
-pub mod ack;
 pub mod cleanup;
 pub mod consume;
 pub mod retention;
+
+pub use queen_planner_ack as ack;

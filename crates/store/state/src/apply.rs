@@ -41,7 +41,13 @@ impl State {
         }
         self.check_bases(index, entry).map_err(|detail| ApplyError { index, effect: 0, detail })?;
         for (at, effect) in entry.effects.iter().enumerate() {
+            if self.batches.has_parts() {
+                self.count_ended_by(effect);
+            }
             self.apply_effect(effect).map_err(|detail| ApplyError { index, effect: at, detail })?;
+        }
+        if self.batches.has_parts() {
+            self.count_passed_in(entry);
         }
         let at = LogPosition { index: index.0, term, now: entry.now };
         let effect = entry.effects.len().saturating_sub(1);
@@ -225,8 +231,12 @@ impl State {
             }
             Extension::ReadByOffset { id } => self.partitions.mark_read_by_offset(changes, *id)?,
             Extension::Traits { id, traits } => {
-                self.partitions.change(changes, *id)?.traits = *traits;
+                let row = self.partitions.change(changes, *id)?;
+                self.catalog.count_level(row, -1);
+                row.traits = *traits;
+                self.catalog.count_level(row, 1);
             }
+            Extension::Batch(effect) => self.apply_batch(effect)?,
             Extension::ClockDoubt { now, step_us, lead_us } => {
                 self.apply_doubt(*now, *step_us, *lead_us)?;
             }

@@ -30,6 +30,8 @@ const NO_QUEUE: &str = "the queue does not exist";
 /// The queues of all tenants.
 #[derive(Default)]
 pub struct Catalog {
+    /// The partitions that have a priority.
+    leveled: i64,
     /// By number, including those that are deleted and not yet swept.
     queues: Vec<Option<Box<Queue>>>,
     names: BTreeMap<Tenant, BTreeMap<Arc<str>, QueueNumber>>,
@@ -311,11 +313,27 @@ impl Catalog {
 
     /// Call it after the partition's cursors have been removed.
     pub(crate) fn remove_partition(&mut self, id: PartitionId, row: &Partition) {
+        self.count_level(row, -1);
         if let Some(queue) = self.queue_mut(row.queue) {
             queue.names.forget(id, &row.name);
             queue.members.remove(id.0);
             queue.retained_bytes -= row.retained_bytes;
             queue.tally.gone += 1;
+        }
+    }
+
+    /// Whether any partition has a priority.
+    pub fn has_levels(&self) -> bool {
+        self.leveled > 0
+    }
+
+    /// Adds `change` to the counts of partitions with a priority, if this one has one.
+    pub(crate) fn count_level(&mut self, row: &Partition, change: i64) {
+        if row.traits.priority != queen_model::Priority::Normal
+            && let Some(queue) = self.queue_mut(row.queue)
+        {
+            queue.leveled += change;
+            self.leveled += change;
         }
     }
 
@@ -392,6 +410,7 @@ impl Catalog {
         id: PartitionId,
         row: &Partition,
     ) -> Result<(), RowError> {
+        self.count_level(row, 1);
         let queue = self.queue_mut(row.queue);
         let queue = queue.ok_or_else(|| missing("queue", row.queue.0.get().into()))?;
         queue.retained_bytes += row.retained_bytes;

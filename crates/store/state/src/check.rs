@@ -29,6 +29,7 @@ impl State {
             .and_then(|()| self.catalog.check(&self.partitions, &self.progress))
             .and_then(|()| self.progress.check(&self.partitions))
             .and_then(|()| self.removals.check(&self.partitions))
+            .and_then(|()| self.batches.check(&self.partitions))
             .and_then(|()| self.check_timers())
             .and_then(|()| self.kv.check("keys"))
             .map_err(|fault| format!("an invariant of the state fails: {fault}"))

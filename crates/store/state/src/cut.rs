@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
 
-use queen_model::{Flag, OpenTransactionId};
+use queen_model::{BatchNumber, Flag, OpenTransactionId};
 use queen_record::ids::{Offset, PartitionId, Uuid};
 
 use crate::cursor::GroupNumber;
@@ -40,6 +40,9 @@ pub(crate) enum RowKey {
     Compaction(PartitionId),
     Purged(PartitionId),
     ReadByOffset(PartitionId),
+    Batch(BatchNumber),
+    BatchChunk(BatchNumber, u64),
+    BatchRun(crate::batches::RunKey),
     Uncommitted(PartitionId, Offset),
     Transaction(OpenTransactionId),
     Dead(PartitionId, Uuid),
@@ -82,6 +85,9 @@ impl RowKey {
             }
             Self::Uncommitted(id, first) => {
                 (Keyspace::Cursors, addressed::key_with(id, first, transactions::RUN_SUFFIX))
+            }
+            Self::Batch(_) | Self::BatchChunk(..) | Self::BatchRun(_) => {
+                (Keyspace::Cursors, crate::batches::stored_key(self))
             }
             Self::Matches(block) => (Keyspace::Cursors, crate::matches::key(block)),
             Self::Transaction(id) => (Keyspace::Cursors, transactions::key(id)),

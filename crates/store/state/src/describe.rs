@@ -85,6 +85,9 @@ fn of_cursors(key: &[u8], row: &[u8]) -> Result<Vec<Field>, RowError> {
             let spans = text(format_args!("{:?}", crate::spans::from_row(row)?));
             Ok(vec![partition_of(id), ("group", number(group.0.get())), ("spans", spans)])
         }
+        _ if crate::batches::is_key(key) => {
+            Ok(vec![("batch", text(format_args!("{:?}", crate::batches::Stored::read(key, row)?)))])
+        }
         _ if crate::ahead::is_key(key) => {
             let ((id, group), ahead) = crate::ahead::from_row(key, row)?;
             let ahead = text(format_args!("{ahead:?}"));

@@ -85,6 +85,7 @@ pub(crate) fn describe(effect: &ExtensionEffect) -> Vec<Field> {
         ExtensionEffect::Purged { id } | ExtensionEffect::ReadByOffset { id } => {
             vec![("partition", number(id.0))]
         }
+        ExtensionEffect::Batch(change) => vec![("batch", text(format_args!("{change:?}")))],
         ExtensionEffect::Traits { id, traits } => {
             vec![("partition", number(id.0)), ("traits", text(format_args!("{traits:?}")))]
         }

@@ -12,6 +12,7 @@
 #![forbid(unsafe_code)]
 
 mod apply;
+mod batches;
 mod catalog;
 #[cfg(any(test, feature = "invariants"))]
 mod check;
@@ -65,6 +66,7 @@ use progress::{addressed, ahead, copies, matches, passed, spans};
 use removals::{cancelled, compaction, gaps, purged};
 
 pub use apply::ApplyError;
+pub use batches::Batches;
 pub use catalog::{Catalog, Group, GroupFilter, Pauses, Queue, Tally};
 pub use counts::{GroupBacklog, PartitionCounts, QUEUE_MODE};
 pub use cursor::{Cursor, GroupNumber};

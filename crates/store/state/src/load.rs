@@ -10,7 +10,7 @@ use crate::progress::CursorAt;
 use crate::rows::{self, RowError, missing, split_partition};
 use crate::tables::{LOGS_KEY, SCALARS_KEY, State};
 use crate::transactions::{self, RUN_SUFFIX, TRANSACTION_SUFFIX};
-use crate::{Keyspace, addressed, flags, letters, passed, spans};
+use crate::{Keyspace, addressed, batches, flags, letters, passed, spans};
 
 impl State {
     /// Takes one row of the checkpoint. Rows come table by table in the order of [`Keyspace::ALL`].
@@ -33,6 +33,9 @@ impl State {
                 let name = self.addressee_name(id, offset, group).map_err(RowError)?;
                 self.progress.address(None, id, offset, name);
                 Ok(())
+            }
+            Keyspace::Cursors if batches::is_key(key) => {
+                batches::Stored::read(key, value).map(|row| self.batches.load(row))
             }
             Keyspace::Cursors if spans::is_key(key) => self.load_spans(key, value),
             Keyspace::Cursors

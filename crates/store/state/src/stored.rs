@@ -1,10 +1,11 @@
 //! Rows that did not change since the last checkpoint, a few at a time: what a scrub compares with the stored ones.
 
-use queen_model::OpenTransactionId;
+use queen_model::{BatchNumber, OpenTransactionId};
 use queen_record::ids::{Offset, PartitionId};
 
 use crate::Keyspace;
 use crate::addressed;
+use crate::batches;
 use crate::catalog::rows::{group_from_row, group_row, queue_from_row, queue_row};
 use crate::cursor::GroupNumber;
 use crate::cut::{RowKey, Rows, StoredRow};
@@ -33,6 +34,7 @@ pub fn stored_again(keyspace: Keyspace, key: &[u8], value: &[u8]) -> Result<Vec<
         Keyspace::Cursors if addressed::is_key(key) => {
             addressed::row(addressed::from_row(key, value)?.2)
         }
+        Keyspace::Cursors if batches::is_key(key) => batches::Stored::read(key, value)?.row(),
         Keyspace::Cursors if passed::is_key(key) => passed::row(&passed::from_row(key, value)?.1),
         Keyspace::Cursors if spans::is_key(key) => spans::row(&spans::from_row(value)?),
         Keyspace::Cursors if ahead::is_key(key) => ahead::row(&ahead::from_row(key, value)?.1),
@@ -95,6 +97,8 @@ pub struct RowPlace {
     ephemeral: Option<EphemeralName>,
     /// Then open transactions up to this one.
     transaction: Option<OpenTransactionId>,
+    /// Then batches up to this one.
+    batch: Option<BatchNumber>,
     /// And then the switches, all at once.
     flags: bool,
 }
@@ -115,6 +119,7 @@ impl RowPlace {
             | RowKey::Copy(id, _)
             | RowKey::Gaps(id, _)
             | RowKey::Matches((id, ..))
+            | RowKey::BatchRun((id, ..))
             | RowKey::Compaction(id)
             | RowKey::Purged(id)
             | RowKey::ReadByOffset(id)
@@ -125,6 +130,7 @@ impl RowPlace {
             }
             RowKey::Ephemeral(name) => self.ephemeral.as_ref().is_some_and(|last| name <= last),
             RowKey::Transaction(id) => Some(*id) <= self.transaction,
+            RowKey::Batch(number) | RowKey::BatchChunk(number, _) => Some(*number) <= self.batch,
             RowKey::Flag(_) => self.flags,
         }
     }
@@ -204,6 +210,17 @@ impl State {
                 return true;
             }
         }
+        let last = place.batch;
+        for (number, _) in
+            self.batches.from(last.unwrap_or_default()).filter(|it| Some(it.0) > last)
+        {
+            place.batch = Some(number);
+            any = true;
+            let shown = show(RowKey::Batch(number));
+            if self.batches.chunks(number).fold(shown, |_, key| show(key)) >= max {
+                return true;
+            }
+        }
         if !std::mem::replace(&mut place.flags, true) {
             for flag in self.flags.off() {
                 any = true;
@@ -244,6 +261,7 @@ impl State {
             .chain(self.is_read_by_offset(id).then_some(RowKey::ReadByOffset(id)))
             .chain(self.progress.rows_of(id, groups))
             .chain(self.removals.rows_of(id))
+            .chain(self.batches.rows_of(id))
             .chain(runs.map(|(run, _)| RowKey::Uncommitted(id, run.start)))
             .chain(letters.map(|row| RowKey::Dead(id, row.letter.id)));
         let shown = show(RowKey::Partition(id));

@@ -16,7 +16,7 @@ use crate::rows::{self, Scalars};
 use crate::streams::Streams;
 use crate::timers::TimerIds;
 use crate::transactions::Transactions;
-use crate::{Catalog, GroupProgress, Keyspace, Removals};
+use crate::{Batches, Catalog, GroupProgress, Keyspace, Removals};
 
 /// What a row takes beside its value; all of a partition's.
 const ROW_BYTES: u64 = 100;
@@ -39,6 +39,7 @@ pub struct State {
     pub(crate) partitions: Partitions,
     pub(crate) progress: GroupProgress,
     pub(crate) removals: Removals,
+    pub(crate) batches: Batches,
     pub(crate) transactions: Transactions,
     pub(crate) kv: KvTable,
     pub(crate) timers: KvTable,
@@ -80,6 +81,7 @@ impl State {
             partitions: Partitions::default(),
             progress: GroupProgress::default(),
             removals: Removals::default(),
+            batches: Batches::default(),
             transactions: Transactions::default(),
             kv: KvTable::default(),
             timers: KvTable::default(),
@@ -295,6 +297,7 @@ impl State {
             Key::Dead(id, _) => self.queue_by_number(self.partitions.get(*id)?.queue)?.letters(),
             Key::Uncommitted(..) | Key::Transaction(_) => &self.transactions,
             Key::Keyed(table, _) => self.keyed(*table),
+            Key::Batch(_) | Key::BatchChunk(..) | Key::BatchRun(_) => &self.batches,
             Key::Ephemeral(_) => &self.ephemeral,
             Key::Flag(_) => &self.flags,
         })

@@ -388,7 +388,9 @@ impl Client {
                         payload: item.payload.clone(),
                     });
                 }
-                Some(PushVerdict::Timer(_)) => return Err("a push has set a timer".to_owned()),
+                Some(PushVerdict::Timer(_) | PushVerdict::OtherLevel(..)) => {
+                    return Err("a push has set a timer".to_owned());
+                }
                 Some(PushVerdict::Duplicate(original)) => {
                     self.duplicates += 1;
                     let first = part

@@ -16,7 +16,8 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("state", &["filter", "model"]),
     ("ops", &["state"]),
     ("planner-ingest", &["ops"]),
-    ("planner", &["planner-ingest"]),
+    ("planner-ack", &["model"]),
+    ("planner", &["planner-ingest", "planner-ack"]),
     ("ephemeral", &["model"]),
     ("members", &[]),
     ("cluster-types", &["model"]),
@@ -98,8 +99,17 @@ const LAYERS: &[(&str, &[&str])] = &[
 ];
 
 /// The pure core: no clock, environment, thread or file, not even in tests of another layer.
-const CORE: &[&str] =
-    &["record", "model", "filter", "state", "ops", "planner-ingest", "planner", "ephemeral"];
+const CORE: &[&str] = &[
+    "record",
+    "model",
+    "filter",
+    "state",
+    "ops",
+    "planner-ingest",
+    "planner-ack",
+    "planner",
+    "ephemeral",
+];
 
 /// What each core crate's `clippy.toml` must name.
 const CORE_BANS: &[&str] = &[
@@ -279,7 +289,7 @@ mod tests {
     #[test]
     fn front_ends_cannot_reach_the_planner_storage_or_consensus() {
         for (front, below) in ["http", "kafka", "api", "cli"].into_iter().flat_map(|front| {
-            ["broker", "planner", "planner-ingest", "raft", "qlog", "store"]
+            ["broker", "planner", "planner-ingest", "planner-ack", "raft", "qlog", "store"]
                 .map(|below| (front, below))
         }) {
             assert!(!reaches(&[front], below), "{front} reaches {below}");

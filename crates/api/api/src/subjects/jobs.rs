@@ -3,9 +3,12 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
-use queen_record::ids::Tenant;
+use queen_model::Batch;
+use queen_record::ids::{Tenant, Uuid};
 
-use crate::{CallError, JobQueue, JobRead, JobStatus, NewMessage, PushAnswer, RequestId};
+use crate::{
+    BatchStall, CallError, JobQueue, JobRead, JobStatus, NewMessage, PushAnswer, RequestId,
+};
 
 /// Enqueues jobs of a kind, and reads their states.
 #[async_trait]
@@ -34,4 +37,13 @@ pub trait Jobs: Send + Sync {
         jobs: Vec<JobRead>,
         wait: Duration,
     ) -> Result<Vec<Option<JobStatus>>, CallError>;
+
+    /// The batch with this ID, from memory only.
+    fn batch(&self, tenant: Tenant, id: Uuid) -> Option<Batch>;
+
+    /// Seals a batch, and begins to cancel its pending parts. Only the leader takes this.
+    async fn cancel_batch(&self, batch: &Batch, deadline: Duration) -> Result<(), CallError>;
+
+    /// The unfinished batches of a tenant that need attention, up to a limit.
+    async fn stalled_batches(&self, tenant: Tenant) -> Result<Vec<(Batch, BatchStall)>, CallError>;
 }

@@ -1,6 +1,7 @@
 //! `POST /api/v1/jobs/enqueue`.
 
 mod job;
+mod terms;
 
 use hyper::StatusCode;
 use queen_api::offload::offload;
@@ -14,6 +15,7 @@ use queen_http_core::read::{self, List};
 use queen_http_core::routes;
 use queen_http_core::shared::ITEMS_MAX;
 use queen_http_core::wire::Id;
+use queen_record::ids::Uuid;
 use serde::Deserialize;
 use utoipa::ToSchema;
 
@@ -103,8 +105,20 @@ pub(super) fn result_json_max(job: &NewMessage<'_>) -> u64 {
 /// Writes the fields of an [`EnqueueResult`].
 pub(super) fn write_result(json: &mut Json, job: &NewMessage<'_>, answer: &PushAnswer) {
     json.field("transactionId").string(job.transaction_id.unwrap_or_default());
-    json.raw(r#","partition":"#).string(job.partition).raw(r#","status":"#);
-    match &answer.status {
+    let (mut status, mut partition) = (&answer.status, None);
+    if let PushStatus::OtherLevel(level, original) = status {
+        (status, partition) = (original, queen_model::spread_at(job.partition, *level));
+    }
+    json.raw(r#","partition":"#)
+        .string(partition.as_deref().unwrap_or(job.partition))
+        .raw(r#","status":"#);
+    match status {
+        // A batch knows only the identities of its parts.
+        PushStatus::Duplicate(_) if answer.message_id == Uuid::default() => {
+            json.string("duplicate");
+            return;
+        }
+        PushStatus::OtherLevel(..) => unreachable!("an original has one level"),
         PushStatus::Queued(offset) => json.raw(r#""stored","offset":"#).u64(offset.0),
         PushStatus::Duplicate(offset) => json.raw(r#""duplicate","offset":"#).u64(offset.0),
         PushStatus::Timer(verdict) => {

@@ -217,7 +217,9 @@ fn render<'a>(
         match &answer.status {
             PushStatus::Queued(offset) => json.raw(r#""queued","offset":"#).u64(offset.0),
             PushStatus::Duplicate(offset) => json.raw(r#""duplicate","offset":"#).u64(offset.0),
-            PushStatus::Timer(_) => unreachable!("only a job becomes a timer"),
+            PushStatus::Timer(_) | PushStatus::OtherLevel(..) => {
+                unreachable!("only a job becomes a timer")
+            }
             PushStatus::Refused(refusal) => write_refusal(json, refusal),
         };
         json.raw("}");

@@ -87,6 +87,14 @@ pub(crate) struct PoppedMessage {
     trace_id: Option<Id>,
     data: serde_json::Value,
     headers: Option<queen_http_core::headers::ShownHeaders<'static>>,
+    /// For a failure job.
+    failure: Option<queen_http_core::job_fields::PoppedFailure>,
+    /// For the finishing job of a batch.
+    batch: Option<queen_http_core::job_fields::PoppedBatch>,
+    /// For a part of a batch, the ID of that.
+    part_of: Option<String>,
+    /// For a delayed job, when it was enqueued. Otherwise `createdAt` is that time.
+    enqueued_at: Option<TimeMicros>,
     #[schema(required)]
     producer_sub: Option<String>,
     created_at: TimeMicros,

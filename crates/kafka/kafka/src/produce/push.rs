@@ -87,7 +87,9 @@ async fn push(call: &Call<'_>, accepted: &[Accepted]) -> Vec<Outcome> {
             }
             PushStatus::Refused(refusal) => Err(CallError::from(refusal.clone()).into()),
             // Only a job becomes a timer.
-            PushStatus::Timer(_) => Err(Code::UnknownServerError.into()),
+            PushStatus::Timer(_) | PushStatus::OtherLevel(..) => {
+                Err(Code::UnknownServerError.into())
+            }
         }
     };
     accepted.iter().map(outcome).collect()

@@ -12,7 +12,7 @@ use queen_planner_ingest::consume::{Claim, ClaimFrom, Start};
 use queen_planner_ingest::overlay::QueueView;
 use queen_qlog::{Damage, StoredRecord};
 
-use super::{PendingPop, Pops, conflates, is_recommended, start_of};
+use super::{PendingPop, Pops, conflates, expiry, is_recommended, start_of};
 
 /// Partitions of one pop at most, where each gives one message.
 const CONFLATED_MAX: u32 = 1000;
@@ -379,7 +379,16 @@ impl Pops {
                 None => LeaseTerms::Commit,
             };
             let terms = (now, delay_us, terms);
-            let taken = round.engine.grant(state, group, token, &claim, &delivered, terms);
+            let expired =
+                expiry::leading(round, (claim.partition, group), &mut delivered, &records);
+            let taken = round.engine.grant_unless_expired(
+                state,
+                (group, token),
+                &claim,
+                &delivered,
+                terms,
+                expired,
+            );
             if let Taken::Granted(grant) = taken {
                 granted.sealed |= sealed;
                 if let ClaimFrom::Newest { .. } = claim.from {

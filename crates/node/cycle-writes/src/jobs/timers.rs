@@ -7,6 +7,7 @@ use queen_ops::enqueue::{JobStart, JobTerms, JobTimer, TimerVerdict};
 use queen_ops::timer::{TimerAction, TimerChange, TimerOp, TimerResult};
 use queen_planner_ingest::push::PushPart;
 use queen_record::hash::KindHash;
+use queen_record::headers::own;
 
 use crate::timers::Timers;
 
@@ -98,9 +99,15 @@ pub(super) fn set(
         displaced.filter(|it| **it != key).filter(is_own).cloned().collect();
     // A schedule that moves to another key keeps its next occurrence.
     let previous = [&key].into_iter().chain(&replaced).find(is_own).unwrap_or(&key).clone();
+    let enqueued = round.now.0.to_string();
+    // Headers that fill their block leave no room for the time, which is then that of the append.
+    let with_time = schedule
+        .is_none()
+        .then(|| frame.headers.edited(|_| true, &[(own::ENQUEUED, &enqueued)]).ok());
+    let headers = with_time.flatten().unwrap_or_else(|| frame.headers.into());
     let mut changes = vec![TimerChange {
         at: due,
-        options: TimerOptions { schedule, headers: frame.headers.into(), job: Some(job.traits) },
+        options: TimerOptions { schedule, headers, job: Some(job.traits) },
         max_wait_us: timer.max_wait_us,
         ..TimerOp { queue: part.queue.clone(), key: previous, action }.into()
     }];

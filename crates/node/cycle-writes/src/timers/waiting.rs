@@ -211,7 +211,7 @@ impl<'s> Admitted<'s, '_> {
         let state = round.state;
         let timer = stored.view;
         let vault = round.reader.vault();
-        if !self.in_flight.may_fire(state, tenant, queue, &timer) {
+        if !self.in_flight.may_fire(state, tenant, queue, &stored) {
             return true;
         }
         if vault.cannot_seal()

@@ -76,7 +76,7 @@ pub(super) fn carry_out_transaction(
     );
     let mut parts = Vec::with_capacity(pending.parts.len());
     for (at, (part, _)) in (0_u32..).zip(&pending.parts) {
-        let verdicts = if let Some(judged) = duplicates.get(at as usize) {
+        let verdicts = if let Some(judged) = duplicates.parts.get(at as usize) {
             let place = round.push_context().known_place(part);
             judged.carry_out(round, participants.timers, (part, place))
         } else {
@@ -90,6 +90,13 @@ pub(super) fn carry_out_transaction(
         }
         parts.push(verdicts);
     }
+    participants.batches.carry_out(
+        round,
+        participants.timers,
+        &duplicates.batches,
+        &pending.parts,
+        &mut parts,
+    );
     let mut positions = std::mem::take(&mut pending.prepared.positions);
     if let Some(step) = pending.prepared.step.take() {
         positions = participants.open_transactions.carry_out_step(round, tenant, step, positions);

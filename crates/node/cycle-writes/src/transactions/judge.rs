@@ -92,7 +92,7 @@ pub(super) fn judge_transaction(
     }
     // While the log is asked about acks, these only ask too: whatever is wrong with the acks is said first.
     let are_acks_open = !lookups.is_empty();
-    let mut duplicates = Duplicates::new();
+    let mut duplicates = Duplicates::default();
     let passes = || {
         let mut passes = Passes::new();
         for ((ack, _), step) in acks.iter().zip(&steps) {
@@ -108,7 +108,13 @@ pub(super) fn judge_transaction(
     let has_jobs = pending.parts.iter().any(|(part, _)| !part.jobs.is_empty());
     let own =
         if has_jobs { with_checkpoint(round, &pending.prepared, passes()) } else { Passes::new() };
-    let judge = pushes::Judge { ticket, pending, timers: participants.timers, own: &own };
+    let judge = pushes::Judge {
+        ticket,
+        pending,
+        timers: participants.timers,
+        batches: participants.batches,
+        own: &own,
+    };
     let pushes = judge.judge(round, passes, &mut lookups, &mut duplicates);
     if let Err(rejection) = pushes.and_then(|()| {
         judge_positions(round, pending).map_err(|it| TransactionOutcome::RolledBack(it).into())

@@ -15,6 +15,7 @@ use queen_planner_ingest::push::{PushContext, PushPart};
 use queen_record::hash::queue_id;
 
 use super::{Duplicates, PendingTransaction};
+use crate::batches::Batches;
 use crate::jobs::{JudgedPart, Undecided};
 use crate::streams;
 use crate::timers::Timers;
@@ -49,6 +50,7 @@ pub(super) struct Judge<'a> {
     pub(super) ticket: u64,
     pub(super) pending: &'a PendingTransaction,
     pub(super) timers: &'a Timers,
+    pub(super) batches: &'a Batches,
     /// The messages that it finishes, or stores a checkpoint for. Only needed if it has jobs.
     pub(super) own: &'a Passes,
 }
@@ -73,7 +75,7 @@ impl Judge<'_> {
         }
         let pushed: usize = self.pending.parts.iter().map(|(part, _)| part.items.len()).sum();
         let earlier = round.overlay.caps().after_acks(round.state, freed, pushed as u64 <= passed);
-        duplicates.clear();
+        duplicates.parts.clear();
         self.judge_after(round, earlier, lookups, duplicates)
     }
 
@@ -84,7 +86,7 @@ impl Judge<'_> {
         lookups: &mut Vec<Lookup>,
         duplicates: &mut Duplicates,
     ) -> Result<(), Rejection> {
-        let Self { ticket, pending, timers, own } = *self;
+        let Self { ticket, pending, timers, batches, own } = *self;
         let refused = |refusal: Refusal| {
             Rejection::from(TransactionOutcome::RolledBack(of_refusal(&refusal)))
         };
@@ -104,6 +106,11 @@ impl Judge<'_> {
             let fits = parts.try_for_each(|(part, _)| context.check_caps(part, &[], &mut earlier));
             return fits.map_err(refused);
         }
+        if pending.parts.iter().any(|(part, _)| !part.jobs.is_empty()) {
+            duplicates.batches = batches
+                .judge(round, pending.prepared.tenant, &pending.parts, own)
+                .map_err(refused)?;
+        }
         for (at, (part, facts)) in pending.parts.iter().enumerate() {
             let is_link = |item| {
                 u32::try_from(at)
@@ -121,7 +128,7 @@ impl Judge<'_> {
                 judged =
                     judged.and_then(|it| it.with_jobs(round, timers, (part, place, facts), own));
             }
-            let judged = match judged {
+            let mut judged = match judged {
                 Ok(judged) => judged,
                 Err(Undecided::Refused(refusal)) => return Err(refused(refusal)),
                 Err(Undecided::NeedLog(partition, questions)) => {
@@ -131,6 +138,9 @@ impl Judge<'_> {
                     continue;
                 }
             };
+            for item in duplicates.batches.left_out(at) {
+                judged.leave_out(part, item);
+            }
             capped = capped.and_then(|()| {
                 let fits = round.push_context().check_caps(part, &judged.stored, &mut earlier);
                 fits.map_err(|refusal| Rejection { full_part: Some(at), ..refused(refusal) })
@@ -144,7 +154,7 @@ impl Judge<'_> {
             if let Some(original) = repeated.next() {
                 return Err(duplicate(part, original).into());
             }
-            duplicates.push(judged);
+            duplicates.parts.push(judged);
         }
         // A duplicate is reported first, because it shows that the transaction has committed before.
         if !lookups.is_empty() {

@@ -209,7 +209,7 @@ fn verdicts(verdicts: &[PushVerdict]) -> String {
     let show = |verdict: &PushVerdict| match verdict {
         PushVerdict::Queued { offset, .. } => format!("offset {offset}"),
         PushVerdict::Duplicate(original) => format!("duplicate of offset {}", original.offset),
-        PushVerdict::Timer(_) => "timer".to_owned(),
+        PushVerdict::Timer(_) | PushVerdict::OtherLevel(..) => "timer".to_owned(),
     };
     verdicts.iter().map(show).collect::<Vec<_>>().join(", ")
 }

@@ -3,8 +3,8 @@
 use std::ops::Bound;
 
 use queen_api::{KvAction, KvOp, KvOutcome, LimitScope, PauseChange};
-use queen_cycle::{Command, DeleteLettersCommand, KvCommand, Reply};
-use queen_model::{DeliveryLimits, Erasure, INTERNAL_TENANT, LimitsPatch, Partitions};
+use queen_cycle::{BatchCommand, Command, DeleteLettersCommand, KvCommand, Reply};
+use queen_model::{BatchNumber, DeliveryLimits, Erasure, INTERNAL_TENANT, LimitsPatch, Partitions};
 use queen_ops::job::{RESULTS_NAMESPACE, StoredResult};
 use queen_record::ids::{PartitionId, Tenant, Uuid};
 use queen_state::internal::{
@@ -45,6 +45,10 @@ pub(super) async fn remove(
 ) -> Option<()> {
     let partitions = erasure.partitions.take()?;
     let scope = (erasure.tenant, erasure.queue.as_str(), &partitions);
+    // The response also shows that no plan is in flight which has missed the erasure, and may
+    // therefore have enqueued a failure job.
+    let batches = BatchCommand::Remove(batches_in(&service.data.state.read(), scope));
+    service.ask(|reply| Command::Batches(batches, reply)).await?;
     // Timers go first, because one that fires would create its partition again.
     let mut timers = TimerWalk::new(scope);
     while let Some(cancels) = timers.next(&service.data, |_| true) {
@@ -68,6 +72,15 @@ pub(super) async fn remove(
     (!service.data.state.read().has_garbage()).then_some(())?;
     let row = ErasureTable::put(id, &erasure);
     service.ask(|reply| command(vec![row], reply)).await.map(drop)
+}
+
+/// The batches whose finishing jobs are in the scope.
+fn batches_in(state: &State, (tenant, queue, partitions): Scope<'_>) -> Vec<BatchNumber> {
+    let all = state.batches().from(BatchNumber(0));
+    let own = all.filter(|(_, it)| {
+        (it.tenant, &*it.queue) == (tenant, queue) && partitions.covers(&it.partition)
+    });
+    own.map(|(number, _)| number).collect()
 }
 
 /// Removes the IDs of cancelled timers that transactions keep for their repetitions.

@@ -7,6 +7,7 @@ use std::ops::Bound;
 use queen_api::{CallError, DeadLetterQuery};
 use queen_filter::Subject;
 use queen_model::{Partitions, error_signature, error_summary};
+use queen_record::headers::own;
 use queen_record::ids::Uuid;
 use queen_state::{LetterEntry, State};
 
@@ -34,8 +35,13 @@ impl<'a> Selection<'a> {
         let mut selection = Self { query, scope, ids: None };
         if query.reads_content() {
             let mut ids = BTreeSet::new();
+            // An earlier batch can have had the same ID.
+            let opened = query
+                .batch
+                .and_then(|id| Some(views.state.read().batches().find(query.tenant, id)?.opened));
             selection.for_each_step(views, |entries| {
                 let loaded = load_for_replay(views, &entries)?.into_iter().map(Content);
+                let loaded = loaded.filter(|it| Some(it.0.0.letter.failed) >= opened);
                 ids.extend(loaded.filter(|it| it.matches(query)).map(|it| it.0.0.letter.id));
                 Ok(())
             })?;
@@ -102,6 +108,9 @@ impl Content {
         let payload = || Ok::<_, Infallible>(&letter.payload);
         query.error.as_deref().is_none_or(|text| error_summary(&letter.error).contains(text))
             && query.signature.as_ref().is_none_or(|it| error_signature(&letter.error) == *it)
+            && query
+                .batch
+                .is_none_or(|id| self.header(own::PART_OF).and_then(Uuid::parse) == Some(id))
             && query.filter.as_ref().is_none_or(|it| it.matches(self, payload) == Ok(true))
     }
 }

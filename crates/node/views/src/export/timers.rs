@@ -4,9 +4,10 @@ use std::ops::Bound;
 
 use queen_api::{CallError, Selection};
 use queen_model::MessageMetadata;
+use queen_record::headers::own;
 use queen_transfer::{Item, Kind};
 
-use super::{PER_HOLD, Page};
+use super::{PER_HOLD, Page, batches};
 
 impl Page<'_> {
     /// Writes the timers whose keys follow `after`, and advances that. Returns whether it has
@@ -46,6 +47,13 @@ impl Page<'_> {
         let Some(timer) = timer.filter(|it| selection.partitions.covers(&it.partition)) else {
             return Ok(());
         };
+        let headers = timer.options.headers.block();
+        let awaited = headers.get(own::FINISHES).filter(|_| headers.get(own::RESULT).is_none());
+        let batch =
+            awaited.map(|id| batches::exported(&self.views.state.read(), selection.tenant, id));
+        if batch.as_ref().is_some_and(Option::is_none) {
+            return Ok(());
+        }
         let schedule = timer.options.schedule;
         // The ID of a recurring timer ends with the time of its next occurrence.
         let prefix = timer.transaction_id.rsplit_once('@').filter(|_| schedule.is_some());
@@ -55,11 +63,11 @@ impl Page<'_> {
             transaction_id: prefix.map_or(&*timer.transaction_id, |it| it.0).to_owned(),
             timer_key: Some(timer.key),
             enqueued: timer.options.job.is_some(),
-            conflates: timer.options.job.is_some_and(|traits| traits.conflates),
+            batch: batch.flatten(),
             deliver_at: schedule.is_none().then(|| queen_transfer::time(timer.due)),
             cron: schedule.as_ref().map(|it| it.cron.clone()),
             timezone: schedule.map(|it| it.timezone),
-            ..Item::default()
+            ..Item::with_traits(timer.options.job.unwrap_or_default())
         };
         let metadata =
             MessageMetadata::new(None, timer.producer_sub).with_headers(timer.options.headers);

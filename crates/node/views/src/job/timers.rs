@@ -5,7 +5,7 @@ use std::ops::Bound;
 
 use queen_api::JobQuery;
 use queen_api::{CallError, DuplicateOf, JobMatch, JobTimer};
-use queen_model::{QueueOptions, RefusalKind};
+use queen_model::{OWN_TIMER_PREFIX, QueueOptions, RefusalKind};
 use queen_record::hash::tx_hash;
 use queen_record::ids::{Micros, Offset};
 use queen_state::State;
@@ -23,7 +23,7 @@ const INDEXED_MAX: usize = 1024;
 fn timer_match(queue: &str, stored: &StoredTimer<'_>, shows_key: bool) -> (JobMatch, JobTimer) {
     let view = &stored.view;
     let timer = JobTimer {
-        key: shows_key.then(|| view.key.to_owned()),
+        key: (shows_key && !view.key.starts_with(OWN_TIMER_PREFIX)).then(|| view.key.to_owned()),
         transaction_id: view.transaction_id.to_owned(),
         due: view.due,
         is_recurring: stored.options.schedule.is_some(),

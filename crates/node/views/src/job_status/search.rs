@@ -91,8 +91,11 @@ impl<'a> Search<'a> {
         if own.as_ref().is_some_and(|it| !it.is_replayed) {
             return Ok(own);
         }
-        let own_stamp =
-            JobStamp { message_id: Some(own_id), kind: self.job.kind.clone(), producer: None };
+        let own_stamp = JobStamp {
+            message_id: Some(own_id),
+            kind: self.job.kind.clone(),
+            ..JobStamp::default()
+        };
         let removed =
             |state| Found { offset: self.job.offset, ..self.found(state, own_stamp.clone()) };
         let result = self.stored_result(Some(own_id))?;
@@ -183,6 +186,7 @@ impl<'a> Search<'a> {
             message_id: Some(timer.message_id),
             kind: Some(timer.kind.to_owned()),
             producer,
+            batch: None,
         };
         let state = if timer.is_replaced { JobState::Replaced } else { JobState::Cancelled };
         Some(Found { partition: timer.partition.to_owned(), ..self.found(state, stamp) })

@@ -3,9 +3,9 @@
 //! The libraries of release 0.8.0 derived the same spread partitions, and the same keys for
 //! debounced and recurring jobs. Stored jobs have those names, so they must not change.
 
-use queen_model::Refusal;
+use queen_model::{Priority, Refusal, spread_at};
 use queen_record::hash::tx_hash;
-use queen_record::ids::Uuid;
+use queen_record::ids::{TxHash, Uuid};
 use sha2::{Digest, Sha256};
 
 use super::{JobStart, NewJob};
@@ -49,8 +49,17 @@ impl<'a> Names<'a> {
         match (job.partition, job.unique.or(job.debounce), &job.start) {
             (Some(name), ..) => self.with_key(&[name]),
             (None, Some(name), _) => self.of_name("one", name),
-            (None, None, JobStart::Recurring(_)) => self.of_name("schedule", job.id),
-            (None, None, _) => self.spread(job.id),
+            (None, None, JobStart::Recurring(_)) if job.priority == Priority::Normal => {
+                self.of_name("schedule", job.id)
+            }
+            (None, None, JobStart::Recurring(_)) => {
+                self.of_name(&format!("schedule-{}", job.priority.name()), job.id)
+            }
+            (None, None, _) if job.priority == Priority::Normal => self.spread(job.id),
+            (None, None, _) => {
+                let normal = self.spread(job.id);
+                spread_at(&normal, job.priority).unwrap_or(normal)
+            }
         }
     }
 
@@ -132,6 +141,24 @@ impl<'a> Names<'a> {
 /// The timer key of a delayed job that is neither unique nor debounced.
 pub fn key_of_delayed(partition: &str, kind: &str, id: &str) -> String {
     format!("{partition}/{}", Uuid(tx_hash(&format!("{}:{kind}{id}", kind.len())).0))
+}
+
+/// The ID of a batch within its tenant, from the names of its finishing job.
+pub fn batch_id(queue: &str, kind: &str, key: Option<&str>, id: &str) -> Uuid {
+    let add = |sum: Sha256, text: &str| {
+        sum.chain_update((text.len() as u64).to_le_bytes()).chain_update(text)
+    };
+    let digest =
+        [queue, kind, key.unwrap_or_default(), id].into_iter().fold(Sha256::new(), add).finalize();
+    Uuid(digest.first_chunk().copied().unwrap_or_default())
+}
+
+/// What makes two parts of one batch the same. The level of a part does not matter.
+pub fn part_identity(queue: &str, partition: &str, kind: &str, id: &str) -> TxHash {
+    // The ID decides the number of a spread partition, so the name before that is enough.
+    let stem = partition.trim_end_matches(|it: char| it.is_ascii_digit());
+    let place = if stem.ends_with("spread-") { stem } else { partition };
+    tx_hash(&format!("{}:{}:{}:{queue}{place}{kind}{id}", queue.len(), place.len(), kind.len()))
 }
 
 fn key_of_unique(partition: &str) -> String {

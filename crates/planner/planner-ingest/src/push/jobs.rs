@@ -38,6 +38,12 @@ impl<'a> Namesakes<'a> {
         Self { overlay, filter, facts, partition, since }
     }
 
+    /// The same for another partition of the queue.
+    #[must_use]
+    pub fn of_partition(&self, id: PartitionId) -> Self {
+        Self { partition: Some(id), ..*self }
+    }
+
     /// The newest message with this hash that is wanted. `until_kind` promises that any message of
     /// that kind is wanted.
     ///
@@ -51,7 +57,7 @@ impl<'a> Namesakes<'a> {
     ) -> Result<Option<Namesake>, HashQuestion> {
         let Some(id) = self.partition else { return Ok(None) };
         let in_flight = self.overlay.namesakes(id, hash).find(&is_wanted);
-        if let Some(found) = self.facts.found.get(&hash) {
+        if let Some(found) = self.facts.found.get(&(id, hash)) {
             let stored = found.iter().rev().copied().find(is_wanted);
             return Ok(in_flight.into_iter().chain(stored).max_by_key(|it| it.original.offset));
         }

@@ -8,6 +8,7 @@ mod changes;
 #[cfg(feature = "invariants")]
 pub(super) mod check;
 mod clock;
+mod expiry;
 mod grant;
 mod leases;
 mod limits;

@@ -20,7 +20,7 @@ pub(super) use disk::LetterRoom;
 pub use disk::{DiskLedger, DiskRoom};
 pub use events::DeliveryEvent;
 pub(super) use events::{Events, LateCompletions, Rejections};
-pub use letters::{DeadMessage, Exhausted};
+pub use letters::{DeadMessage, Exhausted, Expired, FailedJob};
 pub(super) use letters::{Filing, Letters, check_letters};
 
 /// The results of a plan for which memory is kept.

@@ -1,4 +1,4 @@
-//! Owns the delivery limits. A group has a [`Scheduler`] only if it has limits or delayed keys.
+//! Owns the delivery limits. A group has a [`Scheduler`] only if it has limits or delayed keys, or its queue has priorities.
 //!
 //! The group's ready list then only collects partitions. A claim moves them to their keys, and takes
 //! them from there in the scheduler's order. For that, a [`Limiter`] reads the cursors and calls
@@ -11,6 +11,7 @@ mod gate;
 mod heap;
 mod key;
 mod keys;
+mod levels;
 mod limiter;
 mod lines;
 mod paged;
@@ -33,10 +34,10 @@ use queen_state::State;
 
 use super::readiness::Readiness;
 use super::{Cursors, EngineGroup, GroupName, Groups, Part, PartKey, PerGroup, Table};
-use key::{KeyId, Lane};
+use key::Lane;
 pub(super) use limiter::Limiter;
 pub use reached::{KeyUsage, LimitScan, ReachedLimits, WorkerUsage};
-use scheduler::Scheduler;
+use scheduler::{Offer, Scheduler};
 use usage::IDLE_KEYS_MAX;
 
 /// Which waiting pop of a limited group goes next.
@@ -137,8 +138,9 @@ fn shrink<K: Eq + Hash, V>(table: &mut Table<K, V>) {
     }
 }
 
-fn key_of(scheduler: &Scheduler, state: &State, id: PartitionId) -> Option<(KeyId, PartitionId)> {
-    Some((scheduler.key_of(state.partition_name(state.partition(id)?)), id))
+fn key_of(scheduler: &Scheduler, state: &State, id: PartitionId) -> Option<Offer> {
+    let row = state.partition(id)?;
+    Some(scheduler.offer_of(id, state.partition_name(row), row.traits.priority))
 }
 
 impl Throttles {
@@ -157,7 +159,7 @@ impl Throttles {
         &mut self,
         state: &State,
         (partition, group, _): PartKey,
-    ) -> Option<(&mut Scheduler, (KeyId, PartitionId), Micros)> {
+    ) -> Option<(&mut Scheduler, Offer, Micros)> {
         let (scheduler, now) = self.scheduler_mut(group)?;
         let key = key_of(scheduler, state, partition)?;
         Some((scheduler, key, now))
@@ -209,6 +211,7 @@ impl Throttles {
         let stored = queue.into_iter().flat_map(|queue| state.key_delays(queue, name));
         let mut delays = stored.filter(|(_, until)| *until > now).peekable();
         let is_new = !self.is_limited(group);
+        let is_needed = is_needed || queue.is_some_and(queen_state::Queue::has_levels);
         self.groups.get_mut(group).is_loaded = true;
         if limits.is_none() && !is_needed && !self.remembers(group) && delays.peek().is_none() {
             return (!is_new).then(|| self.drop_scheduler(group));

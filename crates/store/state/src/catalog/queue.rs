@@ -86,6 +86,8 @@ pub struct Queue {
     /// Set once it was deleted: its rows are still to be removed.
     pub(super) deleted: bool,
     pub(super) next_group: u32,
+    /// Its partitions that have a priority.
+    pub(super) leveled: i64,
     /// Its cursors whose count of consumed messages is not 0.
     pub(super) consuming_cursors: u64,
     pub(super) names: Names,
@@ -110,6 +112,7 @@ impl Queue {
             tally: Tally::default(),
             deleted: false,
             next_group: 1,
+            leveled: 0,
             consuming_cursors: 0,
             names: Names::default(),
             members: RoaringTreemap::new(),
@@ -127,6 +130,11 @@ impl Queue {
     /// Whether it was deleted, and its rows are still to be removed.
     pub(crate) fn is_deleted(&self) -> bool {
         self.deleted
+    }
+
+    /// Whether one of its partitions has a priority.
+    pub fn has_levels(&self) -> bool {
+        self.leveled > 0
     }
 
     /// Whether one of its cursors has counted a consumed message.

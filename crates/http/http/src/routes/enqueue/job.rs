@@ -8,7 +8,7 @@ use queen_http_core::error::ApiError;
 use queen_http_core::headers::{self, RequestHeaders};
 use queen_http_core::item::check_named_id;
 use queen_http_core::read::{self, Raw, Text};
-use queen_model::TimerSchedule;
+use queen_model::{Priority, TimerSchedule};
 use queen_record::hash::tx_hash;
 use queen_record::headers::{Headers, HeadersBuilder, KIND_HEADER};
 use queen_record::ids::{Tenant, Uuid};
@@ -16,6 +16,7 @@ use queen_time::Schedule;
 use serde::Deserialize;
 use utoipa::ToSchema;
 
+use super::terms::{self, BatchCall, Membership};
 use crate::routes::transaction::key;
 
 /// The longest delay, in milliseconds. It keeps every due time within 64 bits.
@@ -67,6 +68,23 @@ pub(crate) struct EnqueuedJob<'a> {
     /// Makes the job safe to send again. A job in a transaction has none.
     #[serde(borrow)]
     idempotency_key: Option<Text<'a>>,
+    /// `high`, `normal` or `low`. A job with a `partition` has none.
+    #[serde(borrow)]
+    priority: Option<Text<'a>>,
+    /// The group that runs the job. `onFailure`, `expiryMs` and batches need it, and apply only to it.
+    #[serde(borrow)]
+    pub(super) consumer_group: Option<Text<'a>>,
+    /// The kind of the job that the broker enqueues for each dead letter of this one.
+    #[serde(borrow)]
+    pub(super) on_failure: Option<Text<'a>>,
+    /// The job becomes a dead letter unless it starts within this time from when it is ready.
+    pub(super) expiry_ms: Option<f64>,
+    /// In the commit or the checkpoint of a batch's part: the `partOf` of that. The job joins its batch.
+    #[serde(borrow)]
+    pub(super) part_of: Option<Text<'a>>,
+    /// Makes it the finishing job of a batch. Not in `POST /api/v1/jobs/enqueue`.
+    #[serde(borrow)]
+    pub(crate) batch: Option<Box<BatchCall<'a>>>,
 }
 
 /// A job with all that was derived from it.
@@ -84,14 +102,16 @@ pub(crate) enum Origin {
     Enqueue,
     /// A transaction. Its repetitions have the same ID.
     Transaction(Uuid),
+    /// A call on a batch.
+    Batch,
 }
 
-fn text<'t>(given: Option<&'t Text<'_>>) -> Option<&'t str> {
+pub(super) fn text<'t>(given: Option<&'t Text<'_>>) -> Option<&'t str> {
     given.map(|text| &*text.0)
 }
 
 #[expect(clippy::cast_possible_truncation, reason = "its bounds are checked first")]
-fn micros(name: &str, millis: f64) -> Result<i64, ApiError> {
+pub(super) fn micros(name: &str, millis: f64) -> Result<i64, ApiError> {
     if (0.0..=DELAY_MS_MAX).contains(&millis) {
         Ok((millis * 1000.0).round() as i64)
     } else {
@@ -126,7 +146,7 @@ impl EnqueuedJob<'_> {
     }
 
     /// The ID that the producer has chosen, or the name of its schedule.
-    fn own_id(&self) -> Option<&str> {
+    pub(super) fn own_id(&self) -> Option<&str> {
         text(self.transaction_id.as_ref().or(self.schedule.as_ref()))
     }
 
@@ -144,8 +164,47 @@ impl EnqueuedJob<'_> {
         Err(ApiError::bad_request(problem))
     }
 
+    /// The ID of the batch that it would finish.
+    pub(crate) fn batch_id(&self) -> Uuid {
+        queen_api::batch_id(
+            &self.queue.0,
+            &self.kind.0,
+            text(self.key.as_ref()),
+            self.own_id().unwrap_or_default(),
+        )
+    }
+
+    /// Whether it is certain to get an offset at once, and cannot be replaced.
+    pub(super) fn is_immediate(&self) -> bool {
+        let names = [&self.unique, &self.debounce, &self.deliver_at, &self.schedule];
+        self.delay_ms.is_none() && names.iter().all(|it| it.is_none())
+    }
+
+    pub(super) fn idempotency_key(&self) -> Option<&str> {
+        text(self.idempotency_key.as_ref())
+    }
+
+    pub(super) fn customer_key(&self) -> Option<&str> {
+        text(self.key.as_ref())
+    }
+
+    /// Whether it has the same headers as another job of the same request.
+    fn has_headers_of(&self, other: &Self) -> bool {
+        self.headers.is_none()
+            && other.headers.is_none()
+            && self.kind.0 == other.kind.0
+            && terms::are_same(self, other)
+    }
+
+    fn priority(&self) -> Result<Priority, ApiError> {
+        let level = text(self.priority.as_ref()).map_or(Some(Priority::Normal), Priority::named);
+        level.ok_or_else(|| {
+            ApiError::bad_request("priority must be \"high\", \"normal\" or \"low\"")
+        })
+    }
+
     /// Its headers with its kind, which replaces a header of that name.
-    fn all_headers(&self, call: &Call<'_>) -> Result<Headers, ApiError> {
+    fn all_headers(&self, call: &Call<'_>, membership: Membership) -> Result<Headers, ApiError> {
         let mut all = HeadersBuilder::new(call.header_limits);
         let own = self
             .headers
@@ -153,8 +212,9 @@ impl EnqueuedJob<'_> {
             .flat_map(|it| it.0.block().iter())
             .filter(|(name, _)| *name != KIND_HEADER);
         for (name, value) in own.chain([(KIND_HEADER, &*self.kind.0)]) {
-            all.add(name, value).map_err(headers::invalid)?;
+            all.add(Cow::Borrowed(name), Cow::Borrowed(value)).map_err(headers::invalid)?;
         }
+        terms::add_headers(self, membership, &mut all)?;
         Ok(all.finish())
     }
 
@@ -168,6 +228,8 @@ impl EnqueuedJob<'_> {
             unique: text(self.unique.as_ref()),
             debounce: text(self.debounce.as_ref()),
             start: self.start()?,
+            priority: self.priority()?,
+            expires: self.expiry_ms.is_some(),
             max_wait_us: self.max_wait_ms.map(|millis| micros("maxWaitMs", millis)).transpose()?,
         })
     }
@@ -192,11 +254,14 @@ impl Digests {
 }
 
 /// Checks jobs, prepares their queues, and derives their IDs, headers, partitions and timers.
+/// The parts of their batches follow them in the result.
 pub(crate) async fn place<'a>(
     call: &Call<'_>,
     jobs: &[&'a EnqueuedJob<'a>],
     origin: Origin,
 ) -> Result<Vec<Placed<'a>>, ApiError> {
+    let (jobs, memberships) = terms::with_parts(jobs, origin)?;
+    let membership = |at: usize| memberships.get(at).copied().unwrap_or_default();
     let request = if let Origin::Transaction(id) = origin { id } else { call.request.id };
     // Every attempt of a request makes the same key for a job that has none.
     let key_of = |at: usize, job: &'a EnqueuedJob<'a>| {
@@ -212,11 +277,12 @@ pub(crate) async fn place<'a>(
         ids.push(job.own_id().map_or_else(|| key_of(at, job), Cow::Borrowed));
         // Neighbours mostly have one kind and no other header.
         let before = at.checked_sub(1).and_then(|before| jobs.get(before).zip(all_headers.last()));
-        let same = before.filter(|(it, _)| {
-            it.headers.is_none() && job.headers.is_none() && it.kind.0 == job.kind.0
-        });
-        all_headers
-            .push(same.map_or_else(|| job.all_headers(call), |(_, headers)| Ok(headers.clone()))?);
+        let same =
+            before.filter(|(it, _)| it.has_headers_of(job) && membership(at - 1) == membership(at));
+        all_headers.push(same.map_or_else(
+            || job.all_headers(call, membership(at)),
+            |(_, headers)| Ok(headers.clone()),
+        )?);
     }
     let new_jobs: Vec<_> =
         jobs.iter().zip(&ids).map(|(job, id)| job.new_job(id)).collect::<Result<_, _>>()?;
@@ -233,6 +299,15 @@ pub(crate) async fn place<'a>(
             ]);
             let (owns_id, is_internal) = (job.own_id().is_none(), job.idempotency_key.is_none());
             placed.terms.call = Some(JobCall { digest, owner, bytes_max: 0, owns_id, is_internal });
+        }
+    }
+    for ((job, membership), (placed, id)) in
+        jobs.iter().zip(&memberships).zip(placed.iter_mut().zip(&ids))
+    {
+        let identity =
+            || queen_api::part_identity(&job.queue.0, &placed.partition, &job.kind.0, id);
+        if let Some(role) = terms::role(call, job, *membership, identity)? {
+            placed.terms.join(role);
         }
     }
     let parts = jobs.iter().zip(ids).zip(all_headers).zip(placed);

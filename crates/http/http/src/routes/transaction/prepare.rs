@@ -119,6 +119,8 @@ pub(crate) async fn prepare<'a>(
                 *item = job.message(None);
             }
         }
+        // The parts of batches have no results.
+        items.extend(buffers.jobs.iter().skip(jobs.len()).map(|part| part.message(None)));
     }
     for item in &mut items {
         item.producer_sub = call.sub;

@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use queen_api::subjects::Jobs;
 use queen_api::{
-    CallError, JobQueue, JobRead, JobStatus, NewMessage, PushAnswer, RequestId, async_trait,
+    BatchStall, CallError, JobQueue, JobRead, JobStatus, NewMessage, PushAnswer, RequestId,
+    async_trait,
 };
-use queen_model::{Feature, Features};
-use queen_record::ids::Tenant;
+use queen_model::{Batch, Feature, Features};
+use queen_record::ids::{Tenant, Uuid};
 use queen_views::JobReads;
 use tokio::time::{Instant, timeout_at};
 
@@ -33,6 +34,22 @@ impl Jobs for Broker {
         deadline: Duration,
     ) -> Result<Vec<PushAnswer>, CallError> {
         self.shared.service.enqueue(tenant, jobs, request, deadline).await
+    }
+
+    fn batch(&self, tenant: Tenant, id: Uuid) -> Option<Batch> {
+        let _fatal = queen_api::panic::fatal();
+        self.shared.data.state.read().batches().find(tenant, id).cloned()
+    }
+
+    async fn cancel_batch(&self, batch: &Batch, deadline: Duration) -> Result<(), CallError> {
+        self.shared.service.cancel_batch(batch, deadline).await
+    }
+
+    async fn stalled_batches(&self, tenant: Tenant) -> Result<Vec<(Batch, BatchStall)>, CallError> {
+        self.shared
+            .service
+            .read(move |data| Ok(queen_views::stalled_batches(&data.views, tenant)))
+            .await
     }
 
     async fn read_jobs(

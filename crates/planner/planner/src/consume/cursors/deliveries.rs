@@ -121,7 +121,7 @@ impl Cursors {
             parts.mark_trial(view.key.2, Trial::Spent);
         }
         if view.key.2 != NO_END && settlement.given_up().next().is_some() {
-            parts.note_give_up(view, settlement.given_up(), *rows_in_flight + 1, now);
+            parts.note_give_up(view, settlement, *rows_in_flight + 1, now);
         }
         let part = parts.get_mut(view.key.2)?;
         let advanced = advance(view, part, settlement);

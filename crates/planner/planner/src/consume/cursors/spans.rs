@@ -10,6 +10,7 @@ use smallvec::SmallVec;
 
 use super::part::Part;
 use crate::consume::View;
+use crate::consume::settling::Settlement;
 
 /// The parked trials that one success lets run. Their successes release the next.
 const RELEASED_PER_SUCCESS: usize = 8;
@@ -241,18 +242,18 @@ impl CursorParts {
         self.spans.get_or_insert_default().has_trials = has_trials;
     }
 
-    /// Call it before these jobs are given up. The state shows that after so many more rows.
+    /// Call it before the jobs of a settlement are given up. The state shows that after so many more rows.
     pub(super) fn note_give_up(
         &mut self,
         view: &View<'_>,
-        jobs: impl Iterator<Item = Offset>,
+        settlement: &Settlement,
         rows: u32,
         now: Micros,
     ) {
-        let trips = self.intake(view, now).trips();
+        let trips = !settlement.is_expiry && self.intake(view, now).trips();
         if let Some(set) = &mut self.spans {
             set.breaker.is_tripped |= trips;
-            set.given_up.extend(jobs.map(|job| (job, rows)));
+            set.given_up.extend(settlement.given_up().map(|job| (job, rows)));
         }
     }
 

@@ -131,7 +131,15 @@ impl Engine {
     ) {
         let (key, now, decision) = (view.key, draft.now(), &settlement.decided.decision);
         if let Some(part) = decision.dead.first().and_then(|_| self.cursors.get(key)) {
-            let filing = Filing { key, group: self.groups.get(key.1), part, call, facts, decision };
+            let filing = Filing {
+                key,
+                group: self.groups.get(key.1),
+                part,
+                call,
+                facts,
+                decision,
+                is_expiry: settlement.is_expiry,
+            };
             self.letters.file(draft, &mut self.disk, &filing);
         }
         let waited_us = call.items.iter().map(|item| item.waited_us).max().unwrap_or(0);

@@ -20,7 +20,20 @@ impl Engine {
         token: u64,
         claim: &Claim,
         delivered: &Delivered,
+        terms: (Micros, i64, LeaseTerms),
+    ) -> Taken {
+        self.grant_unless_expired(state, (group, token), claim, delivered, terms, Vec::new())
+    }
+
+    /// The same, but if the claim begins with `expired` jobs, it gives those up and grants nothing.
+    pub fn grant_unless_expired(
+        &mut self,
+        state: &State,
+        (group, token): (EngineGroup, u64),
+        claim: &Claim,
+        delivered: &Delivered,
         (now, delay_us, terms): (Micros, i64, LeaseTerms),
+        expired: Vec<Offset>,
     ) -> Taken {
         let (cursor, created) =
             ((claim.partition, group), self.log.created(claim.partition).cloned());
@@ -46,6 +59,7 @@ impl Engine {
             part = moved;
         }
         match read.decide(&view, part, || self.readiness.finding(key)) {
+            Reading::Deliver if !expired.is_empty() => self.await_expiry(&view, expired, now),
             Reading::Deliver => {
                 let last = part.offset_at(delivered.first, delivered.hashes.len() - 1);
                 let passed_over = if view.is_conflating_pop {

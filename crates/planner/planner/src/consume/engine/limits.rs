@@ -35,6 +35,15 @@ impl Engine {
         self.limiter(state).applied(plan);
     }
 
+    /// A partition has got a priority, which only a scheduler obeys.
+    pub fn level_applied(&mut self, state: &State, id: PartitionId) {
+        let groups =
+            crate::consume::queue_of(state, id).into_iter().flat_map(|it| self.groups.on(it));
+        for group in groups.collect::<Vec<_>>() {
+            self.limiter(state).add_levels(group);
+        }
+    }
+
     /// The waiting pop that the limits now allow. `has_any_waiter` says whether one takes any partition.
     pub fn next_pop(&mut self, group: EngineGroup, has_any_waiter: bool) -> Option<NextPop> {
         self.throttles.next_pop(group, has_any_waiter)

@@ -190,7 +190,7 @@ impl Engine {
     }
 
     /// Loads a cursor, and returns the key of the part that has a message, or else of its head.
-    fn load_part_at(
+    pub(super) fn load_part_at(
         &mut self,
         state: &State,
         key: CursorKey,

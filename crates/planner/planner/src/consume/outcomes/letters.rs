@@ -7,6 +7,7 @@ use bytes::Bytes;
 use queen_model::{DlqInsert, Effect, ExtensionEffect, MessageMetadata, Refusal};
 use queen_planner_ingest::draft::{Draft, Route};
 use queen_planner_ingest::limits::{cut_reason, shorten};
+use queen_record::headers::own;
 use queen_record::ids::{Offset, PartitionId, Uuid};
 
 use super::DiskLedger;
@@ -22,6 +23,28 @@ pub struct Exhausted {
     pub group: Arc<str>,
     /// The message.
     pub offset: Offset,
+}
+
+/// Jobs that a pop has found to be past their expiry.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Expired {
+    /// The partition.
+    pub partition: PartitionId,
+    /// Group name.
+    pub group: Arc<str>,
+    /// The jobs, ascending.
+    pub offsets: Vec<Offset>,
+}
+
+/// A dead letter of this plan whose kind names a failure job.
+#[derive(Debug)]
+pub struct FailedJob {
+    /// The dead letter.
+    pub letter: DlqInsert,
+    /// The optional fields of its message.
+    pub metadata: MessageMetadata,
+    /// Whether it has expired.
+    pub is_expired: bool,
 }
 
 /// A message as a dead letter keeps it.
@@ -46,6 +69,10 @@ pub(crate) struct Letters {
     metadata: BTreeMap<u64, BTreeMap<(PartitionId, Offset), MessageMetadata>>,
     /// Those at which a partition was stopped, for the log.
     newly_held: Vec<(CursorKey, Offset)>,
+    /// Those that have yet to be read.
+    pub(crate) expired: BTreeSet<Expired>,
+    /// Those that have yet to get their failure jobs.
+    pub(crate) failed: Vec<FailedJob>,
 }
 
 /// A decision that makes dead letters, with the part as it was before.
@@ -56,6 +83,7 @@ pub(crate) struct Filing<'a> {
     pub(crate) call: &'a PartitionAcks,
     pub(crate) facts: &'a AckFacts,
     pub(crate) decision: &'a AckDecision,
+    pub(crate) is_expiry: bool,
 }
 
 impl Letters {
@@ -98,8 +126,13 @@ impl Letters {
     }
 
     /// Adds the dead letters of a decision to the draft, and their size to `disk`.
-    pub(crate) fn file(&self, draft: &mut Draft<'_>, disk: &mut DiskLedger, filing: &Filing<'_>) {
-        let Filing { key, group, part, call, facts, decision } = *filing;
+    pub(crate) fn file(
+        &mut self,
+        draft: &mut Draft<'_>,
+        disk: &mut DiskLedger,
+        filing: &Filing<'_>,
+    ) {
+        let Filing { key, group, part, call, facts, decision, is_expiry } = *filing;
         let any_error = shared_error(call, decision);
         let failed = draft.now();
         for (offset, item) in &decision.dead {
@@ -124,11 +157,22 @@ impl Letters {
             let texts = letter.transaction_id.len() + letter.error.len();
             let bytes = LETTER_BYTES + letter.payload.len() + texts;
             let id = letter.id;
+            let metadata = self.metadata.values().find_map(|read| read.get(&(key.0, *offset)));
+            if let Some(metadata) = metadata.filter(|it| {
+                let headers = it.headers.block();
+                headers.get(own::ON_FAILURE).is_some()
+                    && headers.get(own::GROUP) == Some(&group.name)
+            }) {
+                self.failed.push(FailedJob {
+                    letter: letter.clone(),
+                    metadata: metadata.clone(),
+                    is_expired: is_expiry,
+                });
+                disk.spend(stored_bytes(bytes));
+            }
             draft.add(Effect::DlqInsert(letter), Route::Queue(part.route), bytes);
             disk.spend(stored_bytes(bytes));
-            if let Some(metadata) =
-                self.metadata.values().find_map(|read| read.get(&(key.0, *offset)))
-            {
+            if let Some(metadata) = metadata {
                 let bytes = 64
                     + metadata.producer_sub.as_ref().map_or(0, String::len)
                     + metadata.headers.block().as_bytes().len();

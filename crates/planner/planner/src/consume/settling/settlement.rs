@@ -127,6 +127,8 @@ pub(crate) struct Settlement {
     pub(crate) is_parkable: bool,
     /// Whether the call names or completes a leased message that has been cancelled.
     pub(crate) ends_cancelled: bool,
+    /// Whether it gives up a job for its expiry. That says nothing about the workers.
+    pub(crate) is_expiry: bool,
     pub(crate) rejections: Rejections,
     pub(crate) late: LateCompletions,
 }
@@ -146,6 +148,7 @@ impl From<Decided> for Settlement {
             only_completes: false,
             is_parkable: false,
             ends_cancelled: false,
+            is_expiry: false,
             rejections: Rejections::default(),
             late: LateCompletions::default(),
         }

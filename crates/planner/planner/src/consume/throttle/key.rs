@@ -2,10 +2,11 @@
 
 use std::cmp::Reverse;
 
-use queen_model::Limit;
+use queen_model::{Limit, Priority};
 use queen_record::ids::{Micros, TxHash};
 
 use super::gate::Gate;
+use super::levels::Rotation;
 use super::lines::Line;
 use super::usage::Usage;
 
@@ -95,6 +96,9 @@ pub(super) struct Rare {
     /// Of [`Lane::Named`].
     line: Line,
     position: u32,
+    /// Of [`Lane::Any`], for the partitions with a high and a low priority.
+    high: Line,
+    low: Line,
     pub(super) not_before: Micros,
     /// The first expiry since one of its leases was acknowledged; the latest time without one.
     pub(super) first_expiry: Micros,
@@ -105,6 +109,8 @@ impl Rare {
         line: Line::EMPTY,
         position: 0,
         not_before: Micros(0),
+        high: Line::EMPTY,
+        low: Line::EMPTY,
         first_expiry: Micros(i64::MAX),
     };
 }
@@ -127,6 +133,10 @@ pub(super) struct Key {
     /// Whether its last lease was wholly free, and it has taken none since.
     pub(super) skips_estimate: bool,
     pub(super) usage: Usage,
+    /// Chooses among its lines.
+    pub(super) rotation: Rotation,
+    /// For a key that is one partition, the level of that. It selects the index of its turn.
+    pub(super) level: Priority,
     rare: Option<Box<Rare>>,
     /// Whether `rare` is in the count of [`Key::trim`].
     is_rare_counted: bool,
@@ -146,6 +156,8 @@ impl Key {
             waits_ms: 0,
             skips_estimate: false,
             usage,
+            rotation: Rotation::default(),
+            level: Priority::Normal,
             rare: None,
             is_rare_counted: false,
         }
@@ -169,7 +181,7 @@ impl Key {
     /// Frees a [`Rare`] that is no longer needed, and updates the count of those that are.
     pub(super) fn trim(&mut self, now: Micros, count: &mut usize) {
         self.rare.take_if(|rare| {
-            rare.line.is_empty()
+            [rare.line, rare.high, rare.low].iter().all(|line| line.is_empty())
                 && rare.not_before <= now
                 && rare.first_expiry == Rare::NONE.first_expiry
         });
@@ -187,12 +199,40 @@ impl Key {
         }
     }
 
-    pub(super) fn line(&self, lane: Lane) -> Line {
-        if lane == Lane::Any { self.line } else { self.rare().line }
+    /// The lines of a lane, by the numbers of their levels. [`Lane::Named`] has only the first.
+    pub(super) fn lines(&self, lane: Lane) -> [Line; 3] {
+        let rare = self.rare();
+        if lane == Lane::Any {
+            [self.line, rare.high, rare.low]
+        } else {
+            [rare.line, Line::EMPTY, Line::EMPTY]
+        }
     }
 
-    pub(super) fn line_mut(&mut self, lane: Lane) -> &mut Line {
-        if lane == Lane::Any { &mut self.line } else { &mut self.rare_mut().line }
+    pub(super) fn line_mut(&mut self, lane: Lane, level: Priority) -> &mut Line {
+        match (lane, level) {
+            (Lane::Any, Priority::Normal) => &mut self.line,
+            (Lane::Any, Priority::High) => &mut self.rare_mut().high,
+            (Lane::Any, Priority::Low) => &mut self.rare_mut().low,
+            (Lane::Named, _) => &mut self.rare_mut().line,
+        }
+    }
+
+    fn has_levels(&self) -> bool {
+        self.rare.as_ref().is_some_and(|rare| !(rare.high.is_empty() && rare.low.is_empty()))
+    }
+
+    /// The line from which the next partition of a lane is taken.
+    pub(super) fn take_turn(&mut self, lane: Lane) -> &mut Line {
+        let mut level = Priority::Normal;
+        if lane == Lane::Any && self.has_levels() {
+            let (lines, mut order) = (self.lines(lane), self.rotation.order().into_iter());
+            level = order
+                .find(|it| lines.get(*it as usize).is_some_and(|line| !line.is_empty()))
+                .unwrap_or(level);
+            self.rotation.advance();
+        }
+        self.line_mut(lane, level)
     }
 
     pub(super) fn position(&self, lane: Lane) -> u32 {
@@ -207,7 +247,10 @@ impl Key {
     }
 
     pub(super) fn waiting(&self) -> ByLane<bool> {
-        ByLane { any: !self.line.is_empty(), named: !self.rare().line.is_empty() }
+        ByLane {
+            any: !self.line.is_empty() || self.has_levels(),
+            named: !self.rare().line.is_empty(),
+        }
     }
 
     pub(super) fn is_idle(&self) -> bool {

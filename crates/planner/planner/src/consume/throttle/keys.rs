@@ -8,10 +8,12 @@ use std::ops::{Index, IndexMut};
 
 use foldhash::fast::FixedState;
 use hashbrown::HashTable;
+use queen_model::Priority;
 use queen_record::ids::Micros;
 
 use super::heap::{Entry, Heap};
 use super::key::{ByLane, Key, KeyId, LANES, Lane, Listed, Place, Rare, Slot, Turn};
+use super::levels::Rotation;
 use super::paged::Paged;
 
 /// With this many keys the hash table is split, so that growing it takes little time.
@@ -22,11 +24,33 @@ pub(super) struct Keys {
     slots: Paged<Key>,
     /// One, or [`SHARDS`].
     tables: Vec<HashTable<Slot>>,
-    turns: ByLane<Heap<Turn>>,
+    turns: Turns,
     wakes: Heap<Micros>,
     expiries: Heap<Micros>,
     /// The keys that have a [`Rare`].
     rare: usize,
+}
+
+/// The keys that may be served.
+#[derive(Default)]
+struct Turns {
+    /// Of [`Lane::Any`], by the number of [`Key::level`].
+    any: [Heap<Turn>; 3],
+    named: Heap<Turn>,
+    /// Chooses among those three.
+    rotation: Rotation,
+}
+
+impl Turns {
+    #[expect(clippy::indexing_slicing, reason = "there is a heap for each level")]
+    fn of(&self, lane: Lane, level: Priority) -> &Heap<Turn> {
+        if lane == Lane::Any { &self.any[level as usize] } else { &self.named }
+    }
+
+    #[expect(clippy::indexing_slicing, reason = "there is a heap for each level")]
+    fn of_mut(&mut self, lane: Lane, level: Priority) -> &mut Heap<Turn> {
+        if lane == Lane::Any { &mut self.any[level as usize] } else { &mut self.named }
+    }
 }
 
 impl Default for Keys {
@@ -118,7 +142,7 @@ impl Keys {
                 Listed::Nowhere => {}
                 Listed::Turn(lanes) => {
                     for lane in each(lanes) {
-                        self.turns[lane].entries[key.position(lane)].slot = slot;
+                        self.turns.of_mut(lane, key.level).entries[key.position(lane)].slot = slot;
                     }
                 }
                 Listed::Wake => self.wakes.entries[key.position(Lane::Any)].slot = slot,
@@ -138,7 +162,7 @@ impl Keys {
             Listed::Nowhere => Place::Nowhere,
             Listed::Turn(lanes) => {
                 let lane = if lanes.any { Lane::Any } else { Lane::Named };
-                Place::Turn(self.turns[lane].entries[key.position(lane)].order, lanes)
+                Place::Turn(self.turns.of(lane, key.level).entries[key.position(lane)].order, lanes)
             }
             Listed::Wake => Place::Wake(self.wakes.entries[key.position(Lane::Any)].order),
             Listed::Expiry => Place::Expiry(self.expiries.entries[key.position(Lane::Any)].order),
@@ -161,7 +185,8 @@ impl Keys {
             Listed::Nowhere => {}
             Listed::Turn(lanes) => {
                 for lane in each(lanes) {
-                    self.turns[lane].remove(slots[slot].position(lane), track(slots, lane));
+                    let heap = self.turns.of_mut(lane, slots[slot].level);
+                    heap.remove(slots[slot].position(lane), track(slots, lane));
                 }
             }
             Listed::Wake => self.wakes.remove(at, track(slots, Lane::Any)),
@@ -177,7 +202,8 @@ impl Keys {
             Place::Nowhere => Listed::Nowhere,
             Place::Turn(order, lanes) => {
                 for lane in each(lanes) {
-                    self.turns[lane].insert(Entry { order, tie, slot }, track(slots, lane));
+                    let heap = self.turns.of_mut(lane, slots[slot].level);
+                    heap.insert(Entry { order, tie, slot }, track(slots, lane));
                 }
                 Listed::Turn(lanes)
             }
@@ -193,11 +219,38 @@ impl Keys {
     }
 
     pub(super) fn first_turn(&self, lane: Lane) -> Option<&Entry<Turn>> {
-        self.turns[lane].first()
+        let [normal, high, low] = &self.turns.any;
+        if lane == Lane::Named {
+            return self.turns.named.first();
+        }
+        if high.entries.len() + low.entries.len() == 0 {
+            return normal.first();
+        }
+        // The priority of a named key goes before any level.
+        let firsts = self.turns.rotation.order().map(|level| self.turns.of(lane, level).first());
+        firsts.into_iter().flatten().min_by_key(|first| first.order.priority)
+    }
+
+    /// Chooses among the levels of the keys that are single partitions.
+    pub(super) fn rotation(&mut self) -> &mut Rotation {
+        &mut self.turns.rotation
+    }
+
+    /// Call it before [`Keys::move_to`].
+    pub(super) fn set_level(&mut self, slot: Slot, level: Priority) {
+        if self.slots[slot].level != level {
+            self.unlist(slot);
+            self.slots[slot].level = level;
+        }
     }
 
     pub(super) fn turn_count(&self, lane: Lane) -> usize {
-        self.turns[lane].entries.len() as usize
+        let heaps = if lane == Lane::Any {
+            &self.turns.any[..]
+        } else {
+            std::slice::from_ref(&self.turns.named)
+        };
+        heaps.iter().map(|heap| heap.entries.len() as usize).sum()
     }
 
     pub(super) fn first_wake(&self) -> Option<&Entry<Micros>> {
@@ -228,7 +281,8 @@ impl Keys {
     pub(super) fn bytes(&self) -> usize {
         let Self { slots, tables, turns, wakes, expiries, rare } = self;
         let tables: usize = tables.iter().map(|it| size_of_val(it) + it.allocation_size()).sum();
-        let turns = turns.any.entries.bytes() + turns.named.entries.bytes();
+        let turns: usize =
+            turns.any.iter().chain([&turns.named]).map(|it| it.entries.bytes()).sum();
         let times = wakes.entries.bytes() + expiries.entries.bytes();
         slots.bytes() + tables + turns + times + rare * size_of::<Rare>()
     }

@@ -5,7 +5,7 @@ use queen_record::ids::{Micros, Offset, PartitionId};
 use queen_state::internal::{LimitChunkTable, LimitKey, LimitTable};
 use queen_state::{Queue, State};
 
-use super::{KeyDelay, Lane, LimitsChange, Throttles, key_of};
+use super::{KeyDelay, Lane, LimitsChange, Offer, Throttles, key_of};
 use crate::consume::pace::Pace;
 use crate::consume::readiness::Readiness;
 use crate::consume::{CursorKey, Cursors, EngineGroup, Groups, LogChanges, PartKey, head};
@@ -78,6 +78,13 @@ impl Limiter<'_> {
         for key in unsorted.into_iter().map(|partition| (partition, group)) {
             let has_spans = self.cursors.has_spans(state, key, &known.name);
             self.readiness.offer_anew(self.cursors, key, has_spans);
+        }
+    }
+
+    /// Gives a group a scheduler, because its queue has a partition with a priority.
+    pub(crate) fn add_levels(&mut self, group: EngineGroup) {
+        if self.throttles.is_loaded(group) && !self.throttles.is_limited(group) {
+            self.read(group, true);
         }
     }
 
@@ -197,7 +204,7 @@ impl Limiter<'_> {
         if !self.throttles.is_limited(part.1) {
             self.read(part.1, true);
         }
-        if let Some((scheduler, (key, _), now)) = self.throttles.keyed(self.state, part)
+        if let Some((scheduler, Offer { key, .. }, now)) = self.throttles.keyed(self.state, part)
             && scheduler.delay_of(key, now).unwrap_or(now) < until
         {
             scheduler.delay(key, until, now);
@@ -221,6 +228,6 @@ impl Limiter<'_> {
     pub(crate) fn throttle_of(&mut self, (partition, group): CursorKey) -> Option<Throttle> {
         self.load(group);
         let scheduler = self.throttles.scheduler(group)?;
-        scheduler.throttle_of(key_of(scheduler, self.state, partition)?.0, self.throttles.now)
+        scheduler.throttle_of(key_of(scheduler, self.state, partition)?.key, self.throttles.now)
     }
 }

@@ -21,7 +21,7 @@ impl Line {
     }
 }
 
-/// A partition always joins the same line, and is in it at most once.
+/// A partition always joins a line of the same key, and is in at most one.
 #[derive(Default)]
 pub(super) struct Lines {
     /// The last partition of a line has no entry, so a line of one takes no memory.
@@ -44,15 +44,14 @@ impl Lines {
         std::iter::successors(first, |partition| self.successors.get(partition).copied())
     }
 
-    fn contains(&self, line: Line, partition: PartitionId) -> bool {
-        line.last == partition
-            || line.first != line.last && self.successors.get(&partition).is_some()
+    /// Whether a partition is in one of the lines of its key.
+    pub(super) fn contains(&self, lines: [Line; 3], partition: PartitionId) -> bool {
+        lines.iter().any(|line| line.last == partition)
+            || lines.iter().any(|line| line.first != line.last)
+                && self.successors.get(&partition).is_some()
     }
 
     pub(super) fn push_back(&mut self, line: &mut Line, partition: PartitionId) {
-        if self.contains(*line, partition) {
-            return;
-        }
         if line.is_empty() {
             line.first = partition;
         } else {
@@ -63,9 +62,6 @@ impl Lines {
     }
 
     pub(super) fn push_front(&mut self, line: &mut Line, partition: PartitionId) {
-        if self.contains(*line, partition) {
-            return;
-        }
         if line.is_empty() {
             line.last = partition;
         } else {

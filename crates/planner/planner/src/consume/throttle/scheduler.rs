@@ -6,6 +6,9 @@
 //!
 //! With [`Share::Time`], tags count the durations of leases instead (`charges.rs`).
 //!
+//! Within a key, the levels of its partitions take turns (`levels.rs`). Keys that are single
+//! partitions belong to no customer, so their levels take turns among all such keys instead.
+//!
 //! - S1: a key has a turn only while its own limits allow a delivery. Other keys therefore never wait for it.
 //! - S2: a key leaves `keys` once it has no partitions, no leases, no delay and a full bucket.
 //! - S3: each call takes logarithmic time, or handles a bounded number of keys. Only a change of the
@@ -19,7 +22,7 @@ pub(super) mod overflow;
 
 use std::cmp::Reverse;
 
-use queen_model::{DeliveryLimits, KeyLimits, Limit, Share};
+use queen_model::{DeliveryLimits, KeyLimits, Limit, Priority, Share};
 use queen_record::hash::tx_hash;
 use queen_record::ids::{Micros, PartitionId};
 
@@ -27,7 +30,7 @@ use super::Throttle;
 use super::gate::Gate;
 use super::key::{ByLane, Demand, Key, KeyId, LANES, Lane, Place, Slot, Turn};
 use super::keys::Keys;
-use super::lines::Lines;
+use super::lines::{Line, Lines};
 use super::time_share::{Clock, Durations, cost};
 use super::usage::{IdleKey, IdleKeys, Load, Usage};
 use crate::consume::Table;
@@ -69,6 +72,23 @@ pub(super) struct Scheduler {
     announced: ByLane<bool>,
 }
 
+/// A ready partition.
+#[derive(Clone, Copy)]
+pub(super) struct Offer {
+    pub(super) key: KeyId,
+    pub(super) partition: PartitionId,
+    /// Its level among the partitions of its key.
+    level: Priority,
+    /// Its level among other keys, if it is the only partition of its key.
+    key_level: Priority,
+}
+
+impl From<(KeyId, PartitionId)> for Offer {
+    fn from((key, partition): (KeyId, PartitionId)) -> Self {
+        Self { key, partition, level: Priority::Normal, key_level: Priority::Normal }
+    }
+}
+
 fn is_gated(limit: &Limit) -> bool {
     limit.rate_per_second.is_some() || limit.max_in_flight.is_some()
 }
@@ -76,6 +96,32 @@ fn is_gated(limit: &Limit) -> bool {
 impl Scheduler {
     pub(super) fn key_of(&self, partition: &str) -> KeyId {
         tx_hash(self.limits.key_of(partition))
+    }
+
+    pub(super) fn offer_of(&self, partition: PartitionId, name: &str, level: Priority) -> Offer {
+        let key = self.limits.key_of(name);
+        let plain = Offer::from((tx_hash(key), partition));
+        if key.len() == name.len() {
+            Offer { key_level: level, ..plain }
+        } else {
+            Offer { level, ..plain }
+        }
+    }
+
+    /// Adds a partition to its line with `push`, unless it is in that lane. The caller places its key.
+    fn line_up(
+        &mut self,
+        lane: Lane,
+        offer: Offer,
+        push: impl FnOnce(&mut Lines, &mut Line, PartitionId),
+    ) -> Slot {
+        let slot = self.keys.find(offer.key).unwrap_or_else(|| self.add_key(offer.key));
+        self.keys.set_level(slot, offer.key_level);
+        let (key, lines) = (&mut self.keys[slot], &mut self.lines[lane]);
+        if !lines.contains(key.lines(lane), offer.partition) {
+            push(lines, key.line_mut(lane, offer.level), offer.partition);
+        }
+        slot
     }
 
     fn terms(&self, id: KeyId) -> KeyLimits {
@@ -87,14 +133,9 @@ impl Scheduler {
     }
 
     /// Changes a key, which is created if necessary, and moves it to where it now belongs.
-    fn change(
-        &mut self,
-        id: KeyId,
-        now: Micros,
-        change: impl FnOnce(&mut Key, &mut ByLane<Lines>),
-    ) -> Slot {
+    fn change(&mut self, id: KeyId, now: Micros, change: impl FnOnce(&mut Key)) -> Slot {
         let slot = self.keys.find(id).unwrap_or_else(|| self.add_key(id));
-        change(&mut self.keys[slot], &mut self.lines);
+        change(&mut self.keys[slot]);
         self.place(slot, now);
         slot
     }
@@ -177,26 +218,31 @@ impl Scheduler {
     }
 
     /// Queues a partition behind the others of its key, unless it is in that lane.
-    pub(super) fn offer(&mut self, lane: Lane, (id, partition): (KeyId, PartitionId), now: Micros) {
+    pub(super) fn offer(&mut self, lane: Lane, offer: impl Into<Offer>, now: Micros) {
         if lane == Lane::Named {
             self.announced.named = false;
         }
-        self.change(id, now, |key, lines| lines[lane].push_back(key.line_mut(lane), partition));
+        let slot = self.line_up(lane, offer.into(), Lines::push_back);
+        self.place(slot, now);
     }
 
     /// Queues a partition before the others of its key.
-    pub(super) fn offer_first(&mut self, (id, partition): (KeyId, PartitionId), now: Micros) {
-        self.change(id, now, |key, lines| lines.any.push_front(key.line_mut(Lane::Any), partition));
+    pub(super) fn offer_first(&mut self, offer: impl Into<Offer>, now: Micros) {
+        let slot = self.line_up(Lane::Any, offer.into(), Lines::push_front);
+        self.place(slot, now);
     }
 
     /// Returns the partition that was taken last, so that it is also taken next.
-    pub(super) fn put_back(&mut self, (id, partition): (KeyId, PartitionId), now: Micros) {
+    pub(super) fn put_back(&mut self, offer: impl Into<Offer>, now: Micros) {
+        let offer @ Offer { key: id, .. } = offer.into();
         // With shared time, the refund of its reservation restores the tag.
         let tag = (!self.shares_time()).then(|| clock_of(&self.clocks, &self.terms(id)));
-        let slot = self.change(id, now, |key, lines| {
-            lines.any.push_front(key.line_mut(Lane::Any), partition);
-            key.tag = tag.unwrap_or(key.tag);
-        });
+        let slot = self.line_up(Lane::Any, offer, Lines::push_front);
+        self.keys.rotation().step_back();
+        let key = &mut self.keys[slot];
+        key.tag = tag.unwrap_or(key.tag);
+        key.rotation.step_back();
+        self.place(slot, now);
         if let Place::Turn(turn, lanes) = self.keys.place_of(slot) {
             self.keys.move_to(slot, Place::Turn(Turn { arrival: 0, ..turn }, lanes), now);
         }
@@ -229,8 +275,12 @@ impl Scheduler {
         {
             // Its limits may have been lowered since it was placed.
             let is_allowed = self.allowance(self.keys[slot].id, now) > 0;
-            let line = self.keys[slot].line_mut(lane);
-            let taken = is_allowed.then(|| self.lines[lane].pop_front(line)).flatten();
+            let taken = is_allowed
+                .then(|| self.lines[lane].pop_front(self.keys[slot].take_turn(lane)))
+                .flatten();
+            if is_allowed && lane == Lane::Any {
+                self.keys.rotation().advance();
+            }
             self.place(slot, now);
             if taken.is_some() {
                 return taken;
@@ -256,7 +306,7 @@ impl Scheduler {
     /// Sets the end of a key's delay.
     pub(super) fn delay(&mut self, id: KeyId, until: Micros, now: Micros) {
         self.remembers_until = self.remembers_until.max(until);
-        self.change(id, now, |key, _| key.rare_mut().not_before = until);
+        self.change(id, now, |key| key.rare_mut().not_before = until);
     }
 
     /// The end of a key's delay, if it has one.

@@ -127,7 +127,9 @@ impl World {
                     let id = self.names.of('m', original.id);
                     format!("{shown}: duplicate of {id} at offset {}", original.offset)
                 }
-                PushVerdict::Timer(_) => unreachable!("the round sets the timers of jobs"),
+                PushVerdict::Timer(_) | PushVerdict::OtherLevel(..) => {
+                    unreachable!("the round sets the timers of jobs")
+                }
             });
         }
         if verdicts.len() > TOLD_MAX {

@@ -1,6 +1,6 @@
 //! Changes of the limits. Buckets keep their contents, so that a change grants no extra burst.
 
-use queen_model::{DeliveryLimits, KeyLimits};
+use queen_model::{DeliveryLimits, KeyLimits, Priority};
 use queen_record::hash::tx_hash;
 use queen_record::ids::{Micros, PartitionId};
 
@@ -145,9 +145,13 @@ impl Scheduler {
         let lines = std::mem::take(&mut self.lines);
         let mut partitions: Vec<_> = std::mem::take(&mut self.overflow).iter().collect();
         for lane in LANES {
-            for key in self.keys.iter_mut().filter(|key| !key.line(lane).is_empty()) {
-                let line = std::mem::replace(key.line_mut(lane), Line::EMPTY);
-                partitions.extend(lines[lane].partitions(line));
+            for key in self.keys.iter_mut() {
+                for (line, level) in
+                    key.lines(lane).into_iter().zip(Priority::ALL).filter(|it| !it.0.is_empty())
+                {
+                    *key.line_mut(lane, level) = Line::EMPTY;
+                    partitions.extend(lines[lane].partitions(line));
+                }
             }
         }
         partitions.sort_unstable();

@@ -38,7 +38,7 @@ impl Scheduler {
         self.total.in_flight += 1;
         self.durations.count_leases(self.total.in_flight, now);
         self.total.spend(&self.limits.total, now, messages.into());
-        let slot = self.change(id, now, |key, _| {
+        let slot = self.change(id, now, |key| {
             key.usage.load.update(key.gate.in_flight, now);
             key.gate.in_flight += 1;
             key.gate.spend(&terms.limit, now, messages.into());
@@ -77,7 +77,7 @@ impl Scheduler {
             let (terms, tokens) = (self.terms(id), -f64::from(unused));
             let refund = if self.shares_time() { 0 } else { stride(&terms) * i64::from(unused) };
             self.total.spend(&self.limits.total, now, tokens);
-            self.change(id, now, |key, _| {
+            self.change(id, now, |key| {
                 key.gate.spend(&terms.limit, now, tokens);
                 key.tag = key.tag.saturating_sub(refund);
             });

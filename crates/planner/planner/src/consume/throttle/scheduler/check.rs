@@ -4,12 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use queen_record::ids::PartitionId;
 
-use super::{Key, LANES, PartId, Scheduler};
+use super::{Key, LANES, Lane, PartId, Scheduler};
 use crate::consume::engine::check::{Checked, same};
 
 impl Scheduler {
     fn all_keys(&self) -> impl Iterator<Item = &Key> {
         (0..).map_while(|shard| self.keys.shard(shard)).flatten()
+    }
+
+    fn lined_up(&self, key: &Key, lane: Lane) -> impl Iterator<Item = PartitionId> {
+        key.lines(lane).into_iter().flat_map(move |line| self.lines[lane].partitions(line))
     }
 
     /// The parts that it counts as in flight.
@@ -19,9 +23,9 @@ impl Scheduler {
 
     /// The partitions in its lines and its overflow.
     pub(in super::super) fn queued(&self) -> BTreeSet<PartitionId> {
-        let lines = self.all_keys().flat_map(|key| {
-            LANES.into_iter().flat_map(|lane| self.lines[lane].partitions(key.line(lane)))
-        });
+        let lines = self
+            .all_keys()
+            .flat_map(|key| LANES.into_iter().flat_map(|lane| self.lined_up(key, lane)));
         lines.chain(self.overflow.iter()).collect()
     }
 
@@ -36,7 +40,7 @@ impl Scheduler {
         let kept: BTreeMap<_, _> = busy.map(|key| (key.id, key.gate.in_flight)).collect();
         same("the slots of each key", &kept, &expected)?;
         LANES.into_iter().try_for_each(|lane| {
-            let lines = self.all_keys().map(|key| self.lines[lane].partitions(key.line(lane)));
+            let lines = self.all_keys().map(|key| self.lined_up(key, lane));
             same("the length of a lane", &self.lines[lane].len(), &lines.flatten().count())
         })
     }

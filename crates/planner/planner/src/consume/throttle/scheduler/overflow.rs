@@ -4,9 +4,9 @@
 //! wait in one list, at a tenth of the memory, and join their keys as others are served. Named keys
 //! never wait there, so priorities hold. No bucket and no delay is dropped.
 
-use queen_record::ids::{Micros, PartitionId};
+use queen_record::ids::Micros;
 
-use super::{KeyId, Lane, Scheduler};
+use super::{Lane, Offer, Scheduler};
 
 /// So many keys that are not named can have a turn.
 pub(in super::super) const WINDOW: usize = 4096;
@@ -22,18 +22,15 @@ impl Scheduler {
     }
 
     /// Queues a partition for any pop while memory is short.
-    pub(in super::super) fn offer_sparingly(
-        &mut self,
-        (id, partition): (KeyId, PartitionId),
-        now: Micros,
-    ) {
+    pub(in super::super) fn offer_sparingly(&mut self, offer: impl Into<Offer>, now: Micros) {
+        let offer = offer.into();
         // A partition that has just been served goes behind those in the list, even if its key is
         // in memory. A key with two busy partitions would otherwise never leave the window.
         let has_room = self.overflow.iter().len() == 0 && !self.is_window_full();
-        if has_room || self.named.contains_key(&id) {
-            self.offer(Lane::Any, (id, partition), now);
+        if has_room || self.named.contains_key(&offer.key) {
+            self.offer(Lane::Any, offer, now);
         } else {
-            self.overflow.push_back(partition);
+            self.overflow.push_back(offer.partition);
         }
     }
 

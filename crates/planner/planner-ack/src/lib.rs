@@ -1,6 +1,7 @@
 //! The decision on the acknowledgments of one call for one cursor: an ack is a commit.
 //!
 //! Pure: the offsets are resolved before, the cursor is moved after. Source: the API page on acknowledgments.
+#![forbid(unsafe_code)]
 
 use std::collections::BTreeMap;
 
@@ -99,13 +100,18 @@ impl AckDecision {
 
 /// Why a cursor passes messages that its group receives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Reason {
+pub enum Reason {
+    /// The group has completed them.
     Completed,
+    /// They have become dead letters.
     DeadLettered,
     /// Given up in a queue without dead letters.
     Dropped,
+    /// A newer message was delivered in their place.
     Conflated,
+    /// The group starts after them.
     BeforeStart,
+    /// A seek has moved the cursor.
     Seek,
     /// An import or a position has moved the cursor, and does not tell how they ended.
     Unknown,
@@ -113,7 +119,7 @@ pub(crate) enum Reason {
 
 /// One change of a cursor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Step {
+pub enum Step {
     /// Passes the messages below this offset.
     Pass(Offset, Reason),
     /// Passes the offsets below this one, none of which the group receives.
@@ -123,32 +129,33 @@ pub(crate) enum Step {
 }
 
 /// What a decision depends on besides its cursor.
-pub(crate) struct Surroundings<'a> {
+pub struct Surroundings<'a> {
     /// The `failed` acks that each message has had.
-    pub(crate) counts: &'a FailureCounts,
+    pub counts: &'a FailureCounts,
     /// Moves a position over the offsets behind it that the group does not receive.
-    pub(crate) skip: &'a dyn Fn(i64) -> i64,
+    pub skip: &'a dyn Fn(i64) -> i64,
     /// The oldest retained offset.
-    pub(crate) start: Offset,
+    pub start: Offset,
     /// Whether a message stands for those before it.
-    pub(crate) conflates: bool,
+    pub conflates: bool,
     /// Whether the call presents the live lease.
-    pub(crate) is_holder: bool,
+    pub is_holder: bool,
     /// How many more messages may be settled alone.
-    pub(crate) room: usize,
+    pub room: usize,
 }
 
 /// A decision, with a reason for each message that it settles.
 #[derive(Debug)]
-pub(crate) struct Decided {
-    pub(crate) decision: AckDecision,
+pub struct Decided {
+    /// The new state of the cursor, and the result of each item.
+    pub decision: AckDecision,
     /// In ascending order.
-    pub(crate) steps: SmallVec<[Step; 2]>,
+    pub steps: SmallVec<[Step; 2]>,
 }
 
 impl Decided {
     /// Whether a message is still to be delivered afterwards.
-    pub(crate) fn leaves(&self, offset: Offset) -> bool {
+    pub fn leaves(&self, offset: Offset) -> bool {
         let is_before = |step: &Step| !matches!(step, Step::Alone(alone, _) if *alone >= offset);
         let next = self.steps.get(self.steps.partition_point(is_before));
         signed(offset) > self.decision.committed
@@ -199,7 +206,7 @@ fn unchanged(cursor: &AckCursor) -> AckDecision {
 
 /// The earlier `failed` acks of a message. Without `counts`, which cluster version 7 does not store, only those of the message
 /// that blocks the cursor are known: they are `retries`, and no longer apply once a call completes anything.
-pub(crate) fn earlier_failures(
+pub fn earlier_failures(
     counts: &FailureCounts,
     retries: u32,
     completes: bool,
@@ -212,7 +219,7 @@ pub(crate) fn earlier_failures(
 type ByOffset = BTreeMap<i64, (Verdict, usize)>;
 
 /// Like [`decide`]. Returns `None` if a `dlq` ack must settle its message alone, and there is no room for that.
-pub(crate) fn decide_among(
+pub fn decide_among(
     cursor: &AckCursor,
     items: &[(Place, Verdict)],
     around: &Surroundings<'_>,

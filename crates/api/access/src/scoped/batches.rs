@@ -1,0 +1,75 @@
+//! Reads and cancels batches of jobs. A batch belongs to the partition of its finishing job.
+
+use std::time::Duration;
+
+use queen_api::BatchStall;
+use queen_model::Batch;
+use queen_record::ids::{Tenant, Uuid};
+
+use super::Scoped;
+use crate::Action::{Manage, Produce, Read};
+use crate::grants::{Names, Resource};
+use crate::{Error, Forbidden, JobCaller};
+
+fn place_of(batch: &Batch) -> Resource<'_> {
+    Resource::partition(&batch.queue, &batch.partition)
+}
+
+impl Scoped<'_> {
+    /// `None` also for a batch on whose partition the caller has neither `read` nor `produce`.
+    pub fn batch(self, tenant: Tenant, id: Uuid) -> Option<Batch> {
+        let batch = self.api.jobs.batch(tenant, id)?;
+        (self.allows(Read, place_of(&batch)) || self.allows(Produce, place_of(&batch)))
+            .then_some(batch)
+    }
+
+    /// The same, for a caller that names the queue. It needs one of those grants somewhere in it.
+    pub fn batch_in(self, tenant: Tenant, queue: &str, id: Uuid) -> Result<Option<Batch>, Error> {
+        let anywhere = Resource {
+            queue: Names::One(queue),
+            partition: Names::Irrelevant,
+            group: Names::Irrelevant,
+        };
+        if !self.allows(Produce, anywhere) {
+            self.require(Read, anywhere)?;
+        }
+        Ok(self.batch(tenant, id))
+    }
+
+    /// Needs `manage` for all groups on the batch's partition, or `produce` if the caller's subject
+    /// has opened it.
+    pub async fn cancel_batch(
+        self,
+        batch: &Batch,
+        caller: JobCaller<'_>,
+        deadline: Duration,
+    ) -> Result<(), Error> {
+        let is_own = caller.subject.is_some() && caller.subject == batch.producer.as_deref();
+        let manages = !caller.is_producer_only && self.allows(Manage, place_of(batch).groups(None));
+        if !(manages || is_own && self.allows(Produce, place_of(batch))) {
+            return Err(Forbidden(
+                "another subject has opened this batch, and the token may not manage it".to_owned(),
+            )
+            .into());
+        }
+        Ok(self.api.jobs.cancel_batch(batch, deadline).await?)
+    }
+
+    /// Lists only those on whose partitions the caller has `read`, and names only such queues.
+    pub async fn stalled_batches(self, tenant: Tenant) -> Result<Vec<(Batch, BatchStall)>, Error> {
+        let mut found = self.api.jobs.stalled_batches(tenant).await?;
+        found.retain(|(batch, stall)| {
+            let other = match stall {
+                BatchStall::Unsealed => &batch.queue,
+                BatchStall::Held(queue) | BatchStall::NoGroup(queue, _) => queue,
+            };
+            let anywhere = Resource {
+                queue: Names::One(other),
+                partition: Names::Irrelevant,
+                group: Names::Irrelevant,
+            };
+            self.allows(Read, place_of(batch)) && self.allows(Read, anywhere)
+        });
+        Ok(found)
+    }
+}

@@ -1,0 +1,45 @@
+//! Reads the batches of jobs, and their parts, from the lines of an export.
+
+use queen_api::{NewPart, TimerChange, part_identity};
+use queen_cycle::{ImportStep, ImportedPart};
+use queen_model::Batch;
+use queen_record::headers::{KIND_HEADER, own};
+use queen_transfer::{BatchPart, Item};
+
+/// `None` unless the message is a part of an unfinished batch.
+pub(super) fn part(queue: &str, item: &Item, place: (u32, u32)) -> Option<ImportedPart> {
+    let is_pending = item.batch_part? == BatchPart::Pending;
+    let part = NewPart {
+        batch: item.batch_id(own::PART_OF)?,
+        identity: part_identity(
+            queue,
+            &item.partition,
+            item.headers.get(KIND_HEADER)?,
+            &item.transaction_id,
+        ),
+        group: item.headers.get(own::GROUP)?.clone(),
+        is_from_part: false,
+    };
+    Some(ImportedPart { place, part, is_pending })
+}
+
+/// Adds a timer to a step, as a batch if it is the finishing job of one.
+pub(super) fn add_timer(step: &mut ImportStep, item: &Item, timer: TimerChange) {
+    let batch = || {
+        Some(Batch {
+            tenant: step.tenant,
+            id: item.batch_id(own::FINISHES)?,
+            queue: timer.op.queue.clone(),
+            partition: item.partition.clone(),
+            kind: item.headers.get(KIND_HEADER).cloned().unwrap_or_default(),
+            name: item.transaction_id.clone(),
+            producer: item.producer_sub.clone(),
+            deadline: item.due()?,
+            ..item.batch.as_ref()?.batch()?
+        })
+    };
+    match batch() {
+        Some(batch) => step.batches.batches.push((batch, timer)),
+        None => step.timers.push(timer),
+    }
+}
