@@ -195,7 +195,9 @@ impl Client {
                 self.judge().count("duplicates");
                 self.judge().pushed(lane, id, offset.0, true);
             }
-            PushStatus::Timer(_) => self.judge().violated(format!("{id} has become a timer")),
+            PushStatus::Timer(_) | PushStatus::OtherLevel(..) => {
+                self.judge().violated(format!("{id} has become a timer"))
+            }
             PushStatus::Refused(refusal) => {
                 self.judge().violated(format!("{id} is refused: {refusal}"));
             }
