@@ -57,7 +57,10 @@ impl Batch {
         match self.pending {
             0 => format!("cancelled batch {id}"),
             pending => {
-                format!("cancelled batch {id}; {} will follow", counted(pending, "pending part"))
+                format!(
+                    "cancelled batch {id}; the broker is cancelling {}",
+                    counted(pending, "pending part")
+                )
             }
         }
     }
