@@ -76,6 +76,31 @@ test("running: its kind, and its progress as it changes", async () => {
   await until(dash, async () => (await page.locator(".reported").count()) === 0, "no progress after the end");
 });
 
+test("a batch: its state and counts, for a part and for the finishing job", async () => {
+  const finishing = { queue: "imports", kind: "import.done", transactionId: "<b>may</b>.zip" };
+  const part = (transactionId) => ({ queue: "documents", kind: "parse", partition: "acme", consumerGroup: "billing", transactionId, payload: 1 });
+  const send = (batch) => api("POST", "api/v1/jobs/batch", { ...finishing, payload: 1, batch });
+  const batch = page.locator(".batch");
+  const shows = (pattern) => until(dash, async () => pattern.test(await batch.innerText()), String(pattern));
+  await send({ parts: [0, 1, 2, 3, 4, 5].map((n) => part(`page-${n}`)) });
+  await ask("page-0");
+  assert.match(await batch.innerText(), /State\s+open.*<b>may<\/b>\.zip \(import\.done\)\s+Parts\s+6\s+Pending\s+6.*Deadline\s+in \d/s);
+  await send({ seal: true });
+  for (const status of ["completed", "completed", "dlq"]) await ack("billing", await next("documents"), status);
+  await shows(/sealed.*Pending\s+3\s+Completed\s+2\s+Failed\s+1\s+Cancelled\s+0/s);
+  assert.equal(await page.locator(".jobs b").count(), 0);
+
+  await batch.getByRole("link", { name: finishing.transactionId }).click();
+  await batch.getByText("This job").waitFor();
+  await api("POST", "api/v1/jobs/batch/cancel", finishing);
+  await shows(/finished\s*It was cancelled.*This job.*Pending\s+0.*Cancelled\s+3/s);
+  assert.doesNotMatch(await batch.innerText(), /Deadline/);
+
+  await store("documents", "page-alone");
+  await ask("page-alone");
+  assert.equal(await batch.count(), 0);
+});
+
 test("retrying: when, and after which error", async () => {
   await configure("retrying", { retryBackoff: 1, retryDelay: HOUR_MS, retryDelayMax: HOUR_MS });
   await store("retrying", "order-13-retrying");

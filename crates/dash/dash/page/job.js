@@ -39,6 +39,21 @@ import { when, withTimes } from "./time.js";
  * @property {string | null} eventType
  * @property {unknown} data
  *
+ * @typedef {object} Batch Its names are those of its finishing job.
+ * @property {string} queue
+ * @property {string} partition
+ * @property {string} kind
+ * @property {string} transactionId
+ * @property {string} state
+ * @property {string | null} reason
+ * @property {number} total
+ * @property {number} pending
+ * @property {number} completed
+ * @property {number} failed
+ * @property {number} cancelled
+ * @property {string} openedAt
+ * @property {string} deadline
+ *
  * @typedef {object} Job
  * @property {string} queue
  * @property {string} partition
@@ -56,6 +71,7 @@ import { when, withTimes } from "./time.js";
  * @property {Group[]} groups
  * @property {Entry[]} timeline
  * @property {boolean} timelineEnabled
+ * @property {Batch | null} [batch] Of a finishing job or a part.
  */
 
 /**
@@ -77,6 +93,15 @@ export const STATES = {
 
 /** @type {typeof STATES} */
 const JOB_STATES = { ...STATES, held: ["held", "bad"], not_stored: ["no longer stored", ""] };
+
+/** By a batch's reason, or by its state while it has none. */
+const BATCH_EXPLANATIONS = new Map([
+  ["open", "Its producer has not sealed it, and can add more parts."],
+  ["sealed", "The finishing job runs when every part has ended."],
+  ["done", "Every part has ended."],
+  ["deadline", "It reached its deadline. No part was cancelled for that."],
+  ["cancelled", "It was cancelled."],
+]);
 
 /** @param {string} code */
 const stateBadge = (code) => (Object.hasOwn(JOB_STATES, code) ? badge(...JOB_STATES[code]) : badge(code, "fair"));
@@ -138,6 +163,7 @@ export function jobReport(job, { changed, loadsPayload, isDrawn }) {
     ]),
     (links || cancel) && h("div", { class: "actions" }, links, runButton(job, changed), cancel),
     (source === "message" || job.groups.length > 0) && groups(job, changed),
+    job.batch && batchReport(job, job.batch),
     jobPayload(job, { isEager: loadsPayload, isDrawn }),
     source !== "timer" && timeline(job),
   );
@@ -164,6 +190,34 @@ function groups(job, changed) {
     },
   ];
   return table({ label: "Consumer groups", columns, rows, key: undefined, empty: "No consumer group reads this partition." });
+}
+
+/**
+ * @param {Job} job
+ * @param {Batch} batch
+ */
+function batchReport(job, batch) {
+  const { queue, partition, kind, transactionId, state, reason } = batch;
+  const isFinishingJob = job.queue === queue && job.partition === partition && job.kind === kind && job.transactionId === transactionId;
+  const isFinished = state === "finished";
+  const tone = !isFinished || reason === "cancelled" ? "fair" : reason === "done" && batch.failed === 0 ? "good" : "bad";
+  const explanation = BATCH_EXPLANATIONS.get(reason ?? state);
+  return h(
+    "div",
+    { class: "batch" },
+    h("h3", null, "Batch"),
+    facts([
+      ["State", [badge(state, tone), explanation && h("small", null, explanation)]],
+      ["Finishing job", isFinishingJob ? "This job" : [jobLink(transactionId, { transactionId, queue, partition }), ` (${kind})`]],
+      ["Parts", count(batch.total)],
+      ["Pending", count(batch.pending)],
+      ["Completed", count(batch.completed)],
+      ["Failed", count(batch.failed)],
+      ["Cancelled", count(batch.cancelled)],
+      ["Opened", when(batch.openedAt)],
+      !isFinished && ["Deadline", when(batch.deadline)],
+    ]),
+  );
 }
 
 /** @param {{ value: unknown, at: string }} reported */
