@@ -46,6 +46,7 @@ const GROUP_CODES = ["no_worker", "too_few_workers", "long_job", "jobs_failing",
  */
 const STATE_WORDS = new Map([
   ["cap", "at a cap"],
+  ["stalled_batch", "stalled batch"],
   ["no_group", "no consumer group"],
 ]);
 
