@@ -2,6 +2,7 @@
 
 mod enqueue;
 mod keys;
+mod parts;
 mod syncs;
 
 use std::collections::BTreeMap;
@@ -128,6 +129,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<bool> {
         }
     }
     is_within &= enqueue::measure(&node, &dumps, args.functions, is_checked).await?;
+    parts::measure(&node, &dumps, args.functions).await?;
     node.stop()?;
     Ok(is_within & (syncs::run(&broker).await? || !is_checked))
 }

@@ -14,6 +14,7 @@
     reason = "figures for people: counts far below 2^52"
 )]
 
+mod batches;
 mod budget;
 mod drain;
 mod files;
@@ -67,6 +68,8 @@ enum Task {
     Profile(profile::Args),
     #[command(bin_name = "cargo xtask budget")]
     Budget(budget::Args),
+    /// Compare the memory of a large batch of jobs with that of the same jobs alone
+    BatchMemory(batches::Args),
     Standby(standby::Options),
     #[command(hide = true)]
     Floor {
@@ -89,6 +92,7 @@ async fn run(Cli { task, options }: Cli) -> anyhow::Result<bool> {
         Some(Task::Standby(options)) => {
             return Ok(report("standby", &[], standby::run(&options).await?));
         }
+        Some(Task::BatchMemory(args)) => return batches::run(args).await.map(|()| true),
         Some(Task::Budget(args)) => return budget::run(args).await,
         Some(Task::Profile(args)) => profile::run(args).await?,
         Some(Task::Table { file }) => print!("{}", table::of_file(&file)?),

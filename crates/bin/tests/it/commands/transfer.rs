@@ -1,5 +1,6 @@
 //! `queen export` and `queen import`.
 
+mod batches;
 mod files;
 mod groups;
 mod jobs;

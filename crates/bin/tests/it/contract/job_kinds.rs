@@ -1,10 +1,14 @@
 //! What the libraries' kinds of job need: their queues, jobs by ID, checkpoints, results, repairs
 //! and timers.
 
+mod batch_endings;
+mod batches;
 mod calls;
+mod failures;
 mod identity;
 mod limits;
 mod losses;
+mod priorities;
 mod reads;
 mod repeats;
 mod unique;

@@ -188,3 +188,39 @@ fn a_read_of_a_job_needs_its_partition_and_a_result_needs_the_group_s_keys() {
     assert_eq!(read("produce queue=q; read kv=queen-results key=h/*", true), json!([403, null]));
     assert_eq!(read("produce queue=q; read kv=queen-results key=g/*", true), json!([200, null]));
 }
+
+#[test]
+fn a_batch_belongs_to_the_partition_of_its_finishing_job() {
+    let node = start(&[]);
+    let of = |grant| Caller::granted(node.address(), grant);
+    let producer = of("produce queue=q partition=acme/*");
+    let call = |key, part_key| {
+        let part = json!({"queue": "q", "kind": "parse", "key": part_key, "payload": 1, "transactionId": "1", "consumerGroup": "g", "priority": "high"});
+        let job = json!({"queue": "q", "kind": "done", "key": key, "payload": 1, "transactionId": "zip", "batch": {"parts": [part]}});
+        format!("POST /api/v1/jobs/batch {job}")
+    };
+    let named = |verb, key| {
+        format!(
+            "POST /api/v1/jobs/batch/{verb} {}",
+            json!({"queue": "q", "kind": "done", "key": key, "transactionId": "zip"})
+        )
+    };
+    producer.refused(&call("acme", "globex"));
+    producer.refused(&call("globex", "acme"));
+    producer.ok(&call("acme", "acme"));
+    Caller::admin(node.address()).ok(&call("globex", "acme"));
+    assert_eq!(producer.ok(&named("read", "acme"))["total"], 1);
+    assert_eq!(
+        [producer.send(&named("read", "globex")).0, producer.send(&named("cancel", "globex")).0],
+        [404; 2]
+    );
+    let reader = of("read queue=q partition=acme/*");
+    let matches = reader.ok("GET /api/v1/jobs?transactionId=1");
+    let mut keys: Vec<_> =
+        crate::client::rows(&matches["jobs"]).map(|it| it["batch"]["key"].as_str()).collect();
+    keys.sort_unstable();
+    assert_eq!(keys, [None, Some("acme")]);
+    reader.refused(&named("cancel", "acme"));
+    of("read queue=r").refused(&named("read", "acme"));
+    assert_eq!(producer.ok(&named("cancel", "acme"))["reason"], "cancelled");
+}

@@ -50,3 +50,32 @@ fn a_promoted_standby_knows_each_job_and_each_call() {
     let states: Vec<_> = rows(&read["jobs"]).map(|it| &it["state"]).collect();
     assert_eq!(states, ["replaced", "running", "replaced", "scheduled", "scheduled"]);
 }
+
+#[test]
+fn a_promoted_standby_finishes_a_batch_and_runs_its_failure_job() {
+    let (source, standby) = linked(voters(), &[]);
+    let part = |id| json!({"queue": "work", "kind": "parse", "payload": 1, "transactionId": id, "consumerGroup": "g", "onFailure": "mark", "priority": "low"});
+    let call = |batch| {
+        json!({"queue": "work", "kind": "done", "payload": 1, "transactionId": "zip", "batch": batch}).to_string()
+    };
+    let run = |site: &Site, status: &str| {
+        let pop = "/api/v1/pop/queue/work?consumerGroup=g&subscriptionMode=all&batch=1&wait=true&timeout=60000";
+        let mut job = site.ok("GET", pop, "")["messages"][0].take();
+        job["status"] = json!(status);
+        site.ok("POST", "/api/v1/ack", &job.to_string());
+        job
+    };
+    source.ok("POST", "/api/v1/jobs/batch", &call(json!({"parts": [part("a")]})));
+    run(&source, "dlq");
+    switch(&source, &standby);
+    assert_eq!(run(&standby, "completed")["failure"]["kind"], "parse");
+    let sealed = standby.ok(
+        "POST",
+        "/api/v1/jobs/batch",
+        &call(json!({"parts": [part("a"), part("b")], "seal": true})),
+    );
+    assert_eq!(sealed["added"], 1);
+    run(&standby, "completed");
+    let counts = json!({"reason": "done", "total": 2, "pending": 0, "completed": 1, "failed": 1, "cancelled": 0});
+    assert_eq!(run(&standby, "completed")["batch"], counts);
+}

@@ -142,7 +142,7 @@ fn an_entry_with_part_of_a_push_does_not_keep_its_buffer() {
 fn a_part_planned_after_a_log_lookup_does_not_keep_its_buffer() {
     let new = part(&[(2, Some("new"))]);
     let mut bench = Bench { order: IdOrder::new(Micros(0)), ..Bench::new() };
-    bench.facts.put(tx_hash("new"), Vec::new());
+    bench.facts.put(queen_record::ids::PartitionId(1), tx_hash("new"), Vec::new());
     let (_, entry) = bench.plan(std::slice::from_ref(&new));
     let AppendPayload::Stored { bytes, .. } = &appends(&entry)[0].payload else { panic!() };
     assert_eq!(bytes, &new.frames);

@@ -115,7 +115,7 @@ impl Log {
                 })
                 .collect();
             let namesake = |&original| Namesake { original, kind: KindHash::NONE };
-            facts.put(question.hash, found.iter().map(namesake).collect());
+            facts.put(partition, question.hash, found.iter().map(namesake).collect());
             told.push((question.hash, found));
         }
         (facts, told)

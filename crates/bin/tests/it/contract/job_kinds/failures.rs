@@ -1,0 +1,244 @@
+//! Failure jobs, and the deadline to start.
+
+use serde_json::{Value, json};
+
+use super::super::Rig;
+use super::calls::{ENQUEUE, HOUR_MS, job, with};
+use super::{KEY, ack_of, with_jobs};
+use crate::cluster::trio::eventually;
+use crate::commands::removal::files_with;
+
+fn terms(fields: &Value) -> Value {
+    with(json!({"consumerGroup": "g", "onFailure": "mark", "transactionId": "7"}), fields)
+}
+
+impl Rig {
+    pub(super) fn fail(&mut self, job: &Value, error: &str) {
+        let ack = with(ack_of(job, "dlq"), &json!({"error": error}));
+        assert_eq!(
+            self.client.post("/api/v1/transaction", &json!({"operations": [ack]}))["success"],
+            true
+        );
+    }
+
+    /// Returns once the node's clock has passed an expiry of a millisecond.
+    pub(super) fn let_time_pass(&mut self) {
+        let timer = json!([{"op": "schedule", "queue": "clock", "timerKey": "k", "txn": "tick", "delayMs": 5, "payload": {}}]);
+        self.client.post("/api/v1/timers", &timer);
+        assert_eq!(self.pop("clock", "wait=true&timeout=60000&autoAck=true").len(), 1);
+    }
+}
+
+#[test]
+fn each_dead_letter_gets_one_failure_job_which_only_its_group_receives() {
+    for place in [json!({}), json!({"partition": "1"}), json!({"unique": "page"})] {
+        let mut rig = with_jobs(&[]);
+        rig.add(&with(terms(&json!({"payload": {"n": 1}, "headers": {"trace": "t"}})), &place));
+        let other = rig.pop("q", "consumerGroup=h&subscriptionMode=all");
+        rig.ack(Some("h"), &other, "dlq");
+        let first = rig.take();
+        assert_eq!(first["headers"], json!({"kind": "bill", "trace": "t"}));
+        rig.fail(&first, "no such account");
+        drop(rig.client);
+        let mut rig = Rig::over(rig.node.crashed_and_restarted(&[]));
+        let marked = rig.take();
+        let letter = rig.node.get("/api/v1/dlq?queue=q&consumerGroup=g")["messages"][0].take();
+        let failure = json!({"kind": "bill", "error": "no such account", "expired": false, "deadLetterId": letter["id"]});
+        assert_eq!(
+            json!([marked["failure"], marked["data"], marked["transactionId"], marked["headers"]]),
+            json!([failure, {"n": 1}, "7", {"kind": "mark", "trace": "t"}])
+        );
+        assert_eq!(rig.pop("q", "consumerGroup=h").len(), 0);
+        // Its own failure starts nothing, and a replayed job that fails again gets another.
+        rig.fail(&marked, "again");
+        rig.client
+            .post(&format!("/api/v1/dlq/{}/replay", letter["id"].as_str().unwrap()), &json!({}));
+        let copy = rig.take();
+        assert_eq!(copy["headers"]["kind"], "bill");
+        rig.fail(&copy, "still none");
+        let second = rig.take();
+        assert_eq!(second["failure"]["error"], "still none");
+        rig.end(&second, "completed");
+        assert_eq!(rig.work_off().len(), 0);
+    }
+}
+
+#[test]
+fn a_job_whose_leases_expire_gets_a_failure_job() {
+    let mut rig = with_jobs(&[]);
+    rig.configure("q", &json!({"maxDeliveries": 1, "leaseTime": 1}));
+    rig.add(&terms(&json!({})));
+    rig.take();
+    assert_eq!(rig.take()["failure"]["kind"], "bill");
+}
+
+#[test]
+fn a_failure_job_does_not_replace_the_next_job_of_its_name() {
+    let mut rig = with_jobs(&[]);
+    rig.add(&terms(&json!({"unique": "page"})));
+    let first = rig.take();
+    rig.add(&terms(&json!({"unique": "page"})));
+    rig.fail(&first, "broken");
+    let jobs = [rig.take(), rig.take()];
+    assert_eq!(super::calls::kinds(&jobs), ["bill", "mark"]);
+    assert!(jobs.iter().all(|it| it["partition"].as_str().unwrap().starts_with("acme/spread-")));
+}
+
+#[test]
+fn a_waiting_failure_job_survives_a_purge_but_not_an_erasure_or_its_queue() {
+    for removal in ["purge", "erasure", "queue"] {
+        let mut rig = with_jobs(&[]);
+        let fire = |rig: &mut Rig, is_on| {
+            rig.client.post("/api/v1/system/kv-timers", &json!({"timersFire": is_on}))
+        };
+        fire(&mut rig, false);
+        rig.add(&terms(&json!({"payload": "erased-secret"})));
+        let first = rig.take();
+        rig.fail(&first, "broken");
+        assert_eq!(rig.timers_of_queue().len(), 0);
+        assert_eq!(rig.looked_up("7")["kind"], "mark");
+        match removal {
+            "purge" => drop(
+                rig.client
+                    .post("/api/v1/purge", &json!({"queue": "q", "key": "acme", "timers": true})),
+            ),
+            "erasure" => rig.erase_acme(),
+            _ => drop(rig.client.send("DELETE", "/api/v1/resources/queues/q", "")),
+        }
+        fire(&mut rig, true);
+        if removal == "purge" {
+            assert_eq!(rig.take()["failure"]["error"], "broken");
+        } else {
+            rig.let_time_pass();
+            assert_eq!(rig.work_off().len(), 0, "{removal}");
+        }
+        assert!(
+            removal != "erasure" || files_with("erased-secret", &rig.node.data_dir()).is_empty()
+        );
+    }
+}
+
+#[test]
+fn the_error_of_a_failure_job_is_encrypted_with_its_queue() {
+    let mut rig = with_jobs(&[KEY]);
+    rig.configure("q", &json!({"encryptionEnabled": true}));
+    rig.add(&terms(&json!({"payload": "plain-secret"})));
+    let first = rig.take();
+    rig.fail(&first, "plain-secret is no account");
+    let mut rig = rig.restarted(&[KEY]);
+    let marked = rig.take();
+    assert_eq!(
+        [&marked["data"], &marked["failure"]["error"]],
+        ["plain-secret", "plain-secret is no account"]
+    );
+    assert_eq!(files_with("plain-secret", &rig.node.data_dir()).len(), 0);
+}
+
+#[test]
+fn an_expired_job_becomes_a_dead_letter_whatever_its_queue_does_with_failures() {
+    for options in
+        [json!({}), json!({"onRetriesExhausted": "hold"}), json!({"deadLetterQueue": false})]
+    {
+        for place in [json!({}), json!({"partition": "1"}), json!({"unique": "page"})] {
+            let mut rig = with_jobs(&[]);
+            rig.configure("q", &options);
+            rig.add(&with(terms(&json!({"expiryMs": 1})), &place));
+            rig.let_time_pass();
+            let other = rig.pop("q", "consumerGroup=h&subscriptionMode=all");
+            assert_eq!(other[0]["headers"]["kind"], "bill");
+            let failure = rig.take()["failure"].take();
+            assert_eq!(
+                json!([failure["error"], failure["expired"]]),
+                json!(["expired", true]),
+                "{options} {place}"
+            );
+            assert_eq!(rig.letters("q")[0]["errorMessage"], "expired");
+        }
+    }
+}
+
+#[test]
+fn a_pop_gets_the_jobs_between_expired_ones_in_their_order() {
+    let mut rig = with_jobs(&[]);
+    let one = |n: u64| {
+        let expiry = if n % 5 < 3 { 1 } else { HOUR_MS };
+        job(&json!({"partition": "1", "consumerGroup": "g", "expiryMs": expiry, "payload": n}))
+    };
+    rig.client.post(ENQUEUE, &json!({"jobs": (0..10).map(one).collect::<Value>()}));
+    rig.let_time_pass();
+    for expected in [[3, 4], [8, 9]] {
+        let jobs =
+            rig.pop("q", "consumerGroup=g&subscriptionMode=all&batch=10&wait=true&timeout=60000");
+        assert_eq!(jobs.iter().map(|it| &it["data"]).collect::<Vec<_>>(), expected);
+        rig.ack(Some("g"), &jobs, "completed");
+    }
+    assert_eq!(rig.letters("q").len(), 6);
+}
+
+#[test]
+fn an_expiry_ends_retries_unless_the_job_has_a_checkpoint() {
+    let mut rig = with_jobs(&[]);
+    for id in ["plain", "saved"] {
+        rig.add(&terms(&json!({"transactionId": id, "expiryMs": 3000})));
+    }
+    for job in [rig.take(), rig.take()] {
+        if job["transactionId"] == "saved" {
+            rig.note(&job, ("checkpoint", json!(1)), json!({}));
+        }
+        let ack = with(ack_of(&job, "retry"), &json!({"delayMs": 3100}));
+        rig.client.post("/api/v1/transaction", &json!({"operations": [ack]}));
+    }
+    let mut next = [rig.take(), rig.take()]
+        .map(|it| format!("{} {}", it["transactionId"], it["headers"]["kind"]));
+    next.sort();
+    assert_eq!(next, [r#""plain" "mark""#, r#""saved" "bill""#]);
+}
+
+#[test]
+fn expired_jobs_use_no_rate_and_stop_no_partition() {
+    let mut rig = with_jobs(&[]);
+    rig.client.send("PATCH", "/api/v1/limits/q", r#"{"perKey":{"ratePerSecond":0.01,"burst":2}}"#);
+    let expired = (0..2000).map(|_| job(&json!({"consumerGroup": "g", "expiryMs": 1})));
+    rig.client.post(ENQUEUE, &json!({"jobs": expired.collect::<Value>()}));
+    rig.let_time_pass();
+    eventually(|| {
+        assert_eq!(
+            rig.pop("q", "consumerGroup=g&subscriptionMode=all&wait=true&timeout=200").len(),
+            0
+        );
+        rig.node.get("/api/v1/dlq?queue=q&limit=1")["total"] == 2000
+    });
+    rig.add(&json!({"transactionId": "fresh"}));
+    assert_eq!(rig.take()["transactionId"], "fresh");
+    assert!(!rig.node.get("/api/v1/resources/findings").to_string().contains("failing"));
+}
+
+#[test]
+fn invalid_terms_are_refused() {
+    let mut rig = with_jobs(&[]);
+    for (fields, text) in [
+        (json!({"onFailure": "mark"}), "need consumerGroup"),
+        (json!({"expiryMs": 5}), "need consumerGroup"),
+        (terms(&json!({"expiryMs": 0})), "at least 1"),
+        (terms(&json!({"onFailure": ""})), "onFailure must have"),
+        (json!({"priority": "urgent"}), "priority must be"),
+        (json!({"priority": "high", "partition": "1"}), "cannot have a priority"),
+        (json!({"headers": {"queen-expiry": "1"}}), "reserved"),
+        (json!({"transactionId": "7", "batch": {}}), "jobs/batch"),
+        (terms(&json!({"partOf": "x"})), "needs a transaction"),
+        (json!({"key": null, "schedule": "\0x", "cron": "@daily"}), "NUL"),
+    ] {
+        let (status, refusal) =
+            rig.client.send("POST", ENQUEUE, &json!({"jobs": [job(&fields)]}).to_string());
+        assert!(status == 400 && refusal.to_string().contains(text), "{fields}: {refusal}");
+    }
+}
+
+#[test]
+fn a_delayed_job_has_the_time_of_its_enqueue() {
+    let mut rig = with_jobs(&[]);
+    rig.add(&json!({"delayMs": 20}));
+    let job = rig.take();
+    assert!(job["enqueuedAt"].as_str().unwrap() < job["createdAt"].as_str().unwrap(), "{job}");
+    assert_eq!(job["headers"], json!({"kind": "bill"}));
+}
