@@ -51,7 +51,7 @@ export interface BatchReport extends BatchStatus {
   queues: string[];
 }
 
-/** Its calls reject with a `NotFoundError` if there is no such batch. A finished one is kept for an hour, or for seven days if parts have failed. */
+/** Its calls reject with a `NotFoundError` if there is no such batch. A finished one is kept for at least an hour, and for seven days if parts have failed. */
 export class BatchHandle<Result = unknown> {
   readonly #transport: Transport;
   readonly #origin: Origin;
