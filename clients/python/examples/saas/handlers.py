@@ -94,4 +94,4 @@ def importer() -> Worker:
     """It has its own processes, because a parser can crash."""
     handlers = [parse.handle(parse_document), parse_failed.handle(mark_failed)]
     handlers += [import_done.handle(summarize), preview.handle(render_preview)]
-    return Client.from_env().worker_for(handlers, concurrency=8, lease=10, stop_timeout=5)
+    return Client.from_env().worker_for(handlers, concurrency=8, lease=5, stop_timeout=5)
