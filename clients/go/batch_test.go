@@ -45,7 +45,7 @@ func TestInvalidKindsAreRefused(t *testing.T) {
 		"and Expiry need":      {Queue: "q", Expiry: time.Second},
 		`the queue "other"`:    {Queue: "other", Group: "g", OnFailure: failed},
 		`the group "other"`:    {Queue: "q", Group: "other", OnFailure: failed},
-		"can have no Priority": {Queue: "q", Priority: queen.PriorityHigh, Partition: itself},
+		"can have no priority": {Queue: "q", Priority: queen.PriorityHigh, Partition: itself},
 		"the unknown priority": {Queue: "q", Priority: "urgent"},
 		"negative duration":    {Queue: "q", TimeLimit: -1},
 	} {

@@ -91,7 +91,7 @@ func (k Kind[P, R]) checkPriority() error {
 	case k.Priority != PriorityHigh && k.Priority != PriorityLow:
 		return invalid("the kind %q has the unknown priority %q: use PriorityHigh, PriorityNormal or PriorityLow", k.Name, k.Priority)
 	case k.Partition != nil:
-		return invalid("the kind %q has a Partition, whose jobs run in order, so it can have no Priority", k.Name)
+		return invalid("the kind %q has a partition, whose jobs run in order, so it can have no priority", k.Name)
 	}
 	return nil
 }
