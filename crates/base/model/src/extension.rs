@@ -188,11 +188,11 @@ pub enum ExtensionEffect {
         /// The partition.
         id: PartitionId,
     },
-    /// Sets the traits of a partition. Needs cluster version 15.
+    /// Adds to the traits of a partition, as [`PartitionTraits::with`] does. Needs cluster version 15.
     Traits {
         /// The partition.
         id: PartitionId,
-        /// All its traits.
+        /// Those of its new messages.
         traits: PartitionTraits,
     },
     /// Changes a batch of jobs. Needs cluster version 15.

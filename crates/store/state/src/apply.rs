@@ -233,7 +233,7 @@ impl State {
             Extension::Traits { id, traits } => {
                 let row = self.partitions.change(changes, *id)?;
                 self.catalog.count_level(row, -1);
-                row.traits = *traits;
+                row.traits = row.traits.with(*traits);
                 self.catalog.count_level(row, 1);
             }
             Extension::Batch(effect) => self.apply_batch(effect)?,

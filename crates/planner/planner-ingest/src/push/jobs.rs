@@ -76,11 +76,11 @@ impl PushContext<'_> {
         draft: &mut Draft<'_>,
         queue: &QueueView,
         id: PartitionId,
-        wanted: PartitionTraits,
+        traits: PartitionTraits,
     ) {
         let applied = self.state.partition(id).map(|row| row.traits).unwrap_or_default();
-        let traits = applied.with(wanted);
-        if traits != applied {
+        // An entry in flight may give the partition of a unique name another level.
+        if applied.with(traits) != applied || traits.conflates && self.overlay.is_appended(id) {
             draft.add(
                 ExtensionEffect::Traits { id, traits }.into(),
                 Route::Partition(queue.route, id),
