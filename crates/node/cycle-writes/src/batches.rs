@@ -56,6 +56,14 @@ impl Standing {
             awaited: batch.awaited,
         }
     }
+
+    /// While its opening is in flight, the state can have an earlier batch with the same ID.
+    fn is_applied(&self, state: &State) -> bool {
+        state
+            .batches()
+            .find(self.name.0, self.name.1)
+            .is_some_and(|it| it.message_id == self.message_id)
+    }
 }
 
 /// The batches as planned.
@@ -97,11 +105,8 @@ impl Batches {
 
     fn has_identity(&self, state: &State, batch: Standing, identity: TxHash) -> bool {
         let number = BatchNumber::of(batch.name.0, batch.name.1);
-        // The applied one can be an earlier batch with the same ID.
-        let is_applied =
-            || state.batches().get(number).is_some_and(|it| it.message_id == batch.message_id);
         self.identities.contains_key(&(number, identity))
-            || state.batches().has_identity(number, identity) && is_applied()
+            || state.batches().has_identity(number, identity) && batch.is_applied(state)
     }
 
     /// Adds an effect to the draft, and notes what it leaves of its batch.
@@ -133,10 +138,10 @@ impl Batches {
                 bytes += size_of_val(&**identities);
             }
             (BatchEffect::Seal { by, .. }, Some(batch)) => {
-                batch.sealed_by = batch.sealed_by.or(Some(*by))
+                batch.sealed_by = batch.sealed_by.or(Some(*by));
             }
             (BatchEffect::Finish(_, finished), Some(batch)) => {
-                batch.reopens = Some(finished.reopens)
+                batch.reopens = Some(finished.reopens);
             }
             (BatchEffect::Remove(_), Some(_)) => {
                 standing = None;
@@ -167,7 +172,9 @@ impl Batches {
                 }
             }
             BatchCommand::Remove(numbers) => {
-                numbers.into_iter().for_each(|it| self.remove(round, timers, it))
+                for number in numbers {
+                    self.remove(round, timers, number);
+                }
             }
         }
         round.respond(reply, Ok(()));

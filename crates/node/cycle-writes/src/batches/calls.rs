@@ -105,7 +105,7 @@ impl Batches {
             {
                 Fate::LeftOut
             } else if !is_from_part
-                || standing.is_some_and(|it| it.reopens.is_none())
+                || standing.is_some_and(|it| it.reopens.is_none() && it.is_applied(round.state))
                     && *added.has_own_part.get_or_insert_with(|| has_part_in(round, *number, own))
             {
                 added.groups.insert((&part.queue, group));
