@@ -13,6 +13,7 @@ pub mod damage;
 #[cfg(test)]
 mod doctor;
 pub mod history;
+pub mod jobs;
 mod log_thread;
 pub mod node;
 pub mod oracle;

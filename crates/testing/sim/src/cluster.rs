@@ -156,6 +156,8 @@ pub fn happenings() -> impl Iterator<Item = &'static str> {
         "key delays",
         "jobs beside open ones",
         "jobs beside trials",
+        "batches finished",
+        "failure jobs compared",
         "filter matches",
         "missed occurrences fired once",
         "guarded writes refused",
@@ -285,6 +287,7 @@ fn begin_clients(world: &World, rng: &mut Rng) -> Vec<tokio::task::JoinHandle<()
         clients.push(tokio::spawn(next(rng).control(exhausted)));
     }
     clients.push(tokio::spawn(next(rng).work_unordered()));
+    clients.push(tokio::spawn(next(rng).run_batches()));
     if world.sizes.loses_pops {
         clients.push(tokio::spawn(next(rng).lose_pops()));
         clients.push(tokio::spawn(next(rng).lease_ahead()));
@@ -424,7 +427,8 @@ fn content(node: &LiveNode) -> Result<Content, String> {
     for (id, row) in state.partitions() {
         let Some(queue) = state.queue_by_number(row.queue) else { continue };
         // Their clients check them: their logs have holes, or no client pushes to them.
-        if [crate::compaction::QUEUE, client::schedules::QUEUE].contains(&&*queue.name)
+        if [crate::compaction::QUEUE, client::schedules::QUEUE, client::job_batches::QUEUE]
+            .contains(&&*queue.name)
             || queue.name.starts_with(client::OPERATED)
             || queue.tenant != Tenant::DEFAULT
         {

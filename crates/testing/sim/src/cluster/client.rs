@@ -6,6 +6,7 @@ mod compaction;
 mod control;
 mod filters;
 mod idempotency;
+pub(super) mod job_batches;
 pub(super) mod lifetimes;
 mod limits;
 mod locks;
@@ -196,7 +197,7 @@ impl Client {
                 self.judge().pushed(lane, id, offset.0, true);
             }
             PushStatus::Timer(_) | PushStatus::OtherLevel(..) => {
-                self.judge().violated(format!("{id} has become a timer"))
+                self.judge().violated(format!("{id} has become a timer"));
             }
             PushStatus::Refused(refusal) => {
                 self.judge().violated(format!("{id} is refused: {refusal}"));

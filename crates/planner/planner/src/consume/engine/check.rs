@@ -92,6 +92,10 @@ impl Engine {
             let next = view.log(part).next(&part.progress(), &terms).next;
             let latest = match next {
                 _ if is_stopped || parked.contains(&part.end) => continue,
+                // It waits while its expired jobs are read.
+                Next::Deliver { is_due: true, .. } if view.row.traits.expires => {
+                    now.plus_seconds(super::expiry::RECHECK_S)
+                }
                 Next::Deliver { is_due: true, .. } => now,
                 Next::Backoff(until) => until,
                 Next::Deliver { .. } | Next::NeedsStart(_) | Next::NeedsTime | Next::Delayed(_) => {

@@ -11,7 +11,7 @@ use crate::consume::{DeadMessage, Expired, FailedJob, View, queue_of};
 /// The error of the dead letter of an expired job.
 const EXPIRED: &str = "expired";
 /// If the jobs cannot be given up, a pop looks at them again after this time.
-const RECHECK_S: i64 = 1;
+pub(super) const RECHECK_S: i64 = 1;
 
 impl Engine {
     /// Keeps pops away from a part until its expired jobs have been read.

@@ -10,8 +10,15 @@ use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use parking_lot::Mutex;
+use queen_broker::api::NewJob;
+use queen_broker::cycle::Command;
+use queen_model::Priority;
+use queen_sim_node::jobs::{BuiltJob, HeaderTerms};
+use queen_sim_node::node::EPOCH;
 use script::Step;
 
+use super::node::Node;
+use super::unordered::client::TENANT;
 use super::{check_seeds, run_or_shrink, seeds_or};
 
 const SEEDS: Range<u64> = 0..1000;
@@ -55,4 +62,31 @@ fn enqueued_jobs_agree_with_the_model() {
             "the scripts reach only {cases:?}"
         );
     }
+}
+
+#[test]
+fn a_unique_name_has_the_level_of_its_newest_job_while_commits_are_late() {
+    let mut node = Node::new(false, EPOCH);
+    let push = |node: &mut Node, priority| {
+        let job = NewJob {
+            queue: "q",
+            kind: "k",
+            id: "1",
+            unique: Some("u"),
+            priority,
+            ..NewJob::default()
+        };
+        let job = BuiltJob::new(job, &HeaderTerms::default(), "1".to_owned()).unwrap();
+        let parts = node.prepare(TENANT, &[job.message()]).parts;
+        node.start(|reply| Command::Push(parts, reply)).unwrap()
+    };
+    push(&mut node, Priority::High);
+    node.hold_commits(true);
+    let _responses = [push(&mut node, Priority::Low), push(&mut node, Priority::High)];
+    node.hold_commits(false);
+    node.settle().unwrap();
+    let state = node.state();
+    let rows: Vec<_> =
+        state.partitions().map(|(_, row)| (row.last_offset, row.traits.priority)).collect();
+    assert_eq!(rows, [(2, Priority::High)]);
 }

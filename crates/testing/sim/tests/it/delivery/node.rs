@@ -23,6 +23,7 @@ use queen_ops::kv::KvOp;
 use queen_planner::consume::DeliveryEvent;
 use queen_qlog::{Damage, Fault};
 use queen_raft::{LocalReplicator, Proposal, Replicator, Step};
+use queen_record::frame::Frame;
 use queen_record::hash::tx_hash;
 use queen_record::ids::{EntryIndex, Micros, Offset, PartitionId, Tenant};
 use queen_sim_node::node::{Cutting, DATA, new_disk};
@@ -342,6 +343,19 @@ impl Node {
             .log_of(state.queue_by_number(state.partition(id)?.queue)?.route, Some(id));
         reader.find(log, id, tx_hash(name), offset..Offset(offset.0 + 1)).unwrap().first()?;
         Some(reader.qlog().place_of(log, id, offset).unwrap()?.created)
+    }
+
+    /// Visits every stored message of a partition.
+    pub(super) fn read_frames(&self, id: PartitionId, mut take: impl FnMut(Offset, &Frame<'_>)) {
+        let (reader, state) = (self.machine.reader(), self.state());
+        let row = state.partition(id).unwrap();
+        let log = reader.qlog().log_of(state.queue_by_number(row.queue).unwrap().route, Some(id));
+        let offsets: Vec<_> = (row.log_start().0..row.next_offset().0).map(Offset).collect();
+        let take_all = |offset, frame: &Frame<'_>| {
+            take(offset, frame);
+            true
+        };
+        reader.read_frames(log, id, &offsets, take_all).unwrap();
     }
 
     pub(super) fn source(&self) -> Source<'_> {

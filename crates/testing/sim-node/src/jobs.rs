@@ -1,0 +1,78 @@
+//! Jobs of a kind, in the form that the HTTP layer gives them.
+
+use queen_broker::api::{
+    BatchRole, NewBatch, NewJob, NewMessage, NewPart, PlacedJob, part_identity,
+};
+use queen_record::headers::{HeaderLimits, Headers, HeadersBuilder, KIND_HEADER, own};
+use queen_record::ids::Uuid;
+
+/// The consumer group of all these jobs.
+pub const GROUP: &str = "workers";
+/// The kind of their failure jobs.
+pub const FAILURE: &str = "failure";
+
+/// The fields of a job that travel in its headers.
+#[derive(Clone, Debug, Default)]
+pub struct HeaderTerms {
+    /// Whether a job of the kind [`FAILURE`] follows its dead letter.
+    pub has_failure_job: bool,
+    /// The time within which it must start.
+    pub expiry_ms: Option<i64>,
+    /// Its batch, and whether a running part adds it.
+    pub part_of: Option<(Uuid, bool)>,
+    /// The call on the batch whose finishing job it is.
+    pub finishes: Option<NewBatch>,
+}
+
+/// A job that is ready to be sent.
+#[derive(Clone, Debug)]
+pub struct BuiltJob {
+    placed: PlacedJob,
+    queue: String,
+    id: String,
+    payload: String,
+    headers: Headers,
+}
+
+impl BuiltJob {
+    /// A job for a queue whose separator is a slash.
+    ///
+    /// # Errors
+    /// The fields are invalid.
+    pub fn new(mut job: NewJob<'_>, terms: &HeaderTerms, payload: String) -> Result<Self, String> {
+        job.expires = terms.expiry_ms.is_some();
+        let mut placed = job.place(Some("/")).map_err(|refusal| refusal.to_string())?;
+        let mut all = vec![(KIND_HEADER, job.kind.to_owned()), (own::GROUP, GROUP.to_owned())];
+        all.extend(terms.has_failure_job.then(|| (own::ON_FAILURE, FAILURE.to_owned())));
+        all.extend(terms.expiry_ms.map(|millis| (own::EXPIRY, millis.to_string())));
+        if let Some((batch, is_from_part)) = terms.part_of {
+            all.push((own::PART_OF, batch.to_string()));
+            let identity = part_identity(job.queue, &placed.partition, job.kind, job.id);
+            let group = GROUP.to_owned();
+            placed.terms.join(BatchRole::Part(NewPart { batch, identity, group, is_from_part }));
+        }
+        if let Some(batch) = &terms.finishes {
+            all.push((own::FINISHES, batch.id.to_string()));
+            placed.terms.join(BatchRole::Finishes(batch.clone()));
+        }
+        let mut headers = HeadersBuilder::new(HeaderLimits::default());
+        for (name, value) in &all {
+            headers.add_any(*name, value.as_str()).map_err(|error| error.to_string())?;
+        }
+        let (queue, id) = (job.queue.to_owned(), job.id.to_owned());
+        Ok(Self { placed, queue, id, payload, headers: headers.finish() })
+    }
+
+    /// The item of a push or a transaction.
+    pub fn message(&self) -> NewMessage<'_> {
+        NewMessage {
+            queue: &self.queue,
+            partition: &self.placed.partition,
+            transaction_id: Some(&self.id),
+            payload: self.payload.as_bytes(),
+            headers: self.headers.block(),
+            job: Some(&self.placed.terms),
+            ..NewMessage::default()
+        }
+    }
+}
