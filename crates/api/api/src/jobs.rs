@@ -35,6 +35,8 @@ pub struct JobStamp {
     pub producer: Option<String>,
     /// The ID of the batch that it finishes, or is a part of.
     pub batch: Option<Uuid>,
+    /// Whether the broker has enqueued it after another job's dead letter.
+    pub is_failure_job: bool,
 }
 
 /// A job as an application names it.

@@ -3,7 +3,7 @@
 use queen_api::BatchStall;
 use queen_model::Batch;
 use queen_record::ids::Micros;
-use queen_shell::{abridged, command_line};
+use queen_shell::{abridged, quoted};
 
 use crate::words::{counted, group_of};
 use crate::{Code, Finding};
@@ -39,14 +39,15 @@ pub fn of_batch(batch: &Batch, stall: &BatchStall, now: Micros) -> Finding {
     };
     let seconds = u64::try_from((now.0 - batch.opened.0) / 1_000_000).unwrap_or(0);
     let texts = [&*cause, "Its finishing job does not run before its deadline.", next_step];
-    let options = [("--queue", Some(&*batch.queue)), ("--partition", Some(&*batch.partition))];
+    let command = format!(
+        "queen job --partition={} -- {} {}",
+        quoted(&batch.partition),
+        quoted(&batch.queue),
+        quoted(&batch.name)
+    );
     Finding {
         queue: Some(batch.queue.clone()),
         key: batch.key.clone(),
-        ..Finding::of_wait(Code::StalledBatch, seconds, texts).with_command(command_line(
-            "job",
-            &options,
-            &batch.name,
-        ))
+        ..Finding::of_wait(Code::StalledBatch, seconds, texts).with_command(command)
     }
 }

@@ -174,6 +174,9 @@ fn explanation(job: &JobMatch, awaits_batch: bool) -> String {
                 .to_owned()
         }
         _ if job.status.is_none() => "The message is no longer stored.".to_owned(),
+        _ if job.stamp.is_failure_job => {
+            "The failure job of a dead letter with this ID.".to_owned()
+        }
         (_, Some(QUEUE_MODE)) => "A replay for the consumers without a group.".to_owned(),
         (_, Some(group)) => format!("A replay for the group {group}."),
         _ if job.groups.is_empty() => {

@@ -452,7 +452,13 @@ pub(crate) fn stamp(
     let kind = headers.get(KIND_HEADER).map(str::to_owned);
     let batch =
         headers.get(own::PART_OF).or_else(|| headers.get(own::FINISHES)).and_then(Uuid::parse);
-    JobStamp { message_id, kind, producer: producer.map(str::to_owned), batch }
+    JobStamp {
+        message_id,
+        kind,
+        producer: producer.map(str::to_owned),
+        batch,
+        is_failure_job: headers.get(own::LETTER).is_some(),
+    }
 }
 
 fn match_cost(found: &JobMatch) -> u64 {

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use queen_api::BatchStall;
-use queen_model::Batch;
+use queen_api::{BatchStall, DeadLetterQuery};
+use queen_model::{Batch, Partitions};
 use queen_record::ids::{Tenant, Uuid};
 
 use super::Scoped;
-use crate::Action::{Manage, Produce, Read};
+use super::manage::letters_of;
+use crate::Action::{self, Manage, Produce, Read};
 use crate::grants::{Names, Resource};
 use crate::{Error, Forbidden, JobCaller};
 
@@ -53,6 +54,26 @@ impl Scoped<'_> {
             .into());
         }
         Ok(self.api.jobs.cancel_batch(batch, deadline).await?)
+    }
+
+    /// The partitions in which to select dead letters. A caller that asks for all of a batch, but
+    /// lacks the action on the whole queue, gets those of the batch's own customer.
+    pub(super) fn letter_scope(
+        self,
+        action: Action,
+        query: &DeadLetterQuery,
+        scope: Partitions,
+    ) -> Partitions {
+        let of_customer = || {
+            let key = self.batch(query.tenant, query.batch?)?.key?;
+            let separator = self.separator(query.tenant, query.queue.as_deref()?).ok()???;
+            Some(Partitions::Prefix(key + &separator))
+        };
+        if scope == Partitions::All && !self.allows(action, letters_of(query)) {
+            of_customer().unwrap_or(scope)
+        } else {
+            scope
+        }
     }
 
     /// Lists only those on whose partitions the caller has `read`, and names only such queues.

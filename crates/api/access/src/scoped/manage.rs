@@ -122,9 +122,10 @@ impl Scoped<'_> {
     /// Needs `manage` on what is selected, and for all groups if all of them receive the copies.
     pub async fn replay_dead_letters(
         self,
-        request: BulkReplayRequest,
+        mut request: BulkReplayRequest,
         deadline: Duration,
     ) -> Result<BulkReplayed, Error> {
+        request.scope = self.letter_scope(Manage, &request.replay.filter, request.scope);
         let selected = letters_of(&request.replay.filter);
         let receivers = if request.replay.is_group_only { selected } else { selected.groups(None) };
         self.require_in(Manage, receivers, &request.scope)?;

@@ -69,8 +69,9 @@ impl Scoped<'_> {
     /// Needs `read` on what the query and the scope select.
     pub async fn list_dead_letters(
         self,
-        request: DeadLetterRequest,
+        mut request: DeadLetterRequest,
     ) -> Result<ListedLetters, Error> {
+        request.scope = self.letter_scope(Read, &request.query, request.scope);
         self.require_in(Read, letters_of(&request.query), &request.scope)?;
         Ok(self.api.dead_letters.list_dead_letters(request).await?)
     }

@@ -112,3 +112,17 @@ fn a_job_is_enqueued_with_a_priority_an_expiry_and_a_failure_kind() {
         assert_eq!(rig.cli(&format!("enqueue q send 1 {flags}")).code, Some(2), "{flags}");
     }
 }
+
+#[test]
+fn the_command_in_the_finding_of_a_stalled_batch_shows_that_batch() {
+    let rig = Fresh::new(&[]);
+    rig.seal_batch("-import", &["a"]);
+    let command = || {
+        let findings = rig.node.get("/api/v1/resources/findings");
+        let mut all = crate::client::rows(&findings["findings"]);
+        Some(all.find(|it| it["code"] == "stalled_batch")?["command"].as_str()?.to_owned())
+    };
+    eventually(|| command().is_some());
+    let arguments = command().unwrap().replace(['\'', '"'], "").replacen("queen ", "", 1);
+    assert!(rig.cli(&arguments).warned("").contains("1 pending"));
+}

@@ -224,3 +224,31 @@ fn a_batch_belongs_to_the_partition_of_its_finishing_job() {
     of("read queue=r").refused(&named("read", "acme"));
     assert_eq!(producer.ok(&named("cancel", "acme"))["reason"], "cancelled");
 }
+
+#[test]
+fn a_token_for_one_customer_lists_and_replays_its_own_dead_letters_of_a_batch() {
+    let node = start(&[]);
+    let admin = Caller::admin(node.address());
+    let part = |key| json!({"queue": "q", "kind": "parse", "key": key, "payload": 1, "transactionId": key, "consumerGroup": "g"});
+    let job = json!({"queue": "q", "kind": "done", "key": "acme", "payload": 1, "transactionId": "zip", "batch": {"parts": [part("acme"), part("globex")]}});
+    let opened = admin.ok(&format!("POST /api/v1/jobs/batch {job}"));
+    // The dead letters of another group are not those of the batch.
+    for group in ["g", "g", "audit", "audit"] {
+        let pop =
+            format!("GET /api/v1/pop/queue/q?consumerGroup={group}&subscriptionMode=all&batch=1");
+        let job = admin.ok(&pop)["messages"][0].take();
+        let ack = json!({"transactionId": job["transactionId"], "partitionId": job["partitionId"], "leaseId": job["leaseId"], "consumerGroup": group, "status": "dlq"});
+        admin.ok(&format!("POST /api/v1/ack {ack}"));
+    }
+    let query = format!("queue=q&batch={}", opened["batch"]["id"].as_str().unwrap());
+    let (list, replay) =
+        (format!("GET /api/v1/dlq?{query}"), format!("POST /api/v1/dlq/replay?{query}"));
+    assert_eq!(admin.ok(&list)["total"], 2);
+    let of = |grant| Caller::granted(node.address(), grant);
+    of("manage queue=q partition=globex/*").refused(&list);
+    of("read queue=q partition=acme/*").refused(&replay);
+    let acme = of("manage queue=q partition=acme/*");
+    assert_eq!(acme.ok(&list)["total"], 1);
+    assert_eq!(acme.ok(&replay)["replayed"], 1);
+    assert_eq!(admin.ok(&list)["messages"][0]["transactionId"], "globex");
+}

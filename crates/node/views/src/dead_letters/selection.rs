@@ -108,9 +108,10 @@ impl Content {
         let payload = || Ok::<_, Infallible>(&letter.payload);
         query.error.as_deref().is_none_or(|text| error_summary(&letter.error).contains(text))
             && query.signature.as_ref().is_none_or(|it| error_signature(&letter.error) == *it)
-            && query
-                .batch
-                .is_none_or(|id| self.header(own::PART_OF).and_then(Uuid::parse) == Some(id))
+            && query.batch.is_none_or(|id| {
+                self.header(own::PART_OF).and_then(Uuid::parse) == Some(id)
+                    && self.header(own::GROUP) == Some(&*letter.group)
+            })
             && query.filter.as_ref().is_none_or(|it| it.matches(self, payload) == Ok(true))
     }
 }

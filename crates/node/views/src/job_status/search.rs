@@ -186,7 +186,7 @@ impl<'a> Search<'a> {
             message_id: Some(timer.message_id),
             kind: Some(timer.kind.to_owned()),
             producer,
-            batch: None,
+            ..JobStamp::default()
         };
         let state = if timer.is_replaced { JobState::Replaced } else { JobState::Cancelled };
         Some(Found { partition: timer.partition.to_owned(), ..self.found(state, stamp) })

@@ -49,6 +49,8 @@ fn each_dead_letter_gets_one_failure_job_which_only_its_group_receives() {
             json!([failure, {"n": 1}, "7", {"kind": "mark", "trace": "t"}])
         );
         assert_eq!(rig.pop("q", "consumerGroup=h").len(), 0);
+        let found = rig.node.get("/api/v1/jobs?queue=q&transactionId=7").to_string();
+        assert!(found.contains("The failure job of") && !found.contains("A replay"), "{found}");
         // Its own failure starts nothing, and a replayed job that fails again gets another.
         rig.fail(&marked, "again");
         rig.client
