@@ -319,7 +319,7 @@ impl BatchEffect {
                 out.put_u64(offsets.end.0);
                 out.put_bool(*is_imported);
                 out.put_u32(length(identities.len()));
-                identities.iter().for_each(|hash| out.put(&hash.0));
+                out.extend(identities.iter().flat_map(|hash| hash.0));
             }
             Self::Seal { number, by, cancels } => {
                 out.put_u64(number.0);

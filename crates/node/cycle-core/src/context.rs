@@ -151,7 +151,7 @@ impl Context {
                     ExtensionEffect::Traits { id, traits }
                         if traits.priority != Priority::Normal =>
                     {
-                        self.engine.level_applied(state, *id)
+                        self.engine.level_applied(state, *id);
                     }
                     ExtensionEffect::Cancelled { id, .. } => {
                         self.engine.messages_removed(state, *id);

@@ -309,9 +309,7 @@ fn carry_out(
             verdicts,
         ));
     }
-    participants.batches.import(round, participants.timers, tenant, batches, |at| {
-        Some((parts.get(at as usize)?, &*stored.get(at as usize)?.1))
-    });
+    participants.batches.import(round, participants.timers, tenant, batches, (&parts, &stored));
     let place = |(part, item): Item| {
         let (id, verdicts) = stored.get(part as usize)?;
         let PushVerdict::Queued { offset, .. } = verdicts.get(item as usize)? else { return None };

@@ -147,6 +147,21 @@ impl<N: Node> Service<N> {
         Ok(begun)
     }
 
+    /// An export has the error of a failure job in plain text.
+    fn seal_error_header(&self, (tenant, queue): (Tenant, &str), item: &mut Item) {
+        if let Some(error) = item.headers.get_mut(own::ERROR) {
+            let is_encrypted = self.sealing().of(tenant, queue).is_due();
+            *error = self.data.reader.vault().stored_error(cut_reason(error), is_encrypted);
+        }
+    }
+
+    fn prepare_timers(&self, step: &mut ImportStep) -> Result<(), CallError> {
+        let of_batches = step.batches.batches.iter_mut().map(|(_, timer)| timer);
+        step.timers.iter_mut().chain(of_batches).try_for_each(|timer| {
+            crate::timers::prepare(step.tenant, std::slice::from_mut(timer), self.sealing())
+        })
+    }
+
     /// Stores the next lines of an import.
     pub async fn import(
         &self,
@@ -155,12 +170,9 @@ impl<N: Node> Service<N> {
     ) -> Result<Imported, CallError> {
         let ImportBatch { tenant, queue, export, positions: (from, to), mut items, .. } = batch;
         let mut runs = ConsumedRuns::default();
-        let is_encrypted = self.sealing().of(tenant, &queue).is_due();
         for item in &mut items {
             runs.correct(item);
-            if let Some(error) = item.headers.get_mut(own::ERROR) {
-                *error = self.data.reader.vault().stored_error(cut_reason(error), is_encrypted);
-            }
+            self.seal_error_header((tenant, &queue), item);
         }
         let checked: Result<Vec<_>, _> =
             items.iter().map(|item| Ok((item, item.check()?))).collect();
@@ -240,10 +252,8 @@ impl<N: Node> Service<N> {
                 failed: Micros(0),
             };
             if letter.transaction_id.len() > queen_model::TRANSACTION_ID_BYTES_MAX {
-                return Err(Refusal::BadRequest(
-                    "the transactionId of a dead letter is too long".to_owned(),
-                )
-                .into());
+                let text = "the transactionId of a dead letter is too long";
+                return Err(Refusal::BadRequest(text.to_owned()).into());
             }
             let message = source.and_then(|source| by_offset.get(&source).copied());
             step.letters.push((letter, metadata, (item.partition.clone(), message)));
@@ -252,10 +262,7 @@ impl<N: Node> Service<N> {
             consumed.into_iter().map(|((_, group), place)| (place, group.clone())).collect();
         step.readers =
             readers.into_iter().map(|(name, group)| (name.clone(), group.clone())).collect();
-        crate::timers::prepare(tenant, &mut step.timers, self.sealing())?;
-        for (_, timer) in &mut step.batches.batches {
-            crate::timers::prepare(tenant, std::slice::from_mut(timer), self.sealing())?;
-        }
+        self.prepare_timers(&mut step)?;
         step.queue = queue;
         self.call(deadline, |reply| Command::Import(Box::new(step), reply)).await
     }

@@ -203,7 +203,7 @@ impl Batches {
                 self.set_run(changes, (id, lane, ended.end), Some(run));
             }
             self.change(changes, run.batch, |batch| {
-                *ending(&mut batch.counts) += ended.end.0 - ended.start.0
+                *ending(&mut batch.counts) += ended.end.0 - ended.start.0;
             });
             if first <= offsets.start {
                 return;
@@ -407,7 +407,7 @@ impl Batches {
         match stored {
             Stored::Batch(batch) => self.insert(*batch),
             Stored::Chunk(number, hashes) => {
-                self.identities.entry(number).or_default().extend(&hashes)
+                self.identities.entry(number).or_default().extend(&hashes);
             }
             Stored::Run(key, batch, end) => {
                 self.runs.insert(key, Run { batch, end });

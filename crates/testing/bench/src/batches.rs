@@ -21,7 +21,7 @@ pub(crate) async fn store(
     ids: Range<u32>,
     are_parts: bool,
 ) -> anyhow::Result<()> {
-    let job = |kind: &str, id: String| json!({"queue": queue, "kind": kind, "key": "acme", "transactionId": id, "payload": {"document": id}});
+    let job = |kind: &str, id: String| json!({"queue": queue, "kind": kind, "key": "acme", "transactionId": id, "payload": {"l": 0, "s": 0, "t": 0}});
     let (count, mut jobs): (_, Vec<Value>) =
         (ids.len(), ids.map(|id| job("parse", id.to_string())).collect());
     if !are_parts {

@@ -8,7 +8,7 @@ use queen_model::{Batch, BatchEffect, BatchNumber};
 use queen_ops::enqueue::NewPart;
 use queen_ops::timer::TimerChange;
 use queen_planner_ingest::push::{PushPart, PushVerdict};
-use queen_record::ids::{Offset, Tenant};
+use queen_record::ids::{Offset, PartitionId, Tenant};
 
 use super::Batches;
 use crate::timers::Timers;
@@ -33,16 +33,20 @@ pub struct ImportedBatches {
     pub batches: Vec<(Batch, TimerChange)>,
 }
 
+/// The partition of a part, and the verdicts on its items.
+type Appended = (Option<PartitionId>, Vec<PushVerdict>);
+
 impl Batches {
     /// Call it after the messages were appended.
-    pub(crate) fn import<'v>(
+    pub(crate) fn import(
         &mut self,
         round: &mut Round<'_>,
         timers: &mut Timers,
         tenant: Tenant,
         imported: ImportedBatches,
-        stored: impl Fn(u32) -> Option<(&'v PushPart, &'v [PushVerdict])>,
+        (parts, stored): (&[PushPart], &[Appended]),
     ) {
+        let stored = |at: u32| Some((parts.get(at as usize)?, &stored.get(at as usize)?.1));
         for same in imported.parts.chunk_by(|one, next| {
             (one.place.0, one.part.batch, one.is_pending)
                 == (next.place.0, next.part.batch, next.is_pending)

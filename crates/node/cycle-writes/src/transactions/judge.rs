@@ -108,13 +108,7 @@ pub(super) fn judge_transaction(
     let has_jobs = pending.parts.iter().any(|(part, _)| !part.jobs.is_empty());
     let own =
         if has_jobs { with_checkpoint(round, &pending.prepared, passes()) } else { Passes::new() };
-    let judge = pushes::Judge {
-        ticket,
-        pending,
-        timers: participants.timers,
-        batches: participants.batches,
-        own: &own,
-    };
+    let judge = pushes::Judge { ticket, pending, participants, own: &own };
     let pushes = judge.judge(round, passes, &mut lookups, &mut duplicates);
     if let Err(rejection) = pushes.and_then(|()| {
         judge_positions(round, pending).map_err(|it| TransactionOutcome::RolledBack(it).into())

@@ -15,10 +15,10 @@ use queen_planner_ingest::push::{PushContext, PushPart};
 use queen_record::hash::queue_id;
 
 use super::{Duplicates, PendingTransaction};
-use crate::batches::Batches;
+
 use crate::jobs::{JudgedPart, Undecided};
+use crate::participants::Participants;
 use crate::streams;
-use crate::timers::Timers;
 use crate::transaction_outcome::{TransactionOutcome, of_refusal};
 
 /// Why a transaction is rolled back.
@@ -49,8 +49,7 @@ impl Rejection {
 pub(super) struct Judge<'a> {
     pub(super) ticket: u64,
     pub(super) pending: &'a PendingTransaction,
-    pub(super) timers: &'a Timers,
-    pub(super) batches: &'a Batches,
+    pub(super) participants: &'a Participants<'a>,
     /// The messages that it finishes, or stores a checkpoint for. Only needed if it has jobs.
     pub(super) own: &'a Passes,
 }
@@ -86,7 +85,8 @@ impl Judge<'_> {
         lookups: &mut Vec<Lookup>,
         duplicates: &mut Duplicates,
     ) -> Result<(), Rejection> {
-        let Self { ticket, pending, timers, batches, own } = *self;
+        let Self { ticket, pending, participants: Participants { timers, batches, .. }, own } =
+            *self;
         let refused = |refusal: Refusal| {
             Rejection::from(TransactionOutcome::RolledBack(of_refusal(&refusal)))
         };

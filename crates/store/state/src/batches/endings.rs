@@ -189,7 +189,7 @@ impl State {
                     );
                     match ended.last_mut() {
                         Some((Range { end, .. }, _)) if last == Some(status) => {
-                            *end = only(offset).end
+                            *end = only(offset).end;
                         }
                         _ => ended.push((only(offset), ending_of(status))),
                     }

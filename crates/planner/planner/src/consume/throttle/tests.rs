@@ -21,11 +21,13 @@ struct Rig {
     now: Micros,
 }
 
-fn key(partition: PartitionId) -> (super::KeyId, PartitionId) {
+fn key(partition: PartitionId) -> (super::key::KeyId, PartitionId) {
     (tx_hash(&(partition.0 / 1000).to_string()), partition)
 }
 
-fn whole((id, partition): (super::KeyId, PartitionId)) -> (super::KeyId, (PartitionId, Offset)) {
+fn whole(
+    (id, partition): (super::key::KeyId, PartitionId),
+) -> (super::key::KeyId, (PartitionId, Offset)) {
     (id, (partition, NO_END))
 }
 

@@ -102,7 +102,7 @@ proptest! {
             let (id, partition) = key(PartitionId(number * 1000));
             let slot = keys.find(id).unwrap_or_else(|| {
                 let mut key = Key::new(id, 0, Usage::default());
-                Lines::default().push_back(key.line_mut(Lane::Named), partition);
+                Lines::default().push_back(key.line_mut(Lane::Named, queen_model::Priority::Normal), partition);
                 keys.insert(key)
             });
             let turn = Turn { priority: Reverse(0), leases: 0, tag: order.into(), arrival: 0 };
