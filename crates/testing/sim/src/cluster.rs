@@ -287,7 +287,8 @@ fn begin_clients(world: &World, rng: &mut Rng) -> Vec<tokio::task::JoinHandle<()
         clients.push(tokio::spawn(next(rng).control(exhausted)));
     }
     clients.push(tokio::spawn(next(rng).work_unordered()));
-    clients.push(tokio::spawn(next(rng).run_batches()));
+    // A further draw would change the faults of every seed, and some seeds were chosen for theirs.
+    clients.push(tokio::spawn(next(&mut rng.clone()).run_batches()));
     if world.sizes.loses_pops {
         clients.push(tokio::spawn(next(rng).lose_pops()));
         clients.push(tokio::spawn(next(rng).lease_ahead()));

@@ -98,6 +98,8 @@ fn documented(method: &str, path: &str) -> Level {
         "POST" if is(&["/api/v1/jobs/enqueue", "/api/v1/jobs/prepare", "/api/v1/jobs/cancel"]) => {
             Level::WriteOnly
         }
+        "POST" if is(&["/api/v1/jobs/batch/read"]) => Level::ReadOnly,
+        "POST" if is(&["/api/v1/jobs/batch", "/api/v1/jobs/batch/cancel"]) => Level::WriteOnly,
         "POST" if is(&["/api/v1/push", "/api/v1/timers", "/api/v1/ephemeral/push"]) => {
             Level::WriteOnly
         }

@@ -102,6 +102,8 @@ pub(super) struct Rare {
     pub(super) not_before: Micros,
     /// The first expiry since one of its leases was acknowledged; the latest time without one.
     pub(super) first_expiry: Micros,
+    /// Whether it is in the count of [`Key::trim`].
+    is_counted: bool,
 }
 
 impl Rare {
@@ -112,6 +114,7 @@ impl Rare {
         high: Line::EMPTY,
         low: Line::EMPTY,
         first_expiry: Micros(i64::MAX),
+        is_counted: false,
     };
 }
 
@@ -138,8 +141,6 @@ pub(super) struct Key {
     /// For a key that is one partition, the level of that. It selects the index of its turn.
     pub(super) level: Priority,
     rare: Option<Box<Rare>>,
-    /// Whether `rare` is in the count of [`Key::trim`].
-    is_rare_counted: bool,
 }
 
 impl Key {
@@ -159,7 +160,6 @@ impl Key {
             rotation: Rotation::default(),
             level: Priority::Normal,
             rare: None,
-            is_rare_counted: false,
         }
     }
 
@@ -180,17 +180,20 @@ impl Key {
 
     /// Frees a [`Rare`] that is no longer needed, and updates the count of those that are.
     pub(super) fn trim(&mut self, now: Micros, count: &mut usize) {
+        *count -= usize::from(self.is_rare_counted());
         self.rare.take_if(|rare| {
             [rare.line, rare.high, rare.low].iter().all(|line| line.is_empty())
                 && rare.not_before <= now
                 && rare.first_expiry == Rare::NONE.first_expiry
         });
-        let was_counted = std::mem::replace(&mut self.is_rare_counted, self.rare.is_some());
-        *count = *count + usize::from(self.is_rare_counted) - usize::from(was_counted);
+        if let Some(rare) = &mut self.rare {
+            rare.is_counted = true;
+            *count += 1;
+        }
     }
 
     pub(super) fn is_rare_counted(&self) -> bool {
-        self.is_rare_counted
+        self.rare().is_counted
     }
 
     pub(super) fn forget_expiry(&mut self) {
