@@ -1,4 +1,6 @@
 # Scales the Deployment `caller` to the number of partitions that its group can work on. See docs/autoscaling.md.
+#
+# KEDA runs in another namespace. Admit it to the broker as that page says, or no worker starts from zero.
 apiVersion: keda.sh/v1alpha1
 kind: ScaledObject
 metadata:
@@ -33,7 +35,7 @@ spec:
       name: queen-reader
       key: token
 ---
-# The workers. If you have a Deployment already, remove this one, and copy its grace period. KEDA sets `replicas`.
+# The workers. If you have a Deployment already, remove this one, and copy its labels and its grace period. KEDA sets `replicas`.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -43,7 +45,8 @@ spec:
     matchLabels: { app: caller }
   template:
     metadata:
-      labels: { app: caller }
+      # The broker's network policy admits pods with the second label. Its value is the name of the cluster.
+      labels: { app: caller, queenmq.com/client: queen }
     spec:
       # Keep this above your longest task, which here takes up to 600 seconds. Scaling down can stop a busy pod, and
       # Kubernetes kills it after this time, by default 30 seconds. A killed Celery task without acks_late is lost.

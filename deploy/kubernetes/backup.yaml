@@ -32,6 +32,9 @@ spec:
         rules:
           - { action: FailJob, onExitCodes: { operator: In, values: [3] } }
       template:
+        metadata:
+          # The network policy admits pods with this label. Its value is the name of the cluster.
+          labels: { queenmq.com/client: queen }
         spec:
           restartPolicy: Never
           enableServiceLinks: false

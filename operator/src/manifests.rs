@@ -371,11 +371,14 @@ pub(crate) fn container_security() -> Value {
 }
 
 #[cfg(test)]
+mod policy_tests;
+
+#[cfg(test)]
 mod tests {
     use super::*;
     use crate::crd::{Status, Variable, example};
 
-    fn of(cluster: &QueenCluster) -> Manifests<'_> {
+    pub(super) fn of(cluster: &QueenCluster) -> Manifests<'_> {
         Manifests {
             cluster,
             pod_host: POD_HOST,
