@@ -15,15 +15,19 @@ const QUEUES: &str = "/api/v1/resources/queues";
 
 /// The status of a GET with exactly these headers.
 fn status(node: &Program, path: &str, headers: &str) -> u16 {
+    response(node, path, headers)[9..12].parse().unwrap()
+}
+
+fn response(node: &Program, path: &str, headers: &str) -> String {
     let port = node.address().rsplit_once(':').unwrap().1;
-    let request = format!("GET {path} HTTP/1.1\r\n{headers}\r\n");
-    let mut line = [0; 12];
-    send_raw(format!("127.0.0.1:{port}"), request.as_bytes()).read_exact(&mut line).unwrap();
-    String::from_utf8_lossy(&line[9..]).parse().unwrap()
+    let request = format!("GET {path} HTTP/1.0\r\n{headers}\r\n");
+    let mut text = String::new();
+    send_raw(format!("127.0.0.1:{port}"), request.as_bytes()).read_to_string(&mut text).unwrap();
+    text
 }
 
 #[test]
-fn a_closed_node_serves_no_proxy() {
+fn a_closed_node_serves_no_request_with_the_header_of_a_proxy() {
     let (closed, open) = (Program::fresh(&[CLOSED]), Program::fresh(&[]));
     assert_eq!(status(&closed, QUEUES, "Host: localhost\r\n"), 200);
     for header in ["X-Forwarded-For: 192.0.2.1", "Forwarded: for=192.0.2.1", "Via: 1.1 proxy"] {
@@ -45,6 +49,20 @@ fn a_browser_must_ask_for_a_listed_host() {
     assert_eq!(ask(&node, "192.0.2.1:6632", browser), 200);
     let listed = Program::fresh(&[("QUEEN_ALLOWED_HOSTS", "queen.example")]);
     assert_eq!(ask(&listed, "queen.example", browser), 200);
+}
+
+#[test]
+fn a_program_with_the_headers_of_a_browser_is_told_the_setting() {
+    let headers = "Host: queen.example\r\nAccept-Language: en-US,*\r\nConnection: close\r\n";
+    let refusal = response(&Program::fresh(&[]), QUEUES, headers);
+    assert!(
+        refusal.contains(" 421 ") && refusal.contains("QUEEN_ALLOWED_HOSTS. A program"),
+        "{refusal}"
+    );
+    assert_eq!(
+        status(&Program::fresh(&[("QUEEN_ALLOWED_HOSTS", "queen.example")]), QUEUES, headers),
+        200
+    );
 }
 
 #[test]

@@ -8,7 +8,7 @@ use crate::app::App;
 /// Whom the HTTP port serves. The default is everybody.
 #[derive(Clone, Debug, Default)]
 pub struct Audience {
-    /// Whether other machines and proxies get only `/health`.
+    /// Whether other machines, and requests with a proxy's header, get only `/health`.
     pub is_this_machine_only: bool,
     /// If set, a browser must ask for one of these names, for `localhost` or for an address.
     pub browser_hosts: Option<Vec<String>>,

@@ -16,7 +16,7 @@ CONF
 }
 
 start_haproxy() {
-  haproxy -db -f "$REPOSITORY/deploy/proxy/haproxy.cfg" &
+  haproxy -db -f "$1" &
   proxy=$!
 }
 
@@ -24,6 +24,21 @@ stop_proxy() { kill "$proxy"; wait "$proxy" || true; }
 proxied() { QUEEN_URL=https://proxy/queen QUEEN_CA_FILE=proxy.crt queen "$@"; }
 request() { curl -fsS --cacert proxy.crt --oauth2-bearer "$QUEEN_TOKEN" "https://proxy/queen$1" "${@:2}"; }
 messages() { queen pop "$1" --group "$2" --batch 1000; queen pop "$1" --group "$2" --batch 1000; }
+
+# Checks the file $2 of the proxy $1, with a closed node on the proxy's own machine as its only server.
+check_closed() {
+  step "$1: a closed node on the same machine"
+  cp prod/ca.crt /etc/queen-proxy/ca.crt
+  sed 's/ [abc]:6632/ 127.0.0.1:6632/' "$2" >closed.conf
+  env -i QUEEN_TLS_CERT_FILE=prod/hosts/a/node.pem QUEEN_TLS_KEY_FILE=prod/hosts/a/node.pem "$BINARY" --data-dir closed &
+  local node=$!
+  "start_$1" "$home/closed.conf"
+  eventually request /health
+  refused 'error: 403' request /api/v1/resources/queues
+  stop_proxy
+  kill "$node"
+  wait "$node"
+}
 
 # Checks the proxy that the command after $1 starts.
 check() {
@@ -67,8 +82,10 @@ openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=p
 cat proxy.crt proxy.key >/etc/queen-proxy/proxy.pem
 openssl rand -hex $((1500 * 550)) | fold -w 1100 | jq -Rc '{text: .}' >payloads
 
+check_closed nginx "$REPOSITORY/deploy/proxy/nginx.conf"
+check_closed haproxy "$REPOSITORY/deploy/proxy/haproxy.cfg"
 check nginx start_nginx "$REPOSITORY/deploy/proxy/nginx.conf"
-check haproxy start_haproxy
+check haproxy start_haproxy "$REPOSITORY/deploy/proxy/haproxy.cfg"
 
 step 'an import of 1,500 messages of 1.1 kB through nginx with its defaults'
 echo 'server { listen 80; location / { proxy_pass https://a:6632; } }' >plain.conf
