@@ -1,10 +1,13 @@
 """The outbox example against PostgreSQL. The slow tier starts the server, and names this file to pytest."""
 
 import asyncio
+import ctypes
 import json
 import os
 import random
 import signal
+import socket
+import struct
 import subprocess
 import sys
 from collections import defaultdict
@@ -40,8 +43,8 @@ class Rig:
     def value(self, query):
         return self.database.execute(query).fetchone()[0]
 
-    def start(self, url, stderr=None):
-        environment = {**os.environ, "DATABASE_URL": self.dsn, "QUEEN_URL": url, "PYTHONPATH": str(ROOT / "src")}
+    def start(self, url, stderr=None, dsn=None):
+        environment = {**os.environ, "DATABASE_URL": dsn or self.dsn, "QUEEN_URL": url, "PYTHONPATH": str(ROOT / "src")}
         environment.pop("QUEEN_TOKEN", None)
         self.relays.append(subprocess.Popen([sys.executable, EXAMPLE / "relay.py"], env=environment, stderr=stderr))
         return self.relays[-1]
@@ -444,3 +447,67 @@ async def test_a_relay_waits_while_the_database_is_read_only(rig, proxy, tmp_pat
         rig.insert(rig.database, "a", 2)
     await rig.drained()
     assert await rig.arrived() == {"a": [1, 2]}
+
+
+def silence(connection):
+    """Makes the kernel drop every packet for a socket, as if its host were gone."""
+    so_attach_filter, drop_all = 26, ctypes.create_string_buffer(struct.pack("HBBI", 6, 0, 0, 0))
+    connection.setsockopt(socket.SOL_SOCKET, so_attach_filter, struct.pack("HP", 1, ctypes.addressof(drop_all)))
+
+
+@pytest.mark.parametrize("is_open", [False, True])
+async def test_a_relay_leaves_a_silent_host_for_the_next(rig, url, tmp_path, is_open):
+    directory, writers = rig.database.info.host, []
+
+    async def copy(reader, writer):
+        while data := await reader.read(1 << 16):
+            writer.write(data)
+
+    async def forward(reader, writer):
+        server_reader, server_writer = await asyncio.open_unix_connection(f"{directory}/.s.PGSQL.5432")
+        writers.extend([writer, server_writer])
+        await asyncio.gather(copy(reader, server_writer), copy(server_reader, writer), return_exceptions=True)
+
+    first, log = await asyncio.start_server(forward, "127.0.0.1", 0), tmp_path / "relay.log"
+    dsn = make_conninfo(rig.dsn, host=f"127.0.0.1,{directory}", port=f"{first.sockets[0].getsockname()[1]},5432")
+    if not is_open:
+        silence(first.sockets[0])
+    with log.open("w") as stderr:
+        rig.start(url, stderr, dsn)
+    rig.insert(rig.database, "a", 1)
+    await rig.drained()
+    assert bool(writers) == is_open
+    if is_open:
+        silence(first.sockets[0])
+        silence(writers[0].get_extra_info("socket"))
+    rig.insert(rig.database, "a", 2)
+    await rig.drained()
+    assert await rig.arrived() == {"a": [1, 2]}
+    assert directory in log.read_text()
+    for closable in [first, *writers]:
+        closable.close()
+
+
+@pytest.mark.parametrize("moment", ["before its start", "before schema.sql", "while it runs"])
+async def test_a_relay_starts_a_new_outbox_in_a_schema_without_rows(rig, url, moment):
+    first = rig.start(url)
+    rig.insert(rig.database, "a", 1)
+    await rig.drained()
+    if moment != "while it runs":
+        kill(first)
+    rig.database.execute("DELETE FROM outbox_state")
+    if moment == "before schema.sql":
+        rig.database.execute(SCHEMA.read_text())
+    if moment != "while it runs":
+        rig.start(url)
+    rig.insert(rig.database, "a", 2)
+    await rig.drained()
+    assert await rig.arrived() == {"a": [1, 2]}
+
+
+async def test_a_relay_does_not_start_anew_with_claimed_rows(rig, url, tmp_path):
+    rig.insert(rig.database, "a", 1)
+    rig.database.execute("SELECT outbox_claim(); DELETE FROM outbox_state")
+    with (tmp_path / "relay.log").open("w") as stderr:
+        assert await asyncio.to_thread(rig.start(url, stderr).wait, PATIENCE) == 1
+    assert "After a restore" in (tmp_path / "relay.log").read_text()

@@ -11,13 +11,22 @@ from collections.abc import Iterator
 from typing import Any
 
 import psycopg
-from psycopg.errors import ReadOnlySqlTransaction
+from psycopg.conninfo import conninfo_to_dict, make_conninfo
+from psycopg.errors import NoDataFound, ReadOnlySqlTransaction
 
 from queen_client import Client, Conflict, Forbidden, Full, Invalid, JobKind, Json, Transaction, Unavailable
 
 NAMESPACE = "outbox"
 POLL_SECONDS = 0.1
 PAUSE_SECONDS_MAX = 64
+# A silent host is given up after 5 seconds, also on an open connection. DATABASE_URL can set other values.
+TIMEOUTS = {
+    "connect_timeout": 5,
+    "keepalives_idle": 2,
+    "keepalives_interval": 1,
+    "keepalives_count": 3,
+    "tcp_user_timeout": 5000,
+}
 
 # A queue and a key.
 Key = tuple[str, str]
@@ -124,12 +133,21 @@ def relay_batch(database: psycopg.Connection[Any], queen: Client, name: str, pau
         time.sleep(POLL_SECONDS)
 
 
+def name_of(database: psycopg.Connection[Any]) -> str:
+    """The name of the outbox. A copy of the schema has none, and starts as a new outbox."""
+    while not (state := database.execute("SELECT name FROM outbox_state").fetchone()):
+        if database.execute("SELECT 1 FROM outbox WHERE batch IS NOT NULL LIMIT 1").fetchone():
+            sys.exit("outbox_state is empty, and rows may have been sent: see 'After a restore' in docs/outbox.md")
+        database.execute("INSERT INTO outbox_state DEFAULT VALUES ON CONFLICT DO NOTHING")
+    return str(state[0])
+
+
 def relay(database: psycopg.Connection[Any], queen: Client) -> None:
     # A claim must be durable before it is sent, and must see what was committed while it waited for its lock.
     database.execute("SET synchronous_commit = on")
     database.execute("SET default_transaction_isolation = 'read committed'")
-    [(name,)] = database.execute("SELECT name FROM outbox_state").fetchall()
-    pauses = Pauses()
+    name, pauses = name_of(database), Pauses()
+    log.info("reading the outbox %s on %s, port %s", name, database.info.host, database.info.port)
     while True:
         if database.execute("SELECT 1 FROM outbox ORDER BY position LIMIT 1").fetchone():
             relay_batch(database, queen, name, pauses)
@@ -141,7 +159,8 @@ def relay(database: psycopg.Connection[Any], queen: Client) -> None:
 
 
 def main() -> None:
-    url = os.environ["DATABASE_URL"]
+    logging.basicConfig(level=logging.INFO, format="%(message)s")
+    url = make_conninfo(**TIMEOUTS | conninfo_to_dict(os.environ["DATABASE_URL"]))
     with Client.from_env() as queen:
         while True:
             try:
@@ -150,7 +169,7 @@ def main() -> None:
                     url, autocommit=True, application_name="outbox relay", target_session_attrs="read-write"
                 ) as database:
                     relay(database, queen)
-            except (psycopg.OperationalError, ReadOnlySqlTransaction, Unavailable) as error:
+            except (psycopg.OperationalError, NoDataFound, ReadOnlySqlTransaction, Unavailable) as error:
                 log.warning("starting again in a second: %s", error)
                 time.sleep(1)
 
