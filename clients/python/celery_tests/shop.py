@@ -163,6 +163,9 @@ def create(settings):
     app.task(work, name="late_work", **common, **LATE)
     app.task(slow_failure, name="late_slow_failure", **common, **LATE)
     app.task(slow_failure, name="rejected_failure", acks_on_failure_or_timeout=False, **common, **LATE)
+    app.task(slow_failure, name="unacked_failure", acks_on_failure=False, **common, **LATE)
+    only_failures = {"acks_on_failure": True, "acks_on_failure_or_timeout": False}
+    app.task(slow_failure, name="acked_failure", **only_failures, **common, **LATE)
     for function in (requeue, fail, block_first, nap, kill_worker):
         app.task(function, name=function.__name__, **common, **LATE)
     return app

@@ -90,11 +90,12 @@ def test_the_failed_share_and_the_job_time_are_those_of_the_tasks(new_site, task
     assert figures(site)["failureRate"] == 0.75
 
 
-def test_a_task_that_raises_and_is_rejected_fails_once(new_site) -> None:
+@pytest.mark.parametrize("task", ["rejected_failure", "unacked_failure", "acked_failure"])
+def test_a_task_that_raises_fails_once_whether_it_is_rejected_or_not(new_site, task) -> None:
     site = new_site(task_ignore_result=True)
     site.worker(concurrency=1)
     for n in range(3):
-        site.send("rejected_failure", f"task-{n}", 0, queen_key="acme")
+        site.send(task, f"task-{n}", 0, queen_key="acme")
     site.wait("task", "end", count=3)
     # Its report follows those of the failures.
     site.send("early", "last", queen_key="globex")

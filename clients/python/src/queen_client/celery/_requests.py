@@ -75,8 +75,9 @@ def _on_failure(reference: Any, run: Any, exc_info: Any, *arguments: object, **o
     delivery.has_raised_reject = isinstance(error, Reject)
     # A retry has the exception that caused it, if any.
     cause = getattr(error, "exc", None) if isinstance(error, TaskPredicate) else error
-    # Celery rejects such a task itself.
-    is_rejected = not request.task.acks_on_failure_or_timeout and not isinstance(error, _NOT_REJECTED)
+    # Celery rejects such a task itself. Version 5.7 has a setting for failures alone.
+    acks = request.task.acks_on_failure if VERSION >= (5, 7) else request.task.acks_on_failure_or_timeout
+    is_rejected = not acks and not isinstance(error, _NOT_REJECTED)
     if isinstance(error, Reject) or is_rejected:
         # The broker counts the rejection of a message that still has its lease.
         _report_end(delivery, run(), has_failed=None if request.task.acks_late else True)
