@@ -48,3 +48,16 @@ tests:
           - { labels: '{alertname="QueenClusterNotCommitting"}', value: 16 }
           - { labels: '{alertname="QueenClusterBlocked"}', value: 16 }
           - { labels: '{alertname="QueenClusterNotReady"}', value: 16 }
+
+  - name: the alerts with a long delay fire although every 19th scrape is missed
+    interval: 15s
+    input_series:
+      - { series: 'queen_operator_leader{instance="i"}', values: "1x17 stale 1x17 stale 1x17 stale 1x17 stale 1x17 stale 1x17 stale 1x17 stale 1x17" }
+      - { series: 'queen_operator_cluster_phase{instance="i",queencluster="a/down",phase="Ready"}', values: "0x14 stale 0x17 stale 0x17 stale 0x17 stale 0x17 stale 0x17 stale 0x17 stale 0x17" }
+      - { series: 'queen_operator_cluster_phase{instance="i",queencluster="a/blocked",phase="Blocked"}', values: "1x15 stale 1x17 stale 1x17 stale 1x17 stale 1x17 stale 1x17 stale 1x17 stale 1x17" }
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 35m
+        exp_samples:
+          - { labels: '{alertname="QueenClusterBlocked"}', value: 1 }
+          - { labels: '{alertname="QueenClusterNotReady"}', value: 1 }

@@ -31,7 +31,8 @@ groups:
           description: "Run queen-operator status, and see docs/cluster.md."
 
       - alert: QueenClusterBlocked
-        expr: queen_operator_cluster_phase{phase="Blocked"} == 1
+        # last_over_time keeps a missed scrape from restarting the delay.
+        expr: last_over_time(queen_operator_cluster_phase{phase="Blocked"}[2m]) == 1
         for: 10m
         keep_firing_for: 2m
         labels: { severity: warning }
@@ -40,7 +41,9 @@ groups:
           description: "kubectl get queencluster -o wide shows the reason."
 
       - alert: QueenClusterNotReady
-        expr: queen_operator_cluster_phase{phase="Ready"} == 0 unless ignoring (phase) queen_operator_cluster_phase{phase="Blocked"} == 1
+        expr: |
+          last_over_time(queen_operator_cluster_phase{phase="Ready"}[2m]) == 0
+          unless ignoring (phase) last_over_time(queen_operator_cluster_phase{phase="Blocked"}[2m]) == 1
         for: 30m
         keep_firing_for: 2m
         labels: { severity: warning }

@@ -928,3 +928,36 @@ tests:
       - { series: 'queen_dlq_depth_by_queue{instance="a", queue="old"}', values: "7x4 stale 7x25" }
     alert_rule_test:
       - { eval_time: 20m, alertname: QueenDeadLetters, exp_alerts: [] }
+
+  - name: every alert with a long delay fires although every 19th scrape is missed
+    interval: 15s
+    input_series:
+      - { series: 'up{instance="a", job="queen"}', values: "1x17 0 1x17 0 1x17 0 1x17 0 1x17 0 1x17 0 1x17 0 1x17" }
+      - { series: 'queen_raft_placement_pending{instance="a"}', values: &gaps1 "1x17 stale 1x17 stale 1x17 stale 1x17 stale 1x17 stale 1x17 stale 1x17 stale 1x17" }
+      - { series: 'queen_serving{instance="a"}', values: &gaps0 "0x17 stale 0x17 stale 0x17 stale 0x17 stale 0x17 stale 0x17 stale 0x17 stale 0x17" }
+      - { series: 'queen_stuck_partition_expired_leases{instance="a", queue="q", group="g"}', values: *gaps1 }
+      - { series: 'queen_disk_used_ratio{instance="a"}', values: *gaps1 }
+      - { series: 'queen_expiry_suspended{instance="a", queue="q"}', values: *gaps1 }
+      - { series: 'queen_group_oldest_wait_seconds{instance="a", queue="q", group="g"}', values: &gaps1000 "1000x17 stale 1000x17 stale 1000x17 stale 1000x17 stale 1000x17 stale 1000x17 stale 1000x17 stale 1000x17" }
+      - { series: 'queen_queue_unread_wait_seconds{instance="a", queue="q"}', values: *gaps1000 }
+      - { series: 'queen_group_failing_keys{instance="a", queue="q", group="g"}', values: *gaps1 }
+      - { series: 'queen_backlog_stats_age_seconds{instance="a"}', values: *gaps1000 }
+      - { series: 'queen_link_follower_state{instance="a", state="waiting"}', values: *gaps1 }
+      - { series: 'queen_link_lag_seconds{instance="a"}', values: *gaps1000 }
+      - { series: 'queen_tls_certificate_expiry_timestamp_seconds{instance="a"}', values: &gaps1000000 "1000000x17 stale 1000000x17 stale 1000000x17 stale 1000000x17 stale 1000000x17 stale 1000000x17 stale 1000000x17 stale 1000000x17" }
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 35m
+        exp_samples:
+          - { labels: '{alertname="QueenPlacementPending"}', value: 1 }
+          - { labels: '{alertname="QueenNotServing"}', value: 1 }
+          - { labels: '{alertname="QueenPartitionStuck"}', value: 1 }
+          - { labels: '{alertname="QueenDiskFilling"}', value: 1 }
+          - { labels: '{alertname="QueenExpirySuspended"}', value: 1 }
+          - { labels: '{alertname="QueenConsumerStopped"}', value: 1 }
+          - { labels: '{alertname="QueenQueueUnread"}', value: 1 }
+          - { labels: '{alertname="QueenJobsFailing"}', value: 1 }
+          - { labels: '{alertname="QueenBacklogUnknown"}', value: 1 }
+          - { labels: '{alertname="QueenStandbyWaiting"}', value: 1 }
+          - { labels: '{alertname="QueenStandbyLagging"}', value: 1 }
+          - { labels: '{alertname="QueenCertificateExpiring"}', value: 1 }

@@ -4,6 +4,9 @@
 #
 # A missed scrape removes all series of a node. keep_firing_for, which needs Prometheus 2.42, keeps an alert firing across that gap.
 # The alerts without it have an expression that still holds in the gap.
+#
+# The gap would also restart the delay of a pending alert, so an alert with a delay of 5 minutes or more reads its gauges with last_over_time.
+# If a series disappears when its cause ends, `and on (instance) up == 0` limits that to the gap.
 groups:
   - name: queen
     rules:
@@ -41,7 +44,7 @@ groups:
           description: "Its tenants are not served. Run queen cluster status, and see docs/raft-groups.md."
 
       - alert: QueenPlacementPending
-        expr: max without (group) (queen_raft_placement_pending) == 1
+        expr: max without (group) (last_over_time(queen_raft_placement_pending[2m])) == 1
         for: 30m
         keep_firing_for: 2m
         labels: { severity: warning }
@@ -59,7 +62,7 @@ groups:
           description: "Writes time out. Check the disks of the voters and the links between them."
 
       - alert: QueenNotServing
-        expr: queen_serving == 0
+        expr: last_over_time(queen_serving[2m]) == 0
         for: 5m
         keep_firing_for: 2m
         labels: { severity: warning }
@@ -67,7 +70,10 @@ groups:
           summary: "{{ $labels.instance }} is running but not serving; /health gives the reason"
 
       - alert: QueenPartitionStuck
-        expr: max without (instance, pod, container, endpoint) (queen_stuck_partition_expired_leases) > 0
+        expr: |
+          max without (instance, pod, container, endpoint) (
+            queen_stuck_partition_expired_leases or last_over_time(queen_stuck_partition_expired_leases[2m]) and on (instance) up == 0
+          ) > 0
         for: 5m
         keep_firing_for: 2m
         labels: { severity: warning }
@@ -129,7 +135,7 @@ groups:
           description: "Consumers are still served. Enlarge the volume, or run queen usage to see what holds the space. See docs/retention.md."
 
       - alert: QueenDiskFilling
-        expr: max without (group) (predict_linear(queen_disk_used_ratio[6h], 86400) > 0.85 and queen_disk_used_ratio > 0.6)
+        expr: max without (group) (predict_linear(queen_disk_used_ratio[6h], 86400) > 0.85 and last_over_time(queen_disk_used_ratio[2m]) > 0.6)
         for: 30m
         keep_firing_for: 2m
         labels: { severity: warning }
@@ -137,7 +143,10 @@ groups:
           summary: "{{ $labels.instance }} will reject pushes within a day if its disk keeps filling"
 
       - alert: QueenExpirySuspended
-        expr: max by (cluster, namespace, tenant, queue) (queen_expiry_suspended) == 1
+        expr: |
+          max by (cluster, namespace, tenant, queue) (
+            queen_expiry_suspended or last_over_time(queen_expiry_suspended[2m]) and on (instance) up == 0
+          ) == 1
         for: 5m
         keep_firing_for: 2m
         labels: { severity: warning }
@@ -158,8 +167,12 @@ groups:
         # A retry wait is excused if the handler asked for it without an error.
         # The second series exists only while the group has a live consumer.
         expr: |
-          max by (cluster, namespace, tenant, queue, group) (queen_group_oldest_wait_seconds) > 900
-          unless max by (cluster, namespace, tenant, queue, group) (queen_group_unexplained_wait_seconds) <= 900
+          max by (cluster, namespace, tenant, queue, group) (
+            queen_group_oldest_wait_seconds or last_over_time(queen_group_oldest_wait_seconds[2m]) and on (instance) up == 0
+          ) > 900
+          unless max by (cluster, namespace, tenant, queue, group) (
+            queen_group_unexplained_wait_seconds or last_over_time(queen_group_unexplained_wait_seconds[2m]) and on (instance) up == 0
+          ) <= 900
         for: 5m
         keep_firing_for: 2m
         labels: { severity: warning }
@@ -171,7 +184,9 @@ groups:
         # A queue that was fetched in the last 25 hours has a reader. A node forgets its fetches when it restarts, so the
         # history of the series counts too.
         expr: |
-          max by (cluster, namespace, tenant, queue) (queen_queue_unread_wait_seconds) > 900
+          max by (cluster, namespace, tenant, queue) (
+            queen_queue_unread_wait_seconds or last_over_time(queen_queue_unread_wait_seconds[2m]) and on (instance) up == 0
+          ) > 900
           unless on (cluster, namespace, tenant, queue) queen_queue_fetch_age_seconds
           unless on (cluster, namespace, tenant, queue) min_over_time(queen_queue_fetch_age_seconds[24h]) < 3600
         for: 5m
@@ -191,13 +206,17 @@ groups:
             unless sum by (cluster, namespace, tenant, queue, group) (increase(queen_group_failed_attempts_total[5m]))
               <= sum by (cluster, namespace, tenant, queue, group) (increase(queen_group_completed_messages_total[5m]))
           ) or (
-            max by (cluster, namespace, tenant, queue, group) (queen_group_failing_keys)
+            max by (cluster, namespace, tenant, queue, group) (
+              queen_group_failing_keys or last_over_time(queen_group_failing_keys[2m]) and on (instance) up == 0
+            )
             and sum by (cluster, namespace, tenant, queue, group) (increase(queen_group_failed_attempts_total[5m])) >= 20
             unless 19 * sum by (cluster, namespace, tenant, queue, group) (increase(queen_group_failed_attempts_total[5m]))
               <= sum by (cluster, namespace, tenant, queue, group) (increase(queen_group_completed_messages_total[5m]))
           ) or (
-            max by (cluster, namespace, tenant, queue, group) (queen_group_failing_keys)
-            and max by (cluster, namespace, tenant, queue, group) (queen_group_failing_keys offset 10m)
+            max by (cluster, namespace, tenant, queue, group) (
+              queen_group_failing_keys or last_over_time(queen_group_failing_keys[2m]) and on (instance) up == 0
+            )
+            and max by (cluster, namespace, tenant, queue, group) (last_over_time(queen_group_failing_keys[2m] offset 10m))
           )
         for: 10m
         keep_firing_for: 2m
@@ -208,7 +227,9 @@ groups:
 
       - alert: QueenBacklogUnknown
         # Every leader has the second series, even if it has no backlog figures at all.
-        expr: queen_backlog_stats_age_seconds > 900 or (queen_consumer_group_lag_complete unless queen_backlog_stats_age_seconds)
+        expr: |
+          last_over_time(queen_backlog_stats_age_seconds[2m]) > 900
+          or (last_over_time(queen_consumer_group_lag_complete[2m]) unless last_over_time(queen_backlog_stats_age_seconds[2m]))
         for: 5m
         keep_firing_for: 2m
         labels: { severity: warning }
@@ -245,7 +266,7 @@ groups:
           description: "queen keys shows the keys that are at a cap, and the leader's log names the partitions. See docs/keys.md."
 
       - alert: QueenBackupOverdue
-        expr: time() - max by (cluster, namespace) (queen_backup_last_success_timestamp_seconds > 0) > 26 * 3600
+        expr: time() - max by (cluster, namespace) (last_over_time(queen_backup_last_success_timestamp_seconds[10m]) > 0) > 26 * 3600
         for: 5m
         keep_firing_for: 2m
         labels: { severity: critical }
@@ -331,7 +352,7 @@ groups:
           description: "Run queen standby status for the cause."
 
       - alert: QueenStandbyWaiting
-        expr: queen_link_follower_state{state="waiting"} == 1
+        expr: last_over_time(queen_link_follower_state{state="waiting"}[2m]) == 1
         for: 5m
         keep_firing_for: 2m
         labels: { severity: warning }
@@ -340,7 +361,7 @@ groups:
           description: "Run queen standby status for the cause. A failover now loses every write since copying stopped."
 
       - alert: QueenStandbyLagging
-        expr: queen_link_lag_seconds > 30
+        expr: last_over_time(queen_link_lag_seconds[2m]) > 30
         for: 5m
         keep_firing_for: 2m
         labels: { severity: warning }
@@ -394,7 +415,7 @@ groups:
           description: "Search its log for 'a request handler panicked', and report that line."
 
       - alert: QueenCertificateExpiring
-        expr: queen_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        expr: last_over_time(queen_tls_certificate_expiry_timestamp_seconds[2m]) - time() < 14 * 86400
         for: 15m
         keep_firing_for: 2m
         labels: { severity: warning }
