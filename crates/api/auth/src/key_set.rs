@@ -89,7 +89,10 @@ impl Jwk<'_> {
             None => None,
             Some(name) => Some(SigningAlgorithm::named(name)?),
         };
-        let bytes = |text: Option<&str>| BASE64.decode(text?).ok();
+        // Some providers use padding, or the standard alphabet.
+        let bytes = |text: Option<&str>| {
+            BASE64.decode(text?.trim_end_matches('=').replace('+', "-").replace('/', "_")).ok()
+        };
         let key = match (self.kty, self.crv) {
             ("RSA", _) => PublicKey::rsa(&bytes(self.n)?, &bytes(self.e)?),
             ("OKP", Some("Ed25519")) => PublicKey::ed25519(&bytes(self.x)?),
@@ -116,6 +119,7 @@ fn point(width: usize, x: &[u8], y: &[u8]) -> Option<Vec<u8>> {
 
 #[cfg(test)]
 mod tests {
+    use base64::engine::general_purpose::{STANDARD, URL_SAFE};
     use serde_json::json;
 
     use super::*;
@@ -130,6 +134,17 @@ mod tests {
 
     fn set(keys: &[Value]) -> KeySet {
         KeySet::read(json!({"keys": keys}).to_string().as_bytes()).unwrap()
+    }
+
+    #[test]
+    fn a_key_is_read_with_padding_and_under_either_name_of_its_algorithm() {
+        let plain =
+            json!({"kty": "OKP", "crv": "Ed25519", "alg": "EdDSA", "x": BASE64.encode([0xfb; 32])});
+        assert_eq!(set(std::slice::from_ref(&plain)).len(), 1);
+        for engine in [URL_SAFE, STANDARD] {
+            let other = json!({"kty": "OKP", "crv": "Ed25519", "alg": "Ed25519", "x": engine.encode([0xfb; 32])});
+            assert_eq!(set(&[other]), set(std::slice::from_ref(&plain)));
+        }
     }
 
     #[test]

@@ -83,7 +83,13 @@ impl SigningAlgorithm {
 
     /// Case-sensitive, as in a token's header.
     pub(super) fn named(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|algorithm| algorithm.name() == name)
+        Self::find(|known| known == name)
+    }
+
+    /// RFC 9864 gives `EdDSA` with our only curve a name of its own.
+    fn find(is_wanted: impl Fn(&str) -> bool) -> Option<Self> {
+        let found = Self::ALL.into_iter().find(|algorithm| is_wanted(algorithm.name()));
+        found.or_else(|| is_wanted("Ed25519").then_some(Self::EdDsa))
     }
 
     pub(super) fn family(self) -> Family {
@@ -113,9 +119,7 @@ impl FromStr for SigningAlgorithm {
 
     /// Parses a setting, in any letter case.
     fn from_str(text: &str) -> Result<Self, UnknownAlgorithm> {
-        let found =
-            Self::ALL.into_iter().find(|known| text.trim().eq_ignore_ascii_case(known.name()));
-        found.ok_or(UnknownAlgorithm)
+        Self::find(|known| text.trim().eq_ignore_ascii_case(known)).ok_or(UnknownAlgorithm)
     }
 }
 

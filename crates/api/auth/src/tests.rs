@@ -101,8 +101,11 @@ fn tokens_of_another_library_are_accepted() {
         check(&with(setting, None, Some(RSA_PUBLIC)), &token(name, &rsa(RSA_PRIVATE)), Ok(()));
         check(&auto_rsa, &token(name, &rsa(RSA_PRIVATE)), Ok(()));
     }
-    for setting in ["EdDSA", "auto"] {
-        check(&with(setting, None, Some(ED_PUBLIC)), &token("EdDSA", &ed()), Ok(()));
+    for setting in ["EdDSA", "Ed25519", "auto"] {
+        for name in ["EdDSA", "Ed25519"] {
+            let token = sign(&json!({"alg": name}), r#"{"role":"admin"}"#, &ed(), "EdDSA");
+            check(&with(setting, None, Some(ED_PUBLIC)), &token, Ok(()));
+        }
     }
     let identity = judge(&auto_secret, &token("HS256", &secret(SECRET))).unwrap();
     assert_eq!(identity.sub.as_deref(), Some("s"));
