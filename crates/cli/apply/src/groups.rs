@@ -222,24 +222,33 @@ impl Group {
         Ok(change.map(|change| Change { risks, ..change }))
     }
 
-    /// Describes how the group will differ from what the file suggests.
+    /// Says that the file does not create a group that it names.
     pub(crate) fn warning(
         &self,
         queue: &str,
         name: &str,
         stored: Option<&Stored>,
     ) -> Option<String> {
-        let problem = match stored {
-            None if !self.is_declared() => {
-                "does not exist until its first pop, so it can miss messages, and retention does \
-                 not wait for it: to create it now, add start = \"all\" or start = \"new\""
-            }
-            Some(stored) if self.conflation.is_some_and(|it| it != stored.conflation) => {
-                "exists with another value of conflation, and keeps it"
-            }
-            _ => return None,
-        };
-        Some(format!("{} {problem}", subject(queue, name)))
+        (stored.is_none() && !self.is_declared()).then(|| format!(
+            "{} does not exist until its first pop, so it can miss messages, and retention does \
+             not wait for it: to create it now, add start = \"all\" or start = \"new\"", subject(queue, name)))
+    }
+
+    /// Describes a difference that only a new group could remove.
+    pub(crate) fn conflict(
+        &self,
+        queue: &str,
+        name: &str,
+        stored: Option<&Stored>,
+    ) -> Option<String> {
+        let found = stored.filter(|it| it.start().is_some())?.conflation;
+        (self.conflation? != found).then(|| {
+            format!(
+                "{} has conflation = {found}, and keeps it: correct the file, or declare a group \
+             with another name",
+                subject(queue, name)
+            )
+        })
     }
 }
 

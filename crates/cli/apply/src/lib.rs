@@ -145,6 +145,29 @@ impl Document {
         warnings
     }
 
+    /// Describes the differences that applying the file does not remove.
+    ///
+    /// # Errors
+    /// The groups cannot be read.
+    pub fn conflicts(&self, get: Get<'_>) -> Result<Vec<String>, String> {
+        let groups = self
+            .queues
+            .iter()
+            .flat_map(|(queue, it)| it.groups.iter().map(move |group| (queue, group)));
+        let groups: Vec<_> =
+            groups.filter(|(_, (_, wanted))| wanted.conflation.is_some()).collect();
+        if groups.is_empty() {
+            return Ok(Vec::new());
+        }
+        let listing = groups::Listing::fetch(get)?;
+        Ok(groups
+            .into_iter()
+            .filter_map(|(queue, (name, wanted))| {
+                wanted.conflict(queue, name, listing.get(queue, name))
+            })
+            .collect())
+    }
+
     /// Names the timers that leave their payload as it is.
     pub fn timers_without_payload(&self) -> impl Iterator<Item = String> {
         self.queues.iter().flat_map(|(name, queue)| {

@@ -60,8 +60,14 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
     };
     let changes = document.plan(&get).map_err(Failure::said)?;
     warn(&document.warnings(&get));
+    let conflicts = document.conflicts(&get).map_err(Failure::said)?;
+    warn(&conflicts);
     if changes.is_empty() {
-        return print_line("nothing differs");
+        if conflicts.is_empty() {
+            return print_line("nothing differs");
+        }
+        let text = format!("apply cannot remove {}", counted(conflicts.len() as u64, "difference"));
+        return if args.check { Err(Failure::said(text)) } else { print_line(&text) };
     }
     show(&changes)?;
     let count = counted(changes.len() as u64, "change");

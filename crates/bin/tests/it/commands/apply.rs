@@ -211,7 +211,12 @@ fn a_group_is_created_only_with_a_start_and_never_changed() {
         rig.node.call("PUT", &format!("/api/v1/consumer-groups/{group}/queues/{queue}"), body)
     };
     let file = "queues.q.groups.billing = { start = 'all', conflation = true }";
-    assert_eq!(rig.apply(&[], file).warned("keeps it"), "nothing differs\n");
+    assert_eq!(rig.apply(&[], file).warned("keeps it"), "apply cannot remove 1 difference\n");
+    let checked = rig.apply(&["--check"], file);
+    assert!(
+        checked.code == Some(1) && checked.said.contains("has conflation = false"),
+        "{checked:?}"
+    );
     assert_eq!(declare("billing", "q", r#"{"start":"all"}"#).1, r#"{"created":false}"#);
     assert_eq!(declare("g", "typo", r#"{"start":"all"}"#).0, 404);
     for body in ["{}", r#"{"start":"al"}"#, r#"{"start":"all","where":"data = 1"}"#] {
