@@ -153,7 +153,7 @@ test("the system page knows its node", async () => {
   assert.equal(await figure(page, "Role").innerText(), "leader");
   assert.equal(await figure(page, "Version").innerText(), health.version);
   await page.getByRole("button", { name: "Test write" }).click();
-  await page.getByText("Test write committed in").waitFor();
+  await page.getByText(/Test write committed in .* Tested at \d{4}-/).waitFor();
 });
 
 test("what the node did is remembered", async () => {

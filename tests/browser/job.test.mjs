@@ -42,7 +42,7 @@ test("scheduled: for when, and whether deduplication will drop it", async () => 
   await ask("order-13-later");
   assert.match(await shown(), /scheduled.*Due\s+in \d+ (min|h)/s);
   await configure("later", { dedupWindowSeconds: 86_400 });
-  await push([{ queue: "later", transactionId: "order-13-later", payload: 1 }]);
+  await timer("later", "second reminder", "order-13-later", {});
   await press("Refresh");
   await page.getByText("2 matches.").waitFor();
   assert.match(await shown(), /Deduplication will drop/);

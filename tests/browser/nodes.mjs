@@ -53,8 +53,9 @@ export class Node {
     };
   }
 
-  async start() {
-    this.#process = spawn(process.env.QUEEN_PROGRAM, { env: this.#settings, stdio: "ignore" });
+  /** @param {Record<string, string>} changes Settings for this start only. */
+  async start(changes = {}) {
+    this.#process = spawn(process.env.QUEEN_PROGRAM, { env: { ...this.#settings, ...changes }, stdio: "ignore" });
     await eventually(() => fetch(`${this.at}/health`).then(({ ok }) => ok, () => false), "a healthy node");
   }
 

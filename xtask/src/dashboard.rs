@@ -14,7 +14,7 @@ use crate::test::Tally;
 use crate::{demo, npm};
 
 /// Files that get nodes of their own, the longest first.
-pub(crate) const ALONE: [&str; 15] = [
+pub(crate) const ALONE: [&str; 17] = [
     "look",
     "figures",
     FINDINGS,
@@ -27,6 +27,8 @@ pub(crate) const ALONE: [&str; 15] = [
     "counts",
     "job-actions",
     "job",
+    "repeats",
+    "unknowns",
     "keyboard",
     "cross-site",
     TOKENS,

@@ -3,7 +3,8 @@
 use std::net::SocketAddr;
 
 /// What such a node says to another machine.
-pub const ONLY_THIS_MACHINE: &str = "this node serves only its own machine, and no proxy: start it \
+pub const ONLY_THIS_MACHINE: &str = "this node serves only its own machine, and no request with a \
+    proxy's header, such as X-Forwarded-For: start it \
     with JWT_ENABLED=true to require tokens, or with JWT_ENABLED=false to give every client that \
     can reach it full access. See docs/security.md";
 

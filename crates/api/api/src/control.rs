@@ -96,12 +96,14 @@ pub struct Unblock {
     pub action: UnblockAction,
     /// If set, the request is refused unless this message is the blocking one.
     pub offset: Option<Offset>,
+    /// If set, it is refused if that message has failed after this time.
+    pub failed_by: Option<Micros>,
 }
 
 impl Unblock {
     /// The arguments are the fields of the same names.
     pub fn new(cursor: CursorName, action: UnblockAction, offset: Option<Offset>) -> Self {
-        Self { cursor, action, offset }
+        Self { cursor, action, offset, failed_by: None }
     }
 }
 

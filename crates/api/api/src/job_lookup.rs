@@ -117,8 +117,6 @@ pub struct JobTimer {
     pub due: Micros,
     /// Whether it has a schedule.
     pub is_recurring: bool,
-    /// Whether an enqueue has accepted it, so that deduplication never drops its message.
-    pub is_accepted: bool,
     /// Why deduplication drops its message, if it fires on time.
     pub duplicate_of: Option<DuplicateOf>,
     /// The cap that has no room for its message, if it is due.

@@ -64,6 +64,8 @@ pub struct KeyRow {
     pub partitions: u64,
     /// Those that are held for any group.
     pub held: u64,
+    /// The dead letters in its partitions.
+    pub dead_letters: u64,
     /// The sum of each partition's largest backlog.
     pub backlog: u64,
     /// The leased part of that.

@@ -11,7 +11,7 @@ use crate::output::Output;
 use crate::scope::ScopeArgs;
 use crate::table::Column::{Number, Text};
 use crate::table::{Table, or_dash};
-use crate::{names, note};
+use crate::{counted, names, note};
 
 /// The arguments of `queen keys`.
 #[derive(Debug, clap::Args)]
@@ -78,6 +78,8 @@ struct Row {
     separator: String,
     backlog: u64,
     held_partitions: u64,
+    #[serde(default)]
+    dead_letters: u64,
     oldest_wait_seconds: u64,
     needs_attention: bool,
     paused: bool,
@@ -131,6 +133,8 @@ impl Row {
         let sentences = [
             self.explanation.clone(),
             (held > 1).then(|| format!("{held} partitions are held.")),
+            (self.dead_letters > 0)
+                .then(|| format!("It has {}.", counted(self.dead_letters, "dead letter"))),
             self.last_refused_at.as_ref().map(|at| format!("A push was refused at {at}.")),
             error.map(|last| format!("Last error: {}", last.error)),
         ];

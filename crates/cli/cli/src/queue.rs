@@ -289,7 +289,7 @@ fn info(node: &Node, queue: &str, json: bool) -> Result<(), Failure> {
     properties.row(&[&"created", &detail.created_at]);
     properties.row(&[&"partitions", &partitions]);
     properties.row(&[&"messages", &detail.totals.total]);
-    properties.row(&[&"pending", &detail.totals.pending]);
+    properties.row(&[&"pending", &detail.totals.pending.saturating_sub(detail.totals.processing)]);
     properties.row(&[&"processing", &detail.totals.processing]);
     properties.row(&[&"finished", &detail.totals.completed]);
     properties.row(&[&"dead letters", &detail.totals.dead_letter]);
@@ -324,7 +324,7 @@ fn delete(node: &Node, queue: &str, confirmation: &Confirmation) -> Result<(), F
         (Some(Detail { totals, .. }), Some(groups)) => {
             let groups = groups.iter().filter(|row| row.queue_name == queue);
             format!(
-                "{} ({} pending), {} and {}",
+                "{} ({} unconsumed), {} and {}",
                 counted(totals.total, "message"),
                 totals.pending,
                 counted(totals.dead_letter, "dead letter"),

@@ -17,9 +17,9 @@ use super::{names, note};
   queen queues orders
   queen queues --json | jq -r '.[] | select(.messages.pending > 1000) | .name'
 
-PENDING is the number of messages that the slowest group has not yet popped. In the list of a queue's partitions, it
-includes messages in flight. FINISHED messages are neither pending nor dead letters: they were completed, skipped or
-cancelled, or their dead letters were deleted. In --json, they are `completed`.")]
+PENDING is the number of messages that the slowest group has not yet popped, and PROCESSING those that it has leased.
+FINISHED messages were completed, skipped or cancelled, or their dead letters were deleted. In --json, they are
+`completed`, and a partition's `pending` includes its `processing`.")]
 pub struct Args {
     /// Show the partitions of this queue.
     #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
@@ -128,7 +128,7 @@ fn partitions(args: &Args, node: &Node, queue: &str, output: &mut Output) -> Res
         [
             Text("PARTITION").with(name),
             Number("MESSAGES").with(total),
-            Number("PENDING").with(pending),
+            Number("PENDING").with(pending - processing),
             Number("PROCESSING").with(processing),
             Number("FINISHED").with(completed),
             Number("DEAD").with(dead_letter),

@@ -177,7 +177,7 @@ impl std::fmt::Display for Counts {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(
             f,
-            "{} ({} pending, {} bytes)",
+            "{} ({} unconsumed, {} bytes)",
             counted(self.messages, "message"),
             self.pending,
             self.bytes

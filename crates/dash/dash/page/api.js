@@ -7,13 +7,20 @@ const PROBE_TIMEOUT_MS = 10_000;
 /** Browsers open six connections to a host. One stays free, so that slow reads do not hold up the probe. */
 const READS_AT_ONCE = 5;
 
-/** A call that came to nothing: `status` is 0 when there was no answer. */
+const UNKNOWN_OUTCOME = "The outcome is unknown: the action may have taken effect.";
+/** A write can have taken effect in spite of these. The statuses are those of a proxy. */
+const UNSURE = { statuses: [502, 504], codes: ["outcome_unknown", "timeout"] };
+
+/** A call that has failed: `status` is 0 when there was no response. With `isUnsure`, it may have taken effect. */
 export class Failure extends Error {
-  constructor(status, text, { code, level, body } = {}) {
-    super(text);
-    Object.assign(this, { status, code, level, body });
+  constructor(status, text, { code, level, body, isUnsure = false } = {}) {
+    super(isUnsure ? `${text.replace(/\.?$/, ".")} ${UNKNOWN_OUTCOME}` : text);
+    Object.assign(this, { status, code, level, body, isUnsure });
   }
 }
+
+/** An ID for the action of a dialog. `randomUUID` is missing over plain HTTP. */
+export const newId = () => Array.from(crypto.getRandomValues(new Uint8Array(16)), (byte) => byte.toString(16).padStart(2, "0")).join("");
 
 export const token = {
   get: () => sessionStorage.getItem(TOKEN) ?? "",
@@ -55,6 +62,7 @@ export async function call(method, path, { body, signal, exact = false, accept =
   if (body !== undefined) headers["content-type"] = "application/json";
   const sent = typeof body === "string" || body === undefined ? body : JSON.stringify(body);
   const isRead = method === "GET" || READS_BY_POST.includes(path);
+  const isWrite = !isRead && !body?.dryRun && !path.includes("dryRun=true");
   let answer, text;
   const send = async () => {
     const timeout = isRead && AbortSignal.timeout(isProbe ? PROBE_TIMEOUT_MS : READ_TIMEOUT_MS);
@@ -66,7 +74,7 @@ export async function call(method, path, { body, signal, exact = false, accept =
     await (isRead && !isProbe ? inTurn(send) : send());
   } catch (error) {
     if (signal?.aborted) throw error;
-    throw new Failure(0, "The node is not responding.");
+    throw new Failure(0, isWrite ? "No response has arrived." : "The node is not responding.", { isUnsure: isWrite });
   }
   const warning = answer.headers.get("queen-warning");
   if (warning && warns) document.dispatchEvent(new CustomEvent("queen-warning", { detail: { warning, method } }));
@@ -74,8 +82,10 @@ export async function call(method, path, { body, signal, exact = false, accept =
   const value = read(text, exact);
   if (answer.ok || accept.includes(answer.status)) return value ?? text;
   const said = value?.detail ?? value?.error ?? (text.slice(0, 300) || answer.statusText);
+  const code = value?.code ?? value?.reason;
   throw new Failure(answer.status, said, {
-    code: value?.code ?? value?.reason,
+    code,
+    isUnsure: isWrite && (UNSURE.statuses.includes(answer.status) || UNSURE.codes.includes(code)),
     level: level(method, path),
     body: value,
   });

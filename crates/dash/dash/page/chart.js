@@ -49,7 +49,7 @@ export function chart({ title, note, lines, format, unit = "number", minutes = 5
 
   function paint() {
     const { samples, from, to, gap } = drawn;
-    const shown = samples.find((sample) => sample.at === pointed) ?? samples.at(-1);
+    const shown = samples.find((sample) => sample.at === pointed) ?? current();
     const most = TOPS[unit](Math.max(0, ...samples.flatMap((sample) => lines.map(({ key }) => sample[key] ?? 0))));
     const x = (at) => ((at - from) / (to - from)) * WIDTH;
     const y = (value) => HEIGHT - (value / most) * HEIGHT;
@@ -79,13 +79,21 @@ export function chart({ title, note, lines, format, unit = "number", minutes = 5
   const said = (samples) => {
     const parts = lines.map(({ key, name }) => {
       const known = samples.map((sample) => sample[key]).filter((value) => value !== null && value !== undefined);
-      return `${name}: ${format(known.at(-1))} now, ${format(known.length > 0 ? Math.max(...known) : null)} peak`;
+      return `${name}: ${format(current()?.[key])} now, ${format(known.length > 0 ? Math.max(...known) : null)} peak`;
     });
     return `${title}. ${parts.join("; ")}.`;
   };
 
-  function draw(samples, gap = GAP_MS) {
-    const to = samples.at(-1)?.at ?? Date.now();
+  /** The last sample, unless it is old. A sample has the time at which its step began, and is recorded when that has ended. */
+  function current() {
+    const last = drawn.samples.at(-1);
+    return last && drawn.to - last.at <= 2 * drawn.gap ? last : undefined;
+  }
+
+  /** Without samples, it moves those that it has along the axis. */
+  function draw(samples = drawn.samples, gap = drawn.gap) {
+    // The node's clock can be ahead of the browser's.
+    const to = Math.max(Date.now(), samples.at(-1)?.at ?? 0);
     drawn = { samples, from: Math.min(samples[0]?.at ?? to, to - minutes * 60_000), to, gap };
     paint();
   }

@@ -62,9 +62,13 @@ export function unblockButtons(row, changed) {
   const canRetry = WAITS.includes(reason);
   const canGiveUp = Boolean(row.lastError || row.expiredLeases) || reason === "leased";
   /** @type {(action: string) => Promise<unknown>} */
-  const send = (action) => post("unblock", { queue, consumerGroup, partition, action, offset });
+  const send = (action) => {
+    const failedBy = action === "retry" ? row.lastError?.at : undefined;
+    return post("unblock", { queue, consumerGroup, partition, action, offset, failedBy });
+  };
   const done = typeof offset === "number" ? `Retrying offset ${offset} of ${partition}.` : `Retrying ${partition}.`;
-  const retry = () => act(() => send("retry"), done, changed);
+  // The second click of a double click would only be refused.
+  const retry = (/** @type {MouseEvent} */ event) => event.detail < 2 && act(() => send("retry"), done, changed);
   const effect = row.unordered
     ? `${group(consumerGroup)} gives up only this job.`
     : `${group(consumerGroup)} continues with the next message. A later replay is delivered out of order.`;
@@ -103,28 +107,8 @@ async function act(send, done, changed) {
   changed();
 }
 
-/**
- * Ends the holds, the waits for a retry and the delay of a key, for each of these groups.
- * @param {Scope} scope
- * @param {string[]} groups
- * @param {() => void} changed
- */
-export function retryAll(scope, groups, changed) {
-  const send = () => Promise.all(groups.map((consumerGroup) => post("unblock", { ...scope, consumerGroup, action: "retry" })));
-  confirm({
-    title: `Retry ${scopeName(scope)}?`,
-    about: `Its held, failed and delayed messages are delivered now, to ${of(groups.length, "group")}: ${groups.map(group).join(", ")}.`,
-    action: "Retry all",
-    kind: "main",
-    send: async () => {
-      await send().finally(changed);
-      say(`Retrying ${scopeName(scope)}.`);
-    },
-  });
-}
-
 /** @param {Scope} scope */
-function scopeName({ queue, consumerGroup, key, partition, partitionPrefix: prefix }) {
+export function scopeName({ queue, consumerGroup, key, partition, partitionPrefix: prefix }) {
   const [kind, name] = Object.entries({ "customer key": key, partition, prefix }).find(([, value]) => value) ?? [];
   return `${kind ? `${kind} ${name} of ` : ""}${queue}${consumerGroup ? ` for ${group(consumerGroup)}` : ""}`;
 }

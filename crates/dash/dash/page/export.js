@@ -8,7 +8,7 @@ import { keyText, scopeOf } from "./key.js";
 
 /**
  * @typedef {import("./key.js").Scope} Scope
- * @typedef {{ scope: Scope, blob: Blob, messages: number, deadLetters: number }} Exported
+ * @typedef {{ scope: Scope, blob: Blob, messages: number, deadLetters: number, timers: number }} Exported
  */
 
 /** The browser holds an export until it is complete, so a larger one is left to the command line. */
@@ -39,6 +39,7 @@ function command(scope) {
  */
 async function pagesOf(scope, signal, received) {
   const parts = [];
+  let timers = 0;
   /** @type {string | undefined} */
   let cursor;
   for (;;) {
@@ -50,9 +51,11 @@ async function pagesOf(scope, signal, received) {
     const part = new Blob([last.type === "end" ? page : page.slice(0, lastAt)]);
     received(part.size);
     parts.push(part);
+    // The last line does not count the timers.
+    timers += page.match(/^\{"type":"timer"/gm)?.length ?? 0;
     if (last.type === "end") {
       const blob = new Blob(parts, { type: "application/x-ndjson" });
-      return { scope, blob, messages: last.messages, deadLetters: last.deadLetters };
+      return { scope, blob, messages: last.messages, deadLetters: last.deadLetters, timers };
     }
     cursor = last.cursor;
   }
@@ -63,12 +66,12 @@ async function pagesOf(scope, signal, received) {
  * @param {Exported} file
  * @param {AbortSignal} signal
  */
-function save({ scope, blob, messages, deadLetters }, signal) {
+function save({ scope, blob, messages, deadLetters, timers }, signal) {
   const href = URL.createObjectURL(blob);
   signal.addEventListener("abort", () => setTimeout(() => URL.revokeObjectURL(href), 10_000));
   const anchor = h("a", { href, download: fileName(scope) }, fileName(scope));
   anchor.click();
-  const contents = `${of(messages, "message")} and ${of(deadLetters, "dead letter")}, ${bytes(blob.size)}`;
+  const contents = `${of(messages, "message")}${timers > 0 ? `, ${of(timers, "timer")}` : ""} and ${of(deadLetters, "dead letter")}, ${bytes(blob.size)}`;
   return h("p", { class: "good" }, anchor, h("small", null, contents));
 }
 
@@ -89,8 +92,8 @@ export function exportKey(key) {
     };
     try {
       const file = await pagesOf(scope, closed.signal, received);
-      if (file.messages + file.deadLetters > 0) return save(file, closed.signal);
-      return h("p", { class: "empty" }, "The customer key has no messages or dead letters.");
+      if (file.messages + file.deadLetters + file.timers > 0) return save(file, closed.signal);
+      return h("p", { class: "empty" }, "The customer key has no messages, timers or dead letters.");
     } catch (failure) {
       if (closed.signal.aborted) return undefined;
       throw failure;
@@ -102,7 +105,7 @@ export function exportKey(key) {
     h(
       "p",
       null,
-      `Downloads the messages and dead letters of ${keyText(key)} as JSON Lines. `,
+      `Downloads the messages, timers and dead letters of ${keyText(key)} as JSON Lines. `,
       "Payloads are in plain text, even if the queue is encrypted.",
     ),
     h("p", null, `For more than ${bytes(BYTES_MAX)}, use the command line:`),

@@ -59,8 +59,11 @@ function fraction(seconds) {
   return `${seconds < 0.01 ? (seconds * 1000).toFixed(1) : Math.round(seconds * 1000)} ms`;
 }
 
-/** The same in its largest unit alone. */
-export const about = (seconds) => span(seconds).split(" ").slice(0, 2).join(" ");
+/** The same without the smaller unit, unless that could be over a fifth of the time. */
+export function about(seconds) {
+  const [number, unit] = span(seconds).split(" ");
+  return Number(number) >= 4 ? `${number} ${unit}` : span(seconds);
+}
 
 const clock = new Intl.DateTimeFormat("sv", {
   year: "numeric",

@@ -89,6 +89,7 @@ export function form({ fields, note, action, kind = "main", send, cancel }) {
   const verdict = h("div", { class: "verdict", role: "status" });
   const submit = h("button", { class: kind }, action);
   let isSending = false;
+  let wasUnsure = false;
   const element = h(
     "form",
     null,
@@ -109,7 +110,9 @@ export function form({ fields, note, action, kind = "main", send, cancel }) {
       show(verdict, await send(values(element)));
     } catch (failure) {
       if (!(failure instanceof Failure)) throw failure;
-      show(verdict, missing(failure));
+      const isStale = wasUnsure && [404, 409].includes(failure.status);
+      show(verdict, missing(failure), isStale && h("p", { class: "fair" }, "The earlier attempt has probably taken effect."));
+      wasUnsure ||= failure.isUnsure;
     } finally {
       isSending = false;
       submit.ariaDisabled = "false";

@@ -1,6 +1,7 @@
 // Times to look back over, and what a history lacks.
 
 import { h } from "./dom.js";
+import { count, local } from "./format.js";
 
 const HOUR = 60;
 
@@ -23,9 +24,12 @@ export function lastMinutes(minutes) {
 }
 
 /** A note for a response that lacks nodes, steps or queues. */
-export function gaps({ nodesMissing = [], truncated } = {}) {
+export function gaps({ nodesMissing = [], truncated, partialFrom = [], bucketMinutes } = {}) {
+  const step = bucketMinutes > 1 ? "interval" : "minute";
+  const earlier = partialFrom.length > 1 ? ` (and ${count(partialFrom.length - 1)} earlier)` : "";
   const reasons = [
     nodesMissing.length > 0 && `no response from node ${nodesMissing.join(", ")}`,
+    partialFrom.length > 0 && `the ${step} from ${local(partialFrom.at(-1), { seconds: true })}${earlier} lacks data, because a node was down or has crashed`,
     truncated && "the oldest data points or the least busy queues are omitted",
   ].filter(Boolean);
   return reasons.length > 0 && h("p", { class: "note" }, `This history is incomplete: ${reasons.join("; ")}.`);

@@ -91,7 +91,7 @@ function post(route, body) {
 }
 
 /** @type {(job: Job, group: Group) => Action} */
-function retry({ queue, partition, transactionId, offset }, { name, state }) {
+function retry({ queue, partition, transactionId, offset }, { name, state, lastError }) {
   const cursor = { queue, partition, consumerGroup: name };
   return {
     name: "Retry now",
@@ -110,8 +110,8 @@ function retry({ queue, partition, transactionId, offset }, { name, state }) {
       ];
     },
     async send() {
-      // With the offset, a stale page cannot retry the job that has failed since.
-      await post("unblock", { ...cursor, action: "retry", offset });
+      // With the offset, a stale page cannot retry the job that has failed since. With the time, a repetition uses no further attempt.
+      await post("unblock", { ...cursor, action: "retry", offset, failedBy: lastError?.at });
       return `Retrying ${transactionId}.`;
     },
   };

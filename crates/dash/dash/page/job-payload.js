@@ -8,7 +8,7 @@ import { encodedPayload, headersSection, payloadSection } from "./payload.js";
 /**
  * @typedef {import("./job.js").Job} Job
  * @typedef {{ payload: unknown, headers?: Record<string, string> }} Content
- * @typedef {{ payload: string, headers?: Record<string, string>, txn: string, cron?: string }} Timer
+ * @typedef {{ payload: string, headers?: Record<string, string>, txn: string, cron?: string, timezone?: string }} Timer
  */
 
 /**
@@ -42,8 +42,9 @@ function explain(failure) {
 /** @param {Job} job */
 async function content(job) {
   if (job.source === "timer") {
-    const { payload, headers } = await pendingTimer(job);
-    return [h("h3", null, "Payload"), encodedPayload(payload), headersSection(headers)];
+    const { payload, headers, cron, timezone } = await pendingTimer(job);
+    const schedule = cron && [h("h3", null, "Schedule"), h("p", null, h("code", null, cron), ` (${timezone})`)];
+    return [schedule, h("h3", null, "Payload"), encodedPayload(payload), headersSection(headers)];
   }
   const failed = job.groups.find(({ deadLetterId }) => deadLetterId);
   const { payload, headers } = await (failed ? deadLetter(job, failed) : message(job));

@@ -6,7 +6,7 @@ import { count, group as named, of, pretty } from "./format.js";
 import { cancelButton, groupButton, runButton } from "./job-actions.js";
 import { jobPayload } from "./job-payload.js";
 import { badge, facts, link, table, to } from "./parts.js";
-import { when, withTimes } from "./time.js";
+import { due, when, withTimes } from "./time.js";
 
 /**
  * @typedef {object} Group
@@ -155,7 +155,7 @@ export function jobReport(job, { changed, loadsPayload, isDrawn }) {
     facts([
       ["Status", [stateBadge(job.status), job.explanation && h("small", null, withTimes(job.explanation))]],
       job.kind && ["Kind", job.kind],
-      scheduledFor && ["Due", when(scheduledFor)],
+      scheduledFor && ["Due", due(scheduledFor)],
       job.timerKey && ["Timer", link(job.timerKey, "timers", queue)],
       source === "timer" && ["Transaction ID", transactionId],
       createdAt && [source === "timer" ? "Created" : "Pushed", when(createdAt)],

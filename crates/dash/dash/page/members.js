@@ -2,7 +2,7 @@
 
 import { Failure, call } from "./api.js";
 import { h, show } from "./dom.js";
-import { UNKNOWN, bytes, count, of, span } from "./format.js";
+import { UNKNOWN, bytes, count, local, of, span } from "./format.js";
 import { confirm, field, form, open, text } from "./forms.js";
 import { badge, button, say, table } from "./parts.js";
 
@@ -113,13 +113,14 @@ async function probe() {
 /** A button that asks with a write whether the cluster commits. */
 export function probing() {
   const verdict = h("span", { role: "status" });
+  const time = () => ` Tested at ${local(Date.now(), { seconds: true })}.`;
   const ask = async () => {
     show(verdict, "Writing…");
     try {
-      show(verdict, `Test write committed in ${span(await probe())}.`);
+      show(verdict, `Test write committed in ${span(await probe())}.`, time());
     } catch (failure) {
       if (!(failure instanceof Failure)) throw failure;
-      show(verdict, failure.message);
+      show(verdict, failure.message, time());
     }
   };
   return h("p", { class: "probe" }, button("Test write", ask), " ", verdict);

@@ -1,6 +1,6 @@
 // The options of a queue, as the node declares them, and an editor that sends only what was changed.
 
-import { call, get } from "./api.js";
+import { call, get, segment } from "./api.js";
 import { h, show } from "./dom.js";
 import { span } from "./format.js";
 import { choice, field, form, open, text } from "./forms.js";
@@ -82,6 +82,8 @@ export function edit(queue, current, changed) {
           const options = wanted();
           if (Object.keys(options).length === 0)
             return h("p", { class: "fair" }, "There are no changes to save.");
+          // The same request would create a queue that has been deleted meanwhile.
+          await get(`api/v1/limits/${segment(queue)}`);
           await call("POST", "api/v1/configure", { body: { queue, options } });
           close();
           say(`Saved the options for ${queue}.`);

@@ -60,7 +60,10 @@ export function table({ label, columns, rows, key, empty }) {
 
 const ROLES = {
   401: "Not authenticated. Select “Token” in the menu and enter an access token.",
-  403: (failure) => `Permission denied: this requires the ${failure.level} role.`,
+  403: ({ message, level }) => {
+    if (/all tenants|operator/.test(message)) return "Permission denied: this requires an operator's token, which covers all tenants.";
+    return message === "Insufficient permissions" ? `Permission denied: this requires the ${level} role.` : "Permission denied.";
+  },
 };
 
 /** Why there is nothing to see, in words that say what is missing. */

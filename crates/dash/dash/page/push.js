@@ -1,10 +1,11 @@
 // Pushing one message by hand, with what the broker says to it.
 
-import { call, read } from "./api.js";
+import { call, newId, read } from "./api.js";
 import { typedQueue } from "./browse.js";
 import { h } from "./dom.js";
 import { count } from "./format.js";
 import { area, field, form, open, text } from "./forms.js";
+import { allMatches } from "./job.js";
 
 const REFUSALS = new Map([
   ["backlog_full", "the backlog is at its cap"],
@@ -14,6 +15,8 @@ const REFUSALS = new Map([
 /** Opens the form; `given` fills it, `pushed()` is called after each message that was stored. */
 export function push(given = {}, pushed = () => {}) {
   const { queue = "", partition = "", payload = "{\n  \n}", headers = "" } = given;
+  /** The values and the generated ID of a push that has had no response. A repetition uses that ID. */
+  let unanswered;
   open(given.payload === undefined ? "Push message" : "Push a copy", (close) =>
     form({
       fields: [
@@ -49,15 +52,29 @@ export function push(given = {}, pushed = () => {}) {
           if (item.headers === undefined) return h("p", { class: "missing" }, "The headers are not valid JSON.");
         }
         if (values.partition) item.partition = values.partition;
-        if (values.transactionId) item.transactionId = values.transactionId;
+        const isRepeated = unanswered?.values === JSON.stringify(values);
+        if (!isRepeated) unanswered = { values: JSON.stringify(values), id: newId() };
+        item.transactionId = values.transactionId || unanswered.id;
         // The payload goes as text: a number of many digits would lose some on the way through a value.
         const body = `{"items":[${JSON.stringify(item).slice(0, -1)},"payload":${values.payload}}]}`;
-        const [answer] = await call("POST", "api/v1/push", { body }).catch(refusedItems);
+        const earlier = isRepeated && !values.transactionId && (await stored(item));
+        const [answer] = earlier || (await call("POST", "api/v1/push", { body }).catch(refusedItems));
+        unanswered = undefined;
+        // Only this dialog has used a generated ID.
+        if (answer.status === "duplicate" && !values.transactionId) answer.status = "queued";
         if (answer.status !== "error") pushed();
         return said(answer, values.partition || "Default");
       },
     }),
   );
+}
+
+/** The response to a push that is already stored. A queue without deduplication would store it again. */
+async function stored({ queue, partition = "Default", transactionId }) {
+  // A token may push without being allowed to read, and the queue need not exist yet.
+  const unknown = (failure) => ([403, 404].includes(failure.status) ? [] : Promise.reject(failure));
+  const [found] = await allMatches({ queue, partition, transactionId }).catch(unknown);
+  return found && [{ status: "queued", offset: found.offset, transaction_id: transactionId }];
 }
 
 /** A cap or a quota refuses a push with 429. Any other failure is thrown again. */

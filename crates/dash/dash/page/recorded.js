@@ -143,20 +143,20 @@ export function joined(recorded, live, key) {
 
 /**
  * A queue has no record of an idle minute. Adds those minutes as zeros, from the first sample to `end`.
- * Before the node's start, it may have been down and not idle, so those minutes stay a gap.
+ * In a minute without a sample of the backlog, the node may have been down and not idle, so that stays a gap.
  * @param {Sample[]} samples One per minute, oldest first.
  * @param {number} end
- * @param {Sample[]} backlog The backlog's history, which begins when the node started.
+ * @param {Sample[]} backlog
  * @returns {Sample[]}
  */
 export function withIdleMinutes(samples, end, backlog) {
   if (samples.length === 0) return samples;
   const known = new Map(samples.map((sample) => [sample.at, sample]));
   const last = Math.max(samples[samples.length - 1].at, end - RECORDED_GAP_MS);
-  const startedAt = backlog[0]?.at ?? Infinity;
+  const sampled = new Set(backlog.map(({ at }) => at));
   const all = [];
   for (let at = samples[0].at; at <= last; at += MINUTE_MS) {
-    const rate = at >= startedAt ? 0 : null;
+    const rate = sampled.has(at) ? 0 : null;
     all.push(known.get(at) ?? { at, pushed: rate, delivered: rate, acks: rate, mean: null, most: null });
   }
   return all;

@@ -1,10 +1,11 @@
 // Cancelling a message, and purging or erasing a key after a dry run.
 
-import { Failure, call, get, segment } from "./api.js";
+import { Failure, call, get, newId, segment } from "./api.js";
 import { h, show } from "./dom.js";
 import { bytes, count, group, of } from "./format.js";
 import { confirm, field, form, isTyped, open, text } from "./forms.js";
-import { covers, keyText, onlyPartition, scopeOf } from "./key.js";
+import { allMatches, jobAddress } from "./job.js";
+import { covers, keyText, scopeOf } from "./key.js";
 import { badge, facts, fill, missing, say, section, table } from "./parts.js";
 import { when } from "./time.js";
 import { watch } from "./watch.js";
@@ -73,19 +74,23 @@ export function cancelMessage(message, changed) {
  */
 export function cancelInKey(key, changed) {
   const fields = /** @type {never[]} */ ([
-    field("Partition", text("partition", onlyPartition(key) ?? key.name + key.separator, { required: true })),
     field("Transaction ID", text("transactionId", "", { required: true })),
+    field("Partition", text("partition", "", { placeholder: "All of this customer key" }), "Needed only if several of its partitions have the ID."),
   ]);
-  confirm({
-    title: `Cancel a message of ${key.name}`,
-    about: CANCEL_ABOUT,
-    action: "Cancel message",
-    fields,
-    send: (/** @type {{ partition: string, transactionId: string }} */ values) => {
-      if (!covers(key, values.partition)) throw new Failure(0, "This partition belongs to another customer key.");
-      return sendCancel({ ...values, queue: key.queue }, changed);
-    },
-  });
+  const send = async (/** @type {{ partition: string, transactionId: string }} */ { partition, transactionId }) => {
+    if (partition && !covers(key, partition)) throw new Failure(0, "This partition belongs to another customer key.");
+    const matches = await allMatches({ ...(partition ? { queue: key.queue, partition } : scopeOf(key)), transactionId });
+    const jobs = matches.filter(({ source }) => source === "message" || source === "timer");
+    const partitions = [...new Set(jobs.map((job) => job.partition))];
+    if (partitions.length === 0) throw new Failure(0, "The customer key has no message or delayed job with this ID.");
+    if (partitions.length > 1) throw new Failure(0, `Several partitions have this ID. Enter one of them: ${partitions.join(", ")}.`);
+    const found = { queue: key.queue, partition: partitions[0], transactionId };
+    if (jobs.every(({ source }) => source === "message")) return sendCancel(found, changed);
+    say(`${transactionId} is a delayed or recurring job. Nothing was cancelled yet: select “Cancel timer”.`);
+    location.hash = jobAddress(found);
+    return undefined;
+  };
+  confirm({ title: `Cancel a message of ${key.name}`, about: CANCEL_ABOUT, action: "Cancel message", fields, send });
 }
 
 /** @param {Counts} counts */
@@ -123,8 +128,8 @@ function afterDryRun(title, route, key, ask) {
  * @param {() => void} changed
  */
 export function purge(key, changed) {
-  // With it, a second attempt finishes the first and spares newer messages. `randomUUID` is missing over plain HTTP.
-  const attempt = crypto.getRandomValues(new Uint32Array(4)).join("-");
+  // With it, a second attempt finishes the first and spares newer messages.
+  const attempt = newId();
   afterDryRun(`Purge customer key ${key.name}?`, "purge", key, (counts, close) => {
     const left = counts.timersLeft ? ` ${of(counts.timersLeft, "recurring timer")} will still fire.` : "";
     if (counts.messages + counts.timers === 0) return h("p", { class: "empty" }, `The customer key has no messages.${left}`);

@@ -7,7 +7,7 @@ import { choice, field, form, open } from "./forms.js";
 import { button, facts, fill, say } from "./parts.js";
 
 /**
- * @typedef {{ queue: string, consumerGroup?: string, key?: string, partition?: string, from?: string, to?: string, error?: string, signature?: string, where?: string }} Filter
+ * @typedef {{ queue: string, consumerGroup?: string, key?: string, partition?: string, partitionPrefix?: string, from?: string, to?: string, error?: string, signature?: string, where?: string }} Filter
  * @typedef {{ matched: number, replayed: number, remaining: number, to: string, error: string | null }} Result
  */
 
@@ -39,11 +39,11 @@ export const isGroupOnly = (value) => (value === "default" ? undefined : value =
  * A filter, for the confirmation of a bulk action.
  * @param {Filter} filter
  */
-export const filterFacts = ({ queue, consumerGroup, key, partition, from, to, error, signature, where }) =>
+export const filterFacts = ({ queue, consumerGroup, key, partition, partitionPrefix, from, to, error, signature, where }) =>
   facts([
     ["Queue", queue],
     ["Consumer group", consumerGroup ? group(consumerGroup) : "All"],
-    key ? ["Customer key", key] : ["Partition", partition || "All"],
+    key ? ["Customer key", key] : ["Partition", partition || (partitionPrefix ? `${partitionPrefix}…` : "All")],
     from && ["Failed from", local(from)],
     to && ["Failed before", local(to)],
     error && ["Error contains", h("code", null, error)],
@@ -55,6 +55,12 @@ export const filterFacts = ({ queue, consumerGroup, key, partition, from, to, er
 const request = (parameters) => call("POST", `api/v1/dlq/replay${query(parameters)}`);
 
 /**
+ * Counts the dead letters that match. The result's `to` is the node's time.
+ * @param {Filter} filter
+ */
+export const dryRun = (filter) => request({ ...filter, dryRun: true });
+
+/**
  * Opens the dialog. Closing it stops the replay after the current batch.
  * @param {Filter} filter
  * @param {() => void} changed Called when a run ends, whatever its outcome.
@@ -64,7 +70,7 @@ export function replayMatching(filter, changed) {
     const body = h("div", null, h("div", { class: "note" }, "Counting dead letters…"));
     fill(
       body,
-      () => request({ ...filter, dryRun: true }),
+      () => dryRun(filter),
       // The dry run's `to` excludes later failures, so a replay never exceeds the count that was confirmed.
       (/** @type {Result} */ { matched, to }) =>
         matched === 0
@@ -84,13 +90,14 @@ export function replayMatching(filter, changed) {
 function confirmation(filter, matched, close, changed) {
   let replayed = 0;
   let isStopped = false;
+  let isUnsure = false;
   const meter = h("progress", { max: matched, value: 0, "aria-label": "Replay progress" });
   const status = h("span", { role: "status" });
   const stop = button("Stop", () => {
     isStopped = true;
   });
   const progress = h("div", { class: "progress", hidden: true }, meter, status, stop);
-  const tally = () => `Replayed ${count(replayed)} of ${of(matched, "dead letter")}.`;
+  const tally = () => `Replayed ${isUnsure && replayed < matched ? "at least " : ""}${count(replayed)} of ${of(matched, "dead letter")}.`;
   const draw = () => {
     meter.value = replayed;
     show(status, tally());
@@ -102,9 +109,11 @@ function confirmation(filter, matched, close, changed) {
       const result = await request({ ...filter, failedGroupOnly, max: BATCH }).catch((failure) => {
         // A batch that ends with 409 has replayed the dead letters before the one that it names.
         replayed += failure.body?.replayed ?? 0;
+        isUnsure ||= failure.isUnsure;
         throw failure;
       });
-      replayed += result.replayed;
+      // The count of a lost response is missing, but the dialog's `to` selects the same dead letters each time.
+      replayed = isUnsure ? matched - result.remaining : replayed + result.replayed;
       draw();
       if (result.remaining === 0 || isStopped || !progress.isConnected) return result.remaining;
     }

@@ -47,6 +47,12 @@ const element = (time, preposition) =>
  */
 export const when = (time) => (time ? element(time, "at") : UNKNOWN);
 
+/**
+ * The same with the exact time below it, for a time that people plan by.
+ * @param {string} time
+ */
+export const due = (time) => [when(time), h("small", null, local(time, { seconds: true }))];
+
 const TIME_IN_SENTENCE = /\b(at|since|until|for) (\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d+)?Z)/;
 const QUOTED_ERROR = /\berror(?: of ".*?")?: /i;
 

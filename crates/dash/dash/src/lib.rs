@@ -98,6 +98,7 @@ static EMBEDDED: &[(&str, &[u8])] = embedded! {
     "recorded.js"
     "removal.js"
     "replay.js"
+    "retry.js"
     "search.js"
     "selection.js"
     "series.js"

@@ -3,6 +3,7 @@
 //! One value holds the busiest queues of a step, and the sum of the others under an empty name. A quarter hour or an hour is
 //! summed when it has ended. Each row is `[tenant 16][name length u16, little-endian][name][numbers, LEB128 each]`.
 
+mod backlog;
 mod row;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -14,9 +14,9 @@ use queen_http_core::read::{self, Name, Object, Text};
 use queen_http_core::scope::{Purpose, ScopeFields, ScopeParameters};
 use queen_http_core::warning::{quoted, warn};
 use queen_http_core::wire::{self, ErrorResponse, TimeMicros};
-use queen_http_core::{fields, routes, shared, truncation};
+use queen_http_core::{fields, routes, shared, time, truncation};
 use queen_model::{Partitions, PauseScope};
-use queen_record::ids::Offset;
+use queen_record::ids::{Micros, Offset};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -179,6 +179,9 @@ fn scope_fields(
 ///
 /// With `key` or `partitionPrefix`, `retry` ends every hold and every wait for a retry in those partitions, and the delays of their
 /// keys. `dlq` always takes one partition.
+///
+/// To make a request safe to repeat, give `failedBy`, such as the `at` of the `lastError` that you have seen. A message that has
+/// failed after that time is left as it is, so a repetition uses no further attempt.
 #[utoipa::path(
     post, path = "/api/v1/unblock", tag = "consumer groups", operation_id = "Unblock",
     request_body = UnblockRequest<'static>,
@@ -186,7 +189,7 @@ fn scope_fields(
         (status = 200, body = UnblockResponse<'static>, description = "The action was applied to the message at `offset`, or to so many `partitions` and `keys`"),
         (status = 400, body = ErrorResponse, description = "Invalid body"),
         (status = 404, body = ErrorResponse, description = "The queue, partition or group does not exist"),
-        (status = 409, body = ErrorResponse, description = "Nothing was done. `not_blocked`: no message blocks the partition. `leased`: a consumer has the message, so it cannot be retried. `offset_changed`: another message than `offset` blocks it"),
+        (status = 409, body = ErrorResponse, description = "Nothing was done. `not_blocked`: no message blocks the partition. `leased`: a consumer has the message, so it cannot be retried. `offset_changed`: another message than `offset` blocks it. `failed_again`: the message has failed after `failedBy`"),
     ),
 )]
 async fn unblock(call: &Call<'_>, body: &[u8]) -> Handled {
@@ -198,6 +201,10 @@ async fn unblock(call: &Call<'_>, body: &[u8]) -> Handled {
         Some(name @ "dlq") => (UnblockAction::DeadLetter, name),
         _ => return Err(ApiError::bad_request("action must be \"retry\" or \"dlq\"")),
     };
+    let time = |Text(text)| {
+        time::parse(&text).ok_or_else(|| ApiError::bad_request(time::invalid("failedBy", &text)))
+    };
+    let failed_by = request.failed_by.map(time).transpose()?;
     if request.key.is_some() || request.prefix.is_some() {
         if action != UnblockAction::Retry || request.offset.is_some() {
             return Err(ApiError::bad_request(
@@ -206,11 +213,11 @@ async fn unblock(call: &Call<'_>, body: &[u8]) -> Handled {
         }
         let fields = scope_fields(request.key, request.partition, request.prefix)?;
         let scope = fields.resolve(call, (Some(&queue), Some(&group)), Purpose::Change)?;
-        return retry_all(call, (&queue, &group), scope).await;
+        return retry_all(call, (&queue, &group), scope, failed_by).await;
     }
     let partition = required("partition", request.partition)?;
     let cursor = CursorName::new(call.tenant, &queue, &partition, &group);
-    let unblock = Unblock::new(cursor, action, request.offset.map(Offset));
+    let unblock = Unblock { cursor, action, offset: request.offset.map(Offset), failed_by };
     let offset = match call.api()?.unblock(unblock, call.deadline()).await? {
         Ok(offset) => offset,
         Err(NotUnblocked::Missing) => {
@@ -235,9 +242,15 @@ async fn unblock(call: &Call<'_>, body: &[u8]) -> Handled {
     })
 }
 
-async fn retry_all(call: &Call<'_>, (queue, group): (&str, &str), scope: Partitions) -> Handled {
+async fn retry_all(
+    call: &Call<'_>,
+    (queue, group): (&str, &str),
+    scope: Partitions,
+    failed_by: Option<Micros>,
+) -> Handled {
     let selection = Selection::new(call.tenant, queue.to_owned(), scope);
-    let retried = call.api()?.retry_in(selection, group.to_owned(), call.deadline()).await?;
+    let retried =
+        call.api()?.retry_in(selection, group.to_owned(), failed_by, call.deadline()).await?;
     let retried = retried.ok_or_else(|| {
         ApiError::not_found(format!("queue {} has no {}", quoted(queue), missing_group(group)))
     })?;
@@ -265,13 +278,14 @@ fn refusal(reason: NotUnblocked) -> ApiError {
     let (code, text) = match reason {
         NotUnblocked::Leased(until) => {
             let mut time = Vec::new();
-            queen_http_core::time::iso0(&mut time, until);
+            time::iso0(&mut time, until);
             let until = String::from_utf8_lossy(&time);
             ("leased", format!("a consumer has the message until {until}: wait for its result, or dead-letter the message"))
         }
         NotUnblocked::OtherOffset(offset) => {
             ("offset_changed", format!("the partition is now blocked by the message at offset {offset}"))
         }
+        NotUnblocked::FailedAgain => ("failed_again", "the message has run and failed again meanwhile".to_owned()),
         _ => ("not_blocked", "the group's next message has not failed. To dead-letter a message that is leased, give its offset".to_owned()),
     };
     ApiError::coded(StatusCode::CONFLICT, code, text)
@@ -401,6 +415,10 @@ pub(crate) struct UnblockRequest<'a> {
     action: Option<Text<'a>>,
     /// Act only if this message is the blocking one. It also lets `dlq` take a message that is leased and has not failed.
     offset: Option<u64>,
+    /// Act only on messages whose last failure is from this time or earlier.
+    #[serde(rename = "failedBy")]
+    #[schema(value_type = Option<String>, format = DateTime)]
+    failed_by: Option<Text<'a>>,
 }
 
 fields!(UnblockRequest<'de>, "an object with \"queue\", \"partition\" and \"action\"", {
@@ -411,6 +429,7 @@ fields!(UnblockRequest<'de>, "an object with \"queue\", \"partition\" and \"acti
     "partition" => partition,
     "action" => action,
     "offset" => offset,
+    "failedBy" => failed_by,
 });
 
 #[derive(Serialize, ToSchema)]

@@ -225,7 +225,8 @@ impl ApiError {
     /// A request for a name that is not this node's.
     pub fn foreign_host() -> Self {
         let text = "the Host header is not allowed: list this name, and every other name by which \
-                    clients reach the node, in QUEEN_ALLOWED_HOSTS";
+                    clients reach the node, in QUEEN_ALLOWED_HOSTS. A program needs that too \
+                    if its headers are like those of a browser";
         Self::new(StatusCode::MISDIRECTED_REQUEST, Shape::Bare, text)
     }
 

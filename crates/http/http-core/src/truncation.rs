@@ -40,4 +40,7 @@ pub struct Gaps {
     /// Whether intervals or queues were omitted.
     #[serde(skip_serializing_if = "Not::not")]
     pub truncated: bool,
+    /// The start of each run of intervals that a node has not recorded in full, because it was down or has crashed.
+    #[serde(rename = "partialFrom", skip_serializing_if = "Vec::is_empty")]
+    pub partial_from: Vec<crate::wire::TimeSeconds>,
 }

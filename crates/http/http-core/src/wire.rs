@@ -68,7 +68,7 @@ pub enum PartitionNumber {
 macro_rules! time {
     ($name:ident, $format:ident, $description:literal) => {
         #[doc = $description]
-        #[derive(ToSchema)]
+        #[derive(Debug, ToSchema)]
         #[schema(value_type = String, format = DateTime)]
         pub struct $name(pub Micros);
 

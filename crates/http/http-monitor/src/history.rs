@@ -3,7 +3,7 @@
 
 mod rates;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Not;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -14,7 +14,7 @@ use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::options::NodeHistory;
 use queen_http_core::truncation::Gaps;
-use queen_http_core::wire::{ErrorResponse, TimeMicros};
+use queen_http_core::wire::{ErrorResponse, TimeMicros, TimeSeconds};
 use queen_http_core::{parameters, routes, time};
 use queen_record::ids::Micros;
 use serde::{Deserialize, Serialize};
@@ -27,6 +27,8 @@ const ROWS_BYTES_MAX: usize = 4 << 20;
 const QUEUES_BYTES_MAX: usize = 32 << 20;
 /// Steps that are shown where nothing needs to have happened in them; of a longer time the last ones.
 const STEPS_MAX: usize = 2000;
+/// A busy node can take a sample this much too late.
+const SAMPLE_JITTER_MS: u64 = 3000;
 const MINUTE_US: i64 = 60_000_000;
 const HOUR_US: i64 = 60 * MINUTE_US;
 
@@ -53,8 +55,7 @@ impl Range {
     }
 
     fn minutes(&self) -> (u32, u32) {
-        let minute = |at: Micros| u32::try_from(at.0.max(0) / MINUTE_US).unwrap_or(u32::MAX);
-        (minute(self.from), minute(self.to))
+        (minute_of(self.from), minute_of(self.to))
     }
 
     /// The first minutes of its steps.
@@ -70,6 +71,20 @@ impl Range {
     pub(super) fn has_too_many_steps(&self) -> bool {
         let (from, to) = self.minutes();
         (to / self.width - from / self.width) as usize >= STEPS_MAX
+    }
+
+    /// The first minute of each stretch that a node has not recorded in full, given the time that it has sampled in each
+    /// step. Its first step may begin with its first start, and the step of `now` has not ended.
+    fn partial_steps(self, sampled_ms: &[(u32, u64)], now: u32) -> impl Iterator<Item = u32> {
+        sampled_ms.array_windows().filter_map(move |&[(before, _), (minute, ms)]| {
+            let ended = if minute.saturating_add(self.width) > now {
+                minute.saturating_sub(self.width)
+            } else {
+                minute
+            };
+            let due_ms = 60_000 * u64::from(ended.saturating_sub(before));
+            (ms + SAMPLE_JITTER_MS < due_ms).then_some(before.saturating_add(self.width))
+        })
     }
 
     /// Seconds of a step.
@@ -111,6 +126,10 @@ fn width(span_us: i64) -> u32 {
     let steps = [(1, 1), (6, 5), (24, 15), (7 * 24, 60)];
     let fitting = steps.into_iter().find(|(hours, _)| span_us <= hours * HOUR_US);
     fitting.map_or(360, |(_, width)| width)
+}
+
+fn minute_of(at: Micros) -> u32 {
+    u32::try_from(at.0.max(0) / MINUTE_US).unwrap_or(u32::MAX)
 }
 
 /// The beginning of a step.
@@ -255,6 +274,23 @@ async fn own_queues(call: &Call<'_>, range: Range) -> Result<QueuesTold, ApiErro
     Ok(QueuesTold { server, steps, sampled_ms, truncated })
 }
 
+/// This node's samples of the backlog in the last hour.
+pub(super) async fn backlog(
+    call: &Call<'_>,
+    queue: Option<String>,
+) -> Result<Vec<(u32, u64)>, ApiError> {
+    let Some(queues) = call.options.history.get().and_then(|it| it.queues.clone()) else {
+        return Ok(Vec::new());
+    };
+    let (minute, tenant) = (minute_of(now()), call.tenant.0.0);
+    let read =
+        tokio::task::spawn_blocking(move || queues.backlog(minute, tenant, queue.as_deref()));
+    let samples = read.await.map_err(|_| ApiError::panicked())?;
+    Ok(samples
+        .inspect_err(|error| debug!("cannot read the backlog history: {error}"))
+        .unwrap_or_default())
+}
+
 /// Get this node's raw queue history.
 ///
 /// Nodes use this route to collect history from each other.
@@ -313,6 +349,10 @@ pub(super) async fn gather_queues(
     let (others, mut gaps) = ask_others(call, range, path, read_queues).await?;
     told.extend(others);
     gaps.truncated = told.iter().any(|told| told.truncated);
+    let partial =
+        told.iter().flat_map(|node| range.partial_steps(&node.sampled_ms, minute_of(now())));
+    gaps.partial_from =
+        partial.collect::<BTreeSet<_>>().into_iter().map(|it| TimeSeconds(at(it))).collect();
     Ok((told, gaps))
 }
 
@@ -383,6 +423,17 @@ mod tests {
     fn the_longer_the_time_the_wider_the_steps() {
         let hours = |hours: i64| width(hours * HOUR_US);
         assert_eq!([1, 2, 6, 7, 24, 25, 168, 169].map(hours), [1, 5, 5, 15, 15, 60, 60, 360]);
+    }
+
+    #[test]
+    fn a_step_is_partial_if_a_node_has_missed_some_of_it() {
+        let range = Range { from: at(0), to: at(20), width: 1 };
+        let partial = |rows: &[(u32, u64)]| range.partial_steps(rows, 20).collect::<Vec<_>>();
+        assert_eq!(partial(&[(17, 9_000), (18, 61_000), (19, 59_000), (20, 1_000)]), [0; 0]);
+        assert_eq!(partial(&[(5, 60_000), (6, 8_000), (7, 60_000), (10, 60_000)]), [6, 8]);
+        assert_eq!(partial(&[(18, 60_000), (20, 1_000)]), [19]);
+        // A long interval between samples leaves nothing out.
+        assert_eq!(partial(&[(4, 300_000), (9, 300_000)]), [0; 0]);
     }
 
     #[test]

@@ -42,7 +42,7 @@ routes! {
 #[utoipa::path(
     get, path = "/api/v1/jobs", tag = "messages", operation_id = "Job",
     params(
-        ("transactionId" = String, Query, description = "Exact transaction ID, the `txn` of a timer, or the ID of a Celery task. If none matches, the timer key of a pending timer"),
+        ("transactionId" = String, Query, description = "Exact transaction ID, the `txn` of a timer, the name of a schedule, or the ID of a Celery task. If none matches, the timer key of a pending timer"),
         ("queue" = Option<String>, Query, description = "Filter by queue"),
         ScopeParameters,
         ("consumerGroup" = Option<String>, Query, description = "Filter by consumer group"),

@@ -136,6 +136,8 @@ pub(crate) struct QueueKey<'a> {
     separator: &'a str,
     partitions: u64,
     held_partitions: u64,
+    /// In the order `attention`, keys with dead letters follow those that need attention.
+    dead_letters: u64,
     /// The sum of each partition's largest backlog, including `inFlight`.
     backlog: u64,
     in_flight: u64,
@@ -230,6 +232,7 @@ impl<'a> QueueKey<'a> {
             separator: &row.separator,
             partitions: row.partitions,
             held_partitions: row.held,
+            dead_letters: row.dead_letters,
             backlog: row.backlog,
             in_flight: row.in_flight,
             oldest_wait_seconds: row.wait_seconds,

@@ -60,7 +60,7 @@ pub use queen_http_core::options::{
     AppOptions, KvLimits, NodeHistory, ServeOptions, Source, SubscribeDefault, TimerLimits,
 };
 pub use queen_http_core::rates::{KvRates, Rate};
-pub use queen_traffic::{Activity, BacklogHistory, HttpStats, Served};
+pub use queen_traffic::{Activity, HttpStats, Served};
 pub use server::overflow::OVERFLOW_CONNECTIONS_MAX;
 pub use server::serve;
 pub use server::tls::HttpTls;

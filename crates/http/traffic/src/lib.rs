@@ -2,11 +2,11 @@
 #![forbid(unsafe_code)]
 
 mod activity;
-mod backlog_history;
+
 mod fetches;
 mod stats;
 
 pub use activity::{Activity, Served, Waiting};
-pub use backlog_history::BacklogHistory;
+
 pub use fetches::Fetches;
 pub use stats::{HttpStats, add};

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use queen_record::ids::{Micros, Tenant};
 
 use crate::activity::Activity;
-use crate::backlog_history::BacklogHistory;
+
 use crate::fetches::Fetches;
 
 /// Requests and messages by verb; relaxed counters, each only rises.
@@ -49,8 +49,7 @@ pub struct HttpStats {
     pub pop_lag_most_ms: AtomicU64,
     /// What was served for each queue.
     pub queues: Activity,
-    /// Recent backlogs.
-    pub backlog: BacklogHistory,
+
     /// The queues that applications read by offset.
     pub fetches: Fetches,
 }
@@ -78,7 +77,7 @@ impl HttpStats {
             pop_lag_ms: AtomicU64::new(0),
             pop_lag_most_ms: AtomicU64::new(0),
             queues: Activity::default(),
-            backlog: BacklogHistory::default(),
+
             fetches: Fetches::default(),
         }
     }

@@ -9,7 +9,7 @@ use queen_ops::consume::{NotUnblocked, UnblockAction};
 use queen_planner::consume::{AckQuestion, DeadMessage, EngineGroup};
 use queen_planner_ingest::draft::Route;
 use queen_planner_ingest::limits::check_names;
-use queen_record::ids::{Offset, PartitionId, QueueId, Tenant};
+use queen_record::ids::{Micros, Offset, PartitionId, QueueId, Tenant};
 
 /// Pauses of one queue, which are stored in its row. Those of the whole queue and of its existing
 /// groups do not count.
@@ -43,7 +43,7 @@ impl Unblocks {
                 let offset = round.engine.blocking_offset(
                     state,
                     key,
-                    (request.action, request.offset),
+                    (request.action, request.offset, request.failed_by),
                     now,
                 )?;
                 Ok((key, route, offset))
@@ -121,11 +121,13 @@ pub struct RetryCommand {
     pub partitions: Vec<PartitionId>,
     /// Names of partitions whose keys may be delayed. The partitions need not exist.
     pub delayed: Vec<String>,
+    /// If set, a message that has failed after this time keeps waiting.
+    pub failed_by: Option<Micros>,
 }
 
 pub(super) fn retry(round: &mut Round<'_>, command: &RetryCommand, reply: Reply<Retried>) {
     let state = round.state;
-    let RetryCommand { tenant, queue, group, partitions, delayed } = command;
+    let RetryCommand { tenant, queue, group, partitions, delayed, failed_by } = command;
     let mut retried = Retried::default();
     if state.queue(*tenant, queue).is_some_and(|queue| queue.group(group).is_some()) {
         let group = round.engine.group(*tenant, queue, group);
@@ -135,7 +137,8 @@ pub(super) fn retry(round: &mut Round<'_>, command: &RetryCommand, reply: Reply<
         }
         for &id in partitions {
             if round.queue_of_partition(*tenant, id).is_some_and(|(name, _)| name == queue) {
-                let has_ended = round.engine.retry_if_waiting(state, (id, group), round.now);
+                let has_ended =
+                    round.engine.retry_if_waiting(state, (id, group), (round.now, *failed_by));
                 retried.partitions += u64::from(has_ended);
             }
         }

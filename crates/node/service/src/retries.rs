@@ -6,7 +6,7 @@ use std::time::Duration;
 use queen_api::{CallError, Retried, Selection};
 use queen_cycle::{Command, RetryCommand};
 use queen_record::hash::tx_hash;
-use queen_record::ids::PartitionId;
+use queen_record::ids::{Micros, PartitionId};
 use queen_state::State;
 
 use crate::erasure::rows::ROWS_PER_STEP;
@@ -24,6 +24,7 @@ impl<N: Node> Service<N> {
         &self,
         selection: Selection,
         group: String,
+        failed_by: Option<Micros>,
         deadline: Duration,
     ) -> Result<Option<Retried>, CallError> {
         self.node.read_barrier(deadline).await?;
@@ -34,6 +35,7 @@ impl<N: Node> Service<N> {
             let Some((command, next)) = step.await? else { return Ok(None) };
             from = next;
             if !(command.partitions.is_empty() && command.delayed.is_empty()) {
+                let command = RetryCommand { failed_by, ..command };
                 let done =
                     self.call(deadline, |reply| Command::Retry(command.into(), reply)).await?;
                 sum.partitions += done.partitions;
@@ -92,6 +94,7 @@ fn next_step(
         group: group.to_owned(),
         partitions,
         delayed: delayed.into_values().collect(),
+        failed_by: None,
     };
     Some((command, from))
 }

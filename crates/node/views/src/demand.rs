@@ -202,6 +202,15 @@ impl DemandSum {
                 leases
             });
         }
+        // A stopped partition starts one trial. Its demand counts during the pause between two trials too.
+        let may_try = stop == Some(Stop::Failing)
+            && parts.is_unordered
+            && intake.makes_trials(at.queue)
+            && !parts.iter().any(|part| part.live_lease(now).is_some());
+        let is_new = |part: &CursorPart<'_>| part.obeys(Stop::Failing, now) && part.has_jobs();
+        if let Some(part) = may_try.then(|| parts.iter().find(is_new)).flatten() {
+            self.add_part(at, numbers, &part, &terms, |_| 1);
+        }
     }
 
     /// `leases_in` tells how many leases the deliverable offsets of the part can have.

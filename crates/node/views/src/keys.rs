@@ -283,7 +283,8 @@ impl<'a> Entry<'a> {
 
     /// The least comes first.
     fn rank(&self, order: KeyOrder) -> impl Ord + use<'a> {
-        let urgency = Some((self.urgency.is_none(), self.urgency));
+        let is_healthy = !self.needs_attention() && self.sum.dead_letters == 0;
+        let urgency = Some((is_healthy, self.urgency.is_none(), self.urgency));
         let oldest = self.sum.oldest.unwrap_or(Micros(i64::MAX));
         (
             urgency.filter(|_| order == KeyOrder::Attention),
@@ -311,6 +312,7 @@ impl<'a> Entry<'a> {
             separator: limits.separator.clone().unwrap_or_default(),
             partitions: sum.partitions,
             held: sum.held,
+            dead_letters: sum.dead_letters,
             has_other_groups: sum.has_other_groups,
             backlog: sum.backlog,
             in_flight: sum.in_flight,

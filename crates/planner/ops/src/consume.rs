@@ -42,6 +42,8 @@ pub enum NotUnblocked {
     Leased(Micros),
     /// The request names another message than this one, which blocks the partition.
     OtherOffset(Offset),
+    /// The message has failed after the time that the request names.
+    FailedAgain,
 }
 
 /// The result of claiming one partition.

@@ -41,7 +41,7 @@ impl Origin {
     }
 
     /// Whether a due message of this origin is a duplicate of a stored one with the same hash.
-    pub(crate) fn repeats(self, original: Uuid, hash: TxHash) -> bool {
+    pub fn repeats(self, original: Uuid, hash: TxHash) -> bool {
         match self {
             Self::Delayed => Self::of(original, hash) == Self::Delayed,
             Self::Accepted => false,

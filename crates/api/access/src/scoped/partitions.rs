@@ -161,10 +161,11 @@ impl Scoped<'_> {
         self,
         selection: Selection,
         group: String,
+        failed_by: Option<Micros>,
         deadline: Duration,
     ) -> Result<Option<Retried>, Error> {
         let selected = Resource::queue(&selection.queue).group(&group);
         self.require_in(Manage, selected, &selection.partitions)?;
-        Ok(self.api.delivery.retry_in(selection, group, deadline).await?)
+        Ok(self.api.delivery.retry_in(selection, group, failed_by, deadline).await?)
     }
 }

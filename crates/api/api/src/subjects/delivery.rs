@@ -30,11 +30,12 @@ pub trait Delivery: Send + Sync {
     async fn unblock(&self, request: Unblock, deadline: Duration) -> Result<Unblocked, CallError>;
 
     /// Ends a group's holds and waits for retries in the selected partitions, and the delays of
-    /// their keys. `None` if the queue or the group does not exist.
+    /// their keys. A message that has failed after `failed_by` keeps waiting. `None` if the queue or the group does not exist.
     async fn retry_in(
         &self,
         selection: Selection,
         group: String,
+        failed_by: Option<Micros>,
         deadline: Duration,
     ) -> Result<Option<Retried>, CallError>;
 

@@ -31,7 +31,7 @@ fn a_queue_is_created_configured_and_deleted() {
     assert_eq!(info["options"]["leaseTime"], 120);
     assert_eq!(info["options"]["retentionEnabled"], true);
     assert!(fresh.cli("queue info orders").printed().contains("2000 ms"));
-    assert!(fresh.cli("queue delete orders").failed().contains("with 1 message (1 pending)"));
+    assert!(fresh.cli("queue delete orders").failed().contains("with 1 message (1 unconsumed)"));
     fresh.cli("queue delete orders --yes").printed();
     assert_eq!(fresh.cli("queues").printed(), "no queues\n");
 }

@@ -129,3 +129,16 @@ fn dead_letters_are_listed_replayed_and_purged() {
     assert_eq!(fresh.run(&["dlq", "purge", "orders", "--yes"]).printed(), "deleted 1\n");
     assert_eq!(fresh.run(&["dlq"]).printed(), "no dead letters\n");
 }
+
+#[test]
+fn no_table_counts_a_leased_message_as_pending() {
+    let rig = Fresh::new(&[]);
+    rig.push("q", "p", &["1"; 10]);
+    rig.pop_from("p", 4);
+    for (command, expected) in
+        [("queues", "10 6 4"), ("queues q", "10 6 4"), ("queue info q", "pending 6 processing 4")]
+    {
+        let words = rig.cli(command).printed().split_whitespace().collect::<Vec<_>>().join(" ");
+        assert!(words.contains(expected), "{words}");
+    }
+}

@@ -112,7 +112,7 @@ fn an_invalid_scope_changes_nothing() {
             assert_eq!(status, 400, "{route} {scope}: {body}");
         }
     }
-    assert!(rig.cli("purge q --all").failed().contains("1 message (1 pending"));
+    assert!(rig.cli("purge q --all").failed().contains("1 message (1 unconsumed"));
     assert!(rig.cli("erase q --all").failed().contains("confirm with --yes"));
     assert_eq!(rig.drain("q", "g"), json!({"a": ["1"]}));
 }

@@ -141,6 +141,11 @@ fn a_timer_is_found_by_its_key_unless_that_is_an_id() {
 fn a_timer_warns_only_if_deduplication_will_drop_it() {
     let mut rig = Rig::with_queue("q", &json!({"dedupWindowSeconds": 3600}));
     rig.push("q", "p", 0..1);
+    // A delayed message repeats only another delayed one.
+    rig.client.post("/api/v1/timers", &json!([timer("e", "p-0", 10)]));
+    assert_has(&job(&mut rig, "e"), &json!({"status": "scheduled", "warning": null}));
+    rig.client.post("/api/v1/timers", &json!([{"op": "run", "queue": "q", "timerKey": "e"}]));
+    eventually(|| rig.client.get("/api/v1/messages?queue=q")["total"] == 2);
     // A purge keeps the IDs.
     rig.client.post("/api/v1/purge", &json!({"queue": "q", "partition": "p"}));
     let timers =

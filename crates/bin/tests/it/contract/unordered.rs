@@ -187,7 +187,8 @@ fn lag_names_the_option_and_explains_an_outage_and_a_drain() {
     for _ in 1..8 {
         settle_next(&mut rig, "failed");
     }
-    assert_eq!(demand(&mut rig), [0; 3]);
+    // Only a trial can start, and it needs a worker too.
+    assert_eq!(demand(&mut rig), [1, 0, 0]);
     let trial = rig.pop("q", G).remove(0);
     assert!(rig.pop("q", G).is_empty());
     assert_eq!(demand(&mut rig), [1, 1, 0]);
@@ -202,6 +203,7 @@ fn lag_names_the_option_and_explains_an_outage_and_a_drain() {
     assert!(cli(&rig, "lag").contains("or for an unblock with retry: 1."));
     rig.configure("q", &json!({"maxDeliveries": 2}));
     assert!(!cli(&rig, "lag").contains("tries new"));
+    assert_eq!(demand(&mut rig), [0; 3]);
     rig.configure("q", &json!({"maxDeliveries": 0}));
 
     rig.configure("q", &json!({"unorderedSpread": false}));

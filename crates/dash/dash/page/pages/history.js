@@ -48,6 +48,8 @@ export function open(root, [chosen = "hour"], life) {
   const known = new Map();
   const loadNodes = (signal) => get(`api/v1/analytics/system-metrics${query(lastMinutes(minutes))}`, { signal });
   watch(life, loadNodes, ({ data }) => {
+    // A node that is down is not in the response.
+    for (const node of known.values()) node.draw();
     for (const { hostname, timeSeries } of data?.replicas ?? []) {
       if (!known.has(hostname)) {
         known.set(hostname, charts(minutes));

@@ -2,7 +2,7 @@
 
 import { Failure, get, query, segment } from "../api.js";
 import { pages } from "../browse.js";
-import { pauses, retryAll } from "../control.js";
+import { pauses } from "../control.js";
 import { h, show } from "../dom.js";
 import { exportKey } from "../export.js";
 import { count, of, percent, span } from "../format.js";
@@ -11,6 +11,7 @@ import { lagging } from "../lag.js";
 import { capKey, keyLimits, limitOfKey } from "../limits.js";
 import { bar, button, figure, figures, head, link, missing, part, section, table, to } from "../parts.js";
 import { cancelInKey, erase, erasures, purge } from "../removal.js";
+import { retryAll } from "../retry.js";
 import { when } from "../time.js";
 import { watch } from "../watch.js";
 import { letters } from "./letters.js";
@@ -165,6 +166,7 @@ function totals({ key, limits, partitions, isPartial, sums }) {
       typeof sums?.workerShare === "number" ? figure("Share of workers", percent(sums.workerShare)) : null,
       typeof sums?.failureRate === "number" ? figure("Failure rate", percent(sums.failureRate)) : null,
       typeof sums?.jobSeconds === "number" ? figure("Job time", span(sums.jobSeconds)) : null,
+      sums?.deadLetters ? figure("Dead letters", count(sums.deadLetters)) : null,
       sums?.heldPartitions ? figure("Held", count(sums.heldPartitions)) : null,
     ),
     sums?.lastRefusedAt && h("p", { class: "fair" }, "A cap or quota last refused a push ", when(sums.lastRefusedAt), "."),

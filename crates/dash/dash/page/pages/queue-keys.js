@@ -18,6 +18,7 @@ import { when, withTimes } from "../time.js";
  * @property {string} separator Empty if the row is a partition of a queue without keys.
  * @property {number} partitions
  * @property {number} heldPartitions
+ * @property {number} deadLetters
  * @property {number} backlog
  * @property {number} inFlight
  * @property {number} oldestWaitSeconds
@@ -97,7 +98,7 @@ export function open(root, [queue = ""], life, given) {
     share("queue-keys", [asked.queue], { search: asked.search, sort: asked.sort });
     list.again();
   };
-  root.append(head("Customer keys", "Each customer's backlog, failures and share of the workers. Customers that need attention come first."), filters, list.element);
+  root.append(head("Customer keys", "Each customer's backlog, failures and share of the workers. Customers that need attention come first, and then those with dead letters."), filters, list.element);
   queueNames(life, queues.fill);
   list.again();
 }
@@ -142,9 +143,10 @@ function limit({ ratePerSecond, maxInFlight }) {
 function reason(row) {
   const code = row.reason ?? (row.paused ? "paused" : null);
   return [
-    code ? reasonBadge({ ...row, reason: code }) : badge("no backlog", row.needsAttention ? "" : "good"),
+    code ? reasonBadge({ ...row, reason: code }) : badge("no backlog", row.needsAttention || row.deadLetters > 0 ? "" : "good"),
     row.consumerGroup && ` · ${group(row.consumerGroup)}`,
     row.heldPartitions > 0 && ` · ${of(row.heldPartitions, "held partition")}`,
+    row.deadLetters > 0 && [" · ", badge(of(row.deadLetters, "dead letter"), "bad")],
     row.explanation && h("small", null, withTimes(row.explanation)),
     row.lastRefusedAt && h("small", null, "A push was refused ", when(row.lastRefusedAt), "."),
     blockerNotes(row),

@@ -7,7 +7,7 @@ import { delay, flow, worked } from "../charts.js";
 import { comb } from "../comb.js";
 import { pauses } from "../control.js";
 import { h, show } from "../dom.js";
-import { bytes, count, of, short, span } from "../format.js";
+import { bytes, count, of, percent, short, span } from "../format.js";
 import { confirm, field, isTyped, text } from "../forms.js";
 import { groups } from "../groups.js";
 import { keyLink } from "../key.js";
@@ -85,12 +85,24 @@ export function open(root, [queue], life) {
     h("div", { class: "columns" }, section("Partitions", cells.element, places), section("Options", options)),
   ];
   root.append(head(queue, links, ...actions), numbers, paused.element, limited.element, ...sections);
+  let loaded = {};
+  let failureRate;
+  const drawTotals = () => part(numbers, loaded, (data) => totals(data.row, failureRate));
+  watch(
+    life,
+    (signal) => get("api/v1/resources/findings?queues=true", { signal }),
+    ({ data, failure }) => {
+      failureRate = failure ? undefined : data.queues?.find((each) => each.queue === queue)?.failureRate;
+      drawTotals();
+    },
+  );
   const look = watch(
     life,
     (signal) => load(queue, signal),
     (state) => {
       row = state.data?.row ?? row;
-      part(numbers, state, (data) => totals(data.row));
+      loaded = state;
+      drawTotals();
       // A push makes the queue; nothing else can be done to one that is not there.
       const [, ...others] = actions;
       const isGone = state.failure ? state.failure.status === 404 || sections[0].hidden : false;
@@ -182,12 +194,13 @@ async function load(queue, signal) {
   return { row, partitions: partitions.sort((a, b) => b.pending - a.pending || (a.name < b.name ? -1 : 1)) };
 }
 
-const totals = ({ messages, partitions, retainedBytes, createdAt, kafkaTopic }) =>
+const totals = ({ messages, partitions, retainedBytes, createdAt, kafkaTopic }, failureRate) =>
   figures(
     figure("Pending", count(messages.pending)),
     figure("In flight", count(messages.processing)),
     figure("Stored", count(messages.total), bytes(retainedBytes)),
     figure("Dead letters", count(messages.deadLetter)),
+    figure("Failure rate", percent(failureRate)),
     figure("Partitions", count(partitions)),
     figure("Created", when(createdAt)),
     kafkaTopic && figure("Type", "Kafka topic"),

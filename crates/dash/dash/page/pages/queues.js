@@ -1,6 +1,7 @@
 // All queues, and making one.
 
 import { Failure, call, get } from "../api.js";
+import { share } from "../browse.js";
 import { h } from "../dom.js";
 import { stateBadge } from "../findings.js";
 import { UNKNOWN, bytes, count, of, percent, rate, span } from "../format.js";
@@ -20,16 +21,21 @@ const ORDERS = {
   newest: ["Sort by newest", (a, b) => (a.createdAt < b.createdAt ? 1 : -1)],
 };
 
-export function open(root, _, life) {
+export function open(root, _, life, given) {
   let last = {};
   let states = new Map();
-  let order = "name";
+  let order = Object.hasOwn(ORDERS, given.sort ?? "") ? given.sort : "name";
+  const changed = () => {
+    share("queues", [], { search: filter.value, sort: order === "name" ? "" : order });
+    draw();
+  };
   const filter = h("input", {
     type: "search",
     placeholder: "Filter by name",
     "aria-label": "Filter by name",
     spellcheck: "false",
-    oninput: () => draw(),
+    value: given.search,
+    oninput: changed,
   });
   const orders = h(
     "select",
@@ -37,10 +43,10 @@ export function open(root, _, life) {
       "aria-label": "Sort by",
       onchange: () => {
         order = orders.value;
-        draw();
+        changed();
       },
     },
-    Object.entries(ORDERS).map(([key, [shown]]) => h("option", { value: key }, shown)),
+    Object.entries(ORDERS).map(([key, [shown]]) => h("option", { value: key, selected: key === order }, shown)),
   );
   const list = h("div");
   root.append(

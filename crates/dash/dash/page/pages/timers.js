@@ -10,7 +10,7 @@ import { seriesId, timerPath } from "../job-payload.js";
 import { jobLink } from "../job.js";
 import { button, facts, fill, head, link, say, table } from "../parts.js";
 import { encodedPayload, headersSection } from "../payload.js";
-import { when } from "../time.js";
+import { due, when } from "../time.js";
 
 export const title = () => "Timers";
 
@@ -80,8 +80,6 @@ async function loadPrefixed(queue, prefix, after, signal) {
   return { rows: exact?.found ? [exact, ...rows] : rows, counted, next };
 }
 
-const due = ({ deliverAt }) => [when(deliverAt), h("small", null, local(deliverAt, { seconds: true }))];
-
 /** The first timers of each queue, from the queue at the position `first` on. */
 async function loadAll(first, signal) {
   const { queues } = await get("api/v1/resources/queues?stats=lanes", { signal });
@@ -143,7 +141,7 @@ const timers = (rows, queue, changed) =>
         ],
       },
       ...(queue ? [] : [{ title: "Queue", cell: (row) => link(row.queue, "timers", row.queue) }]),
-      { title: "Due", cell: due },
+      { title: "Due", cell: (row) => due(row.deliverAt) },
       { title: "Schedule", cell: schedule },
       { title: "Partition", more: true, cell: (row) => row.partition },
       { title: "Transaction ID", more: true, cell: (row) => timerJob(row.txn, row) },

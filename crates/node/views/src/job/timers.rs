@@ -6,8 +6,9 @@ use std::ops::Bound;
 use queen_api::JobQuery;
 use queen_api::{CallError, DuplicateOf, JobMatch, JobTimer};
 use queen_model::{OWN_TIMER_PREFIX, QueueOptions, RefusalKind};
+use queen_planner_ingest::origin::Origin;
 use queen_record::hash::tx_hash;
-use queen_record::ids::{Micros, Offset};
+use queen_record::ids::{Micros, Offset, TxHash, Uuid};
 use queen_state::State;
 use queen_state::StoredTimer;
 
@@ -27,7 +28,7 @@ fn timer_match(queue: &str, stored: &StoredTimer<'_>, shows_key: bool) -> (JobMa
         transaction_id: view.transaction_id.to_owned(),
         due: view.due,
         is_recurring: stored.options.schedule.is_some(),
-        is_accepted: stored.options.job.is_some(),
+
         ..JobTimer::default()
     };
     let job = JobMatch {
@@ -76,7 +77,10 @@ impl<'a> Step<'a> {
                     break 'scan Some(view.key.to_owned());
                 }
                 self.work += 1;
-                if timer.names().any(|name| name == self.query.transaction_id)
+                if timer
+                    .names()
+                    .chain(timer.schedule_name())
+                    .any(|name| name == self.query.transaction_id)
                     && self.query.scope.covers(view.partition)
                 {
                     self.work += MATCH_COST;
@@ -105,12 +109,15 @@ impl<'a> Step<'a> {
     {
         let JobQuery { tenant, transaction_id, scope, .. } = self.query;
         let named = state.timers_named(*tenant, queue, transaction_id, scope.only());
+        let named =
+            named.chain(state.schedules_named(*tenant, queue, transaction_id, scope.only()));
         let mut named: Vec<_> = named.take(INDEXED_MAX + 1).collect();
         if named.len() > INDEXED_MAX {
             return Box::new(state.stored_timers_from(*tenant, queue, Bound::Included(from)));
         }
         named.retain(|timer| timer.view.key >= from);
         named.sort_by_key(|timer| timer.view.key);
+        named.dedup_by_key(|timer| timer.view.key);
         Box::new(named.into_iter())
     }
 
@@ -124,8 +131,8 @@ impl<'a> Step<'a> {
         let now = self.views.clock.now();
         let held = self.views.results.get().map(|it| it.held_timers(self.query.tenant, queue, now));
         let held = held.unwrap_or_default();
-        // When the last timer fires that is not dropped, by partition and ID.
-        let mut pushes = BTreeMap::new();
+        // The time and the message ID of each timer that is not dropped, by partition and ID.
+        let mut pushes = BTreeMap::<_, Vec<(Micros, Uuid)>>::new();
         for (mut job, mut timer) in found {
             let cap = held.iter().find(|(partition, cap)| {
                 *partition == job.partition
@@ -145,20 +152,26 @@ impl<'a> Step<'a> {
                 self.with(id, |at| (self.partition(&Target::of(at.queue), at), at.row.last_created))
             });
             job.partition_uuid = partition.as_ref().and_then(|(it, _)| it.blank.partition_uuid);
-            if window_s > 0 && !timer.is_accepted {
+            let (id, hash) =
+                (job.stamp.message_id.unwrap_or_default(), tx_hash(&timer.transaction_id));
+            let origin = Origin::of(id, hash);
+            if window_s > 0 && origin != Origin::Accepted {
                 let fires = timer.due.max(now);
                 let since = Micros(fires.0.saturating_sub(i64::from(window_s) * 1_000_000));
                 let since = self.views.state.read().timestamp_at(since);
                 let place = (job.partition.clone(), timer.transaction_id.clone());
-                timer.duplicate_of = match (pushes.get(&place), partition) {
-                    (Some(&earlier), _) if earlier >= since => Some(DuplicateOf::Timer(earlier)),
+                let others = pushes.entry(place).or_default();
+                let earlier =
+                    others.iter().rfind(|(at, other)| *at >= since && origin.repeats(*other, hash));
+                timer.duplicate_of = match (earlier, partition) {
+                    (Some(&(earlier, _)), _) => Some(DuplicateOf::Timer(earlier)),
                     (_, Some((partition, newest))) if newest >= since => {
-                        self.original(&partition, &timer, since, &mut allowance)?
+                        self.original(&partition, (origin, hash), since, &mut allowance)?
                     }
                     _ => None,
                 };
                 if timer.duplicate_of.is_none() {
-                    pushes.insert(place, fires);
+                    others.push((fires, id));
                 }
             }
             job.timer = Some(timer);
@@ -168,20 +181,24 @@ impl<'a> Step<'a> {
         Ok(())
     }
 
-    /// Looks for a message with the timer's ID that was pushed at or after `since`.
+    /// Looks for a message that the timer's would repeat, and that was pushed at or after `since`.
     fn original(
         &self,
         partition: &Partition,
-        timer: &JobTimer,
+        (origin, hash): (Origin, TxHash),
         since: Micros,
         allowance: &mut u64,
     ) -> Result<Option<DuplicateOf>, CallError> {
         let end = partition.hashed.end;
         let start = end.saturating_sub(*allowance).max(partition.hashed.start);
         *allowance -= end.saturating_sub(start);
-        let hits = self.hashes(partition, tx_hash(&timer.transaction_id), start..end)?;
-        if let Some(hit) = hits.iter().find(|hit| hit.created >= since) {
-            return Ok(Some(DuplicateOf::Message(hit.created)));
+        for hit in
+            self.hashes(partition, hash, start..end)?.iter().filter(|hit| hit.created >= since)
+        {
+            let id = self.ids_at(partition, hit.offset)?.and_then(|(stamp, _)| stamp.message_id);
+            if origin.repeats(id.unwrap_or_default(), hash) {
+                return Ok(Some(DuplicateOf::Message(hit.created)));
+            }
         }
         let has_more = start > partition.hashed.start
             && self.appended(partition, Offset(start - 1))?.is_none_or(|time| time >= since);

@@ -38,6 +38,7 @@ pub(super) struct KeyCount {
 pub(super) struct KeySum {
     pub(super) partitions: u64,
     pub(super) held: u64,
+    pub(super) dead_letters: u64,
     pub(super) backlog: u64,
     pub(super) in_flight: u64,
     /// Its oldest pending message is from this time or earlier.
@@ -94,6 +95,7 @@ impl KeySum {
     fn add(&mut self, other: &Self) {
         self.partitions += other.partitions;
         self.held += other.held;
+        self.dead_letters += other.dead_letters;
         self.backlog += other.backlog;
         self.in_flight += other.in_flight;
         self.oldest = self.oldest.into_iter().chain(other.oldest).min();
@@ -224,6 +226,14 @@ impl Walk<'_> {
             let head = Head { group: None, offset: oldest, appended: None };
             sum.unread = (sum.backlog > 0).then(|| self.reasons.of(self.views, at, head).urgency());
         }
+        let letters = at.queue.letters();
+        sum.dead_letters = match letters.count_in(at.id) {
+            1.. if query.group.is_some() || query.filter.is_some() => {
+                letters.at(at.id, i64::MIN..=i64::MAX).filter(|it| shows(&it.letter.group)).count()
+                    as u64
+            }
+            all => all,
+        };
         if sum.backlog > 0 {
             let known = at.row.time_of(first);
             sum.oldest = known.or(Some(at.row.last_created));

@@ -27,7 +27,7 @@ pub(super) use backoff::Backoff;
 pub use batch::BatchDecision;
 pub(super) use decision::{Acks, Undecided, decide};
 pub(super) use giving_up::{
-    Exhaustion, GivenUp, blocker, can_give_up, is_awaiting_retry, operator_error,
+    Exhaustion, GivenUp, blocker, can_give_up, has_failed_after, is_awaiting_retry, operator_error,
 };
 pub(super) use overtaken::unsettled_among;
 pub use overtaken::{CursorMove, Unsettled};

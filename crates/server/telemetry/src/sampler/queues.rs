@@ -107,7 +107,15 @@ impl QueueSampler {
                 Err(error) => return warn!("cannot sample the backlog: {error}"),
             }
         }
-        self.stats.backlog.record(minute, queues);
+        let rows: Vec<_> = queues
+            .into_iter()
+            .map(|it| ((it.tenant.0.0, it.queue.to_string()), it.pending))
+            .collect();
+        let history = Arc::clone(&self.history);
+        let kept = tokio::task::spawn_blocking(move || history.set_backlog(minute, &rows)).await;
+        if let Ok(Err(error)) = kept {
+            warn!("cannot save queue metrics history: {error}");
+        }
     }
 
     /// What happened since the last time; queues without anything are left out.

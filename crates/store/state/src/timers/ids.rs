@@ -40,11 +40,17 @@ impl TimerIds {
 fn entries(row: KvView<'_>) -> impl Iterator<Item = Named> {
     StoredTimer::of(row).into_iter().flat_map(move |timer| {
         let partition_hash = partition_hash(timer.view.partition);
-        timer.names().map(move |name| {
+        let hashes = timer.names().map(|name| checksum(name.as_bytes()));
+        hashes.chain(timer.schedule_name().map(schedule_hash)).map(move |name_hash| {
             let (queue, row) = row.place();
-            Named { queue, name_hash: checksum(name.as_bytes()), partition_hash, row: Some(row) }
+            Named { queue, name_hash, partition_hash, row: Some(row) }
         })
     })
+}
+
+/// Many customers have a schedule of one name, and the search for an ID must not visit those.
+fn schedule_hash(name: &str) -> u64 {
+    !checksum(name.as_bytes())
 }
 
 fn partition_hash(name: &str) -> u32 {
@@ -59,6 +65,14 @@ impl<'a> StoredTimer<'a> {
         let recurring = id.rsplit_once('@').filter(|_| self.options.schedule.is_some());
         [Some(id), celery_task_of(id), recurring.map(|(name, _)| name)].into_iter().flatten()
     }
+
+    /// The name of a kind's schedule, if its timer key has more than that.
+    pub fn schedule_name(&self) -> Option<&'a str> {
+        let key = self.view.key;
+        let own = key.rsplit_once(":kind:").map_or(key, |(own, _)| own);
+        let is_schedule = self.options.schedule.is_some() && self.options.job.is_some();
+        own.rsplit('/').next().filter(|name| is_schedule && *name != key)
+    }
 }
 
 impl State {
@@ -71,8 +85,31 @@ impl State {
         name: &'s str,
         partition: Option<&'s str>,
     ) -> impl Iterator<Item = StoredTimer<'s>> + use<'s> {
+        let timers = self.timers_with_hash(tenant, queue, checksum(name.as_bytes()), partition);
+        timers.filter(move |timer| timer.names().any(|own| own == name))
+    }
+
+    /// The same for those that have this [`StoredTimer::schedule_name`].
+    pub fn schedules_named<'s>(
+        &'s self,
+        tenant: Tenant,
+        queue: &str,
+        name: &'s str,
+        partition: Option<&'s str>,
+    ) -> impl Iterator<Item = StoredTimer<'s>> + use<'s> {
+        let timers = self.timers_with_hash(tenant, queue, schedule_hash(name), partition);
+        timers.filter(move |timer| timer.schedule_name() == Some(name))
+    }
+
+    fn timers_with_hash<'s>(
+        &'s self,
+        tenant: Tenant,
+        queue: &str,
+        name_hash: u64,
+        partition: Option<&'s str>,
+    ) -> impl Iterator<Item = StoredTimer<'s>> + use<'s> {
         let candidates = self.timers.number(tenant, queue).into_iter().flat_map(move |queue| {
-            let (name_hash, wanted) = (checksum(name.as_bytes()), partition.map(partition_hash));
+            let wanted = partition.map(partition_hash);
             let first = Named { queue, name_hash, partition_hash: wanted.unwrap_or(0), row: None };
             self.timer_ids.0.range(first..).take_while(move |it| {
                 (it.queue, it.name_hash) == (queue, name_hash)
@@ -80,10 +117,7 @@ impl State {
             })
         });
         let timers = candidates.filter_map(|it| StoredTimer::of(it.row.as_ref()?.view()));
-        timers.filter(move |timer| {
-            timer.names().any(|own| own == name)
-                && partition.is_none_or(|it| it == timer.view.partition)
-        })
+        timers.filter(move |timer| partition.is_none_or(|it| it == timer.view.partition))
     }
 
     #[cfg(any(test, feature = "invariants"))]

@@ -39,9 +39,10 @@ impl Delivery for Broker {
         &self,
         selection: Selection,
         group: String,
+        failed_by: Option<Micros>,
         deadline: Duration,
     ) -> Result<Option<Retried>, CallError> {
-        self.shared.service.retry_in(selection, group, deadline).await
+        self.shared.service.retry_in(selection, group, failed_by, deadline).await
     }
 
     fn cursor_status(&self, cursor: &CursorName) -> Option<CursorStatus> {

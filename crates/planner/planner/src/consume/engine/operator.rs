@@ -9,14 +9,16 @@ use queen_state::{NO_END, State};
 
 use super::Engine;
 use crate::consume::settling::{
-    Backoff, Exhaustion, GivenUp, blocker, can_give_up, is_awaiting_retry, operator_error,
+    Backoff, Exhaustion, GivenUp, blocker, can_give_up, has_failed_after, is_awaiting_retry,
+    operator_error,
 };
 use crate::consume::{
     CursorKey, DeadMessage, EngineGroup, Exhausted, Part, PartKey, View, head, queue_of,
 };
 
 impl Engine {
-    /// The message that `action` applies to. With `expected`, a message that is leased counts as blocking too. Changes nothing.
+    /// The message that an action applies to. The request has the expected offset, with which a leased message counts
+    /// as blocking too, and the time of the last failure that its caller has seen. Changes nothing.
     ///
     /// # Errors
     /// The action does not apply.
@@ -24,14 +26,14 @@ impl Engine {
         &mut self,
         state: &State,
         key: (PartitionId, EngineGroup),
-        (action, expected): (UnblockAction, Option<Offset>),
+        request: (UnblockAction, Option<Offset>, Option<Micros>),
         now: Micros,
     ) -> Result<Offset, NotUnblocked> {
         let view = self.view(state, head(key)).ok_or(NotUnblocked::Missing)?;
         let is_delayed = matches!(self.throttle_of(state, key), Some(Throttle::KeyDelay(_)));
         let parts =
             self.load_current(state, key, Start::Stored, now).ok_or(NotUnblocked::Missing)?;
-        let found = blocker(&view, parts, action, expected, is_delayed, now);
+        let found = blocker(&view, parts, request, is_delayed, now);
         self.unload_if_idle(view.key);
         found
     }
@@ -50,9 +52,11 @@ impl Engine {
         &mut self,
         state: &State,
         key: (PartitionId, EngineGroup),
-        now: Micros,
+        (now, failed_by): (Micros, Option<Micros>),
     ) -> bool {
-        self.retry_parts(state, key, now, |view, part| is_awaiting_retry(view, part, now))
+        self.retry_parts(state, key, now, |view, part| {
+            is_awaiting_retry(view, part, now) && !has_failed_after(part, failed_by)
+        })
     }
 
     /// Returns whether any part was selected.

@@ -112,8 +112,7 @@ pub(crate) fn operator_error(view: &View<'_>, part: &Part) -> String {
 pub(crate) fn blocker(
     view: &View<'_>,
     parts: &CursorParts,
-    action: UnblockAction,
-    expected: Option<Offset>,
+    (action, expected, failed_by): (UnblockAction, Option<Offset>, Option<Micros>),
     is_key_delayed: bool,
     now: Micros,
 ) -> Result<Offset, NotUnblocked> {
@@ -138,9 +137,14 @@ pub(crate) fn blocker(
     let (offset, part) = chosen.ok_or(NotUnblocked::NotBlocked)?;
     match part.lease {
         _ if expected.is_some_and(|it| it != offset) => Err(NotUnblocked::OtherOffset(offset)),
+        _ if has_failed_after(part, failed_by) => Err(NotUnblocked::FailedAgain),
         Some(lease) if is_retry => Err(NotUnblocked::Leased(lease.expires)),
         _ => Ok(offset),
     }
+}
+
+pub(crate) fn has_failed_after(part: &Part, time: Option<Micros>) -> bool {
+    part.last_failure().zip(time).is_some_and(|(failure, time)| failure.at > time)
 }
 
 /// Whether a part is held, or its message waits for a retry. The wait for a consumer that has lost

@@ -245,7 +245,7 @@ impl Client {
             let lane = message.lane.clone();
             let key = Selection::new(TENANT, queue.to_owned(), key_of(&lane));
             let retry = self.call("a retry of a key", |api| async move {
-                api.retry_in(key, GROUP.to_owned(), CALL_MAX).await
+                api.retry_in(key, GROUP.to_owned(), None, CALL_MAX).await
             });
             // It names no offset, so a late one can end the hold of any message.
             if retry.await.is_none() {

@@ -221,9 +221,17 @@ impl World {
                 || is_retry && (model.is_key_delayed(key) || progress.not_before > model.now);
         let name = CursorName::new(self.tenant, QUEUE, PARTITIONS[key.1], GROUPS[key.0].name);
         let named = blocker.filter(|_| names_offset).map(|offset| Offset(offset as u64));
-        let result = self
-            .node
-            .try_ask(|reply| Command::Unblock(Unblock::new(name, action, named), reply))?;
+        let request =
+            Unblock { failed_by: Some(self.node.now()), ..Unblock::new(name, action, named) };
+        if is_retry && progress.blocker.is_some_and(|(offset, _)| Some(offset) == blocker) {
+            let repeated = Unblock { failed_by: Some(Micros(0)), ..request.clone() };
+            let result = self.node.ask(|reply| Command::Unblock(repeated, reply))?;
+            check!(
+                result == Err(NotUnblocked::FailedAgain),
+                "{key:?}: a repeated retry gave {result:?}"
+            );
+        }
+        let result = self.node.try_ask(|reply| Command::Unblock(request, reply))?;
         let is_expected = match blocker.filter(|_| is_blocked) {
             None if is_retry && model.is_key_delayed(key) => {
                 model.key_delays.remove(&(key.0, model.key_name(key.1)));
@@ -256,6 +264,7 @@ impl World {
             group: GROUPS[group].name.into(),
             partitions: covered().filter_map(|it| self.id_of(it)).collect(),
             delayed: covered().map(|it| PARTITIONS[it].into()).collect(),
+            failed_by: Some(self.node.now()),
         };
         let done = self.node.ask(|reply| Command::Retry(command.into(), reply))?;
         let (model, mut expected) = (&mut self.model, (0, 0));
