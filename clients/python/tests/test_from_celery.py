@@ -19,7 +19,7 @@ def url():
 
 async def test_the_application(programs, admin):
     shutil.copytree(Path(__file__).parents[1] / "examples/from_celery", programs.directory, dirs_exist_ok=True)
-    runner = programs.start("-m", "queen_client", "tasks:workers", "--processes", "2")
+    runner = programs.start("-m", "queen_client", "tasks:worker", "--processes", "2")
     sender = programs.start("send.py")
     assert await exit_code(sender) == 0
     assert sender.lines() == ["gross: 12.00", "failed: nothing to invoice"]

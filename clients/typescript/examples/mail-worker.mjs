@@ -1,13 +1,12 @@
 import { Client, DeadLetter } from "queen-client";
+import { sendMail } from "./mail-kinds.mjs";
 
-const client = Client.fromEnv();
-
-/** @param {import("queen-client").Job<{ to: string }>} job */
-async function send(job) {
+const send = sendMail.handle(async (job) => {
   if (!job.data.to.includes("@")) throw new DeadLetter("invalid address");
   if (job.attempt === 1) throw new Error("the mail server is busy");
-  return `sent ${job.headers.name} to ${job.data.to} on attempt ${job.attempt}`;
-}
+  return `sent to ${job.data.to} on attempt ${job.attempt}`;
+});
 
-await client.worker("mail", "senders", send, { concurrency: 8, timeLimitMs: 30_000, stopTimeoutMs: 5000, resultTtlSeconds: 3600 }).serve();
+const client = Client.fromEnv();
+await client.workerFor([send], { concurrency: 8, timeLimitMs: 30_000, stopTimeoutMs: 5000 }).serve();
 await client.close();

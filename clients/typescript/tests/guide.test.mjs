@@ -12,7 +12,7 @@ describe("the guide for BullMQ", limits, () => {
     const broker = await startBroker();
     t.after(broker.stop);
     const run = (name) => start(t, `../../examples/mail-${name}`, {}, { env: { QUEEN_URL: broker.url } });
-    const expected = ["sent welcome to ada@example.com on attempt 2", "JobFailedError: invalid address"];
+    const expected = ["sent to ada@example.com on attempt 2", "JobFailedError: invalid address"];
     const worker = run("worker");
     for (const round of ["first", "second"]) {
       const { code, lines, stderr } = await run("producer").ended;

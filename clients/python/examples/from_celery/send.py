@@ -2,21 +2,19 @@
 
 from decimal import Decimal
 
-from tasks import client
+from tasks import Email, Order, client, make_invoice, send_email
 
 from queen_client import JobFailed
 
-retention = {"retentionEnabled": True, "completedRetentionSeconds": 86400}
 for queue in ("invoices", "emails"):
-    client.configure(queue, {"preset": "jobs", **retention})
+    client.configure(queue, {"preset": "jobs", "retentionEnabled": True, "completedRetentionSeconds": 86400})
 
-pushed = client.push("invoices", {"customer": "ada", "net": Decimal("10.00")}, spread=True)
-print("gross:", client.result(pushed, "shop", timeout=30))
+print("gross:", client.enqueue(make_invoice, Order("ada", Decimal("10.00"))).result(timeout=30))
 
 try:
-    client.result(client.push("invoices", {"customer": "bob", "net": 0}, spread=True), "shop")
+    client.enqueue(make_invoice, Order("bob", Decimal(0))).result()
 except JobFailed as error:
     print("failed:", error)
 
-client.push_later("emails", {"to": "ada", "text": "Please pay"}, delay=1, debounce="reminder-ada", spread=True)
-client.timers.schedule("emails", "report", {"to": "staff", "text": "Daily report"}, cron="0 6 * * *")
+client.enqueue(send_email, Email("ada", "Please pay"), delay=1)
+client.schedule(send_email, Email("staff", "Daily report"), name="report", cron="0 6 * * *")

@@ -1,26 +1,39 @@
-"""The workers of docs/from-celery.md. Run them with `python -m queen_client tasks:workers --processes 2`."""
+"""The kinds and the worker of docs/from-celery.md. Run it with `python -m queen_client tasks:worker --processes 2`."""
 
+from dataclasses import dataclass
 from decimal import Decimal
 
-from queen_client import Client, DeadLetter, Job
-
-client = Client.from_env()
+from queen_client import Client, DeadLetter, Job, JobKind
 
 
-def invoice(job: Job) -> Decimal:
-    net = Decimal(job.data["net"])
-    if net <= 0:
+@dataclass
+class Order:
+    customer: str
+    net: Decimal
+
+
+@dataclass
+class Email:
+    to: str
+    text: str
+
+
+make_invoice = JobKind("invoice", Order, queue="invoices", group="shop", result=Decimal, result_ttl=3600)
+send_email = JobKind("email", Email, queue="emails", group="shop")
+
+
+def invoice(order: Order, job: Job) -> Decimal:
+    if order.net <= 0:
         raise DeadLetter("nothing to invoice")
-    gross = round(net * Decimal("1.2"), 2)
-    job.push("emails", {"to": job.data["customer"], "text": f"You owe {gross}"}, spread=True)
+    gross = round(order.net * Decimal("1.2"), 2)
+    job.enqueue(send_email, Email(order.customer, f"You owe {gross}"))
     return gross
 
 
-def email(job: Job) -> None:
-    print(f"to {job.data['to']}: {job.data['text']}", flush=True)
+def email(message: Email, job: Job) -> None:
+    print(f"to {message.to}: {message.text}", flush=True)
 
 
-workers = [
-    client.worker("invoices", "shop", invoice, concurrency=8, time_limit=60, stop_timeout=5, result_ttl=3600),
-    client.worker("emails", "shop", email, concurrency=8, time_limit=60, stop_timeout=5),
-]
+client = Client.from_env()
+handlers = [make_invoice.handle(invoice), send_email.handle(email)]
+worker = client.worker_for(handlers, concurrency=8, time_limit=60, stop_timeout=5)

@@ -2,25 +2,26 @@
 
 from decimal import Decimal
 
-from tasks import invoice
+from tasks import Order, invoice, make_invoice
 
 from queen_client import Client, Job
 from queen_client.testing import make_job, writes_of
 
 
 def test_an_invoice_sends_an_email() -> None:
-    job = make_job({"customer": "ada", "net": Decimal("10.00")})
-    assert invoice(job) == Decimal("12.00")
-    assert [message.queue for message in writes_of(job).pushes] == ["emails"]
+    order = Order("ada", Decimal("10.00"))
+    job = make_job(order)
+    assert invoice(order, job) == Decimal("12.00")
+    assert [it.kind for it in writes_of(job).jobs] == ["email"]
 
 
 def test_with_a_broker(queen_url: str) -> None:
-    def once(job: Job) -> Decimal:
+    def once(order: Order, job: Job) -> Decimal:
         worker.stop()
-        return invoice(job)
+        return invoice(order, job)
 
     with Client(queen_url) as client:
-        pushed = client.push("invoices", {"customer": "ada", "net": 5})
-        worker = client.worker("invoices", "shop", once, result_ttl=60)
+        handle = client.enqueue(make_invoice, Order("ada", Decimal(5)))
+        worker = client.worker_for([make_invoice.handle(once)])
         worker.run()
-        assert client.result(pushed, "shop") == "6.00"
+        assert handle.result() == Decimal("6.00")
