@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 import aiohttp
 from endpoints import ENDPOINTS
+from events import Event
 from queen_client import AsyncClient, DeadLetter, Job, Retry
 
 USER_AGENT = "example-webhooks/1.0"
@@ -30,16 +31,16 @@ class DeliveryError(Exception):
     """The endpoint did not accept the event."""
 
 
-async def deliver(client: AsyncClient, job: Job) -> None:
+async def deliver(client: AsyncClient, event: Event, job: Job) -> None:
     # An unknown endpoint is retried, because a newer worker may have it during a deploy.
-    endpoint = ENDPOINTS[job.partition]
-    body = json.dumps(job.data).encode()
+    endpoint = ENDPOINTS[event.endpoint]
+    body = json.dumps(event.body).encode()
     timestamp = str(int(time.time()))
     headers = {
         "Content-Type": "application/json",
-        "Idempotency-Key": job.transaction_id,
+        "Idempotency-Key": event.id,
         "Webhook-Timestamp": timestamp,
-        "Webhook-Signature": sign(endpoint.secret(), job.transaction_id, timestamp, body),
+        "Webhook-Signature": sign(endpoint.secret(), event.id, timestamp, body),
     }
     started = time.monotonic()
     response = await post(endpoint.url, headers, body)

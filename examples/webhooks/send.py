@@ -2,16 +2,19 @@
 
 import argparse
 import re
+from typing import Any
 
 from endpoints import ENDPOINTS
+from events import Event, bulk_webhook, webhook
 from queen_client import Client
 
 
-def publish(client: Client, endpoint: str, event_id: str, event: object) -> None:
+def publish(client: Client, endpoint: str, event_id: str, body: dict[str, Any]) -> None:
     # The ID is sent as a header, and dots separate the parts of the signed text.
     if not re.fullmatch(r"[A-Za-z0-9_-]{1,128}", event_id):
         raise ValueError(f"invalid event ID {event_id!r}: use 1 to 128 letters, digits, _ or -")
-    client.push(ENDPOINTS[endpoint].queue, event, partition=endpoint, transaction_id=event_id)
+    kind = bulk_webhook if ENDPOINTS[endpoint].queue == bulk_webhook.queue else webhook
+    client.enqueue(kind, Event(endpoint, event_id, body))
 
 
 if __name__ == "__main__":

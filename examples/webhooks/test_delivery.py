@@ -11,8 +11,11 @@ from unittest.mock import ANY, AsyncMock, patch
 
 from delivery import USER_AGENT, DeliveryError, Response, deliver, post, retry_delay_s
 from endpoints import ENDPOINTS, Endpoint
+from events import Event
 from queen_client import Retry
 from queen_client.testing import make_job
+
+EVENT = Event("acme/orders", "order-1", {})
 
 
 class HandlerTest(IsolatedAsyncioTestCase):
@@ -24,22 +27,22 @@ class HandlerTest(IsolatedAsyncioTestCase):
     async def test_a_429_delays_the_customer(self) -> None:
         self.post.return_value = Response(429, retry_after="30")
         with self.assertRaises(Retry) as raised:
-            await deliver(self.client, make_job({}, partition="acme/orders"))
+            await deliver(self.client, EVENT, make_job(EVENT))
         self.assertEqual(raised.exception.delay, 30)
         self.assertTrue(raised.exception.whole_key)
 
     async def test_endless_429s_become_failures(self) -> None:
         self.post.return_value = Response(429)
         with self.assertRaises(DeliveryError):
-            await deliver(self.client, make_job({}, partition="acme/orders", attempt=21))
+            await deliver(self.client, EVENT, make_job(EVENT, attempt=21))
 
     async def test_a_stalled_trace_does_not_fail_a_delivery(self) -> None:
         self.client.trace = lambda *_: asyncio.Event().wait()
         with patch("delivery.TRACE_TIMEOUT_S", 0), self.assertLogs():
-            await deliver(self.client, make_job({}, partition="acme/orders"))
+            await deliver(self.client, EVENT, make_job(EVENT))
 
     async def test_a_success_is_traced(self) -> None:
-        await deliver(self.client, make_job({}, partition="acme/orders"))
+        await deliver(self.client, EVENT, make_job(EVENT))
         self.client.trace.assert_awaited_once_with(ANY, "response", {"status": 200, "ms": ANY})
 
     def test_retry_after_is_bounded(self) -> None:
@@ -47,7 +50,8 @@ class HandlerTest(IsolatedAsyncioTestCase):
         self.assertEqual({header: retry_delay_s(header) for header in cases}, cases)
 
     async def test_an_event_cannot_choose_its_url(self) -> None:
-        await deliver(self.client, make_job({"url": "https://other.invalid"}, partition="acme/orders"))
+        event = Event("acme/orders", "order-1", {"url": "https://other.invalid"})
+        await deliver(self.client, event, make_job(event))
         self.assertEqual(self.post.call_args.args[0], ENDPOINTS["acme/orders"].url)
 
     def test_a_remote_endpoint_needs_https(self) -> None:
