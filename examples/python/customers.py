@@ -1,4 +1,4 @@
-"""Pushes a customer's unordered job, and limits that customer. See docs/clients.md."""
+"""Pushes a customer's unordered job, and limits that customer. See docs/worker-reference.md."""
 
 from queen_client import Client
 

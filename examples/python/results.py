@@ -1,4 +1,4 @@
-"""Pushes a job and waits for its result. See docs/clients.md."""
+"""Pushes a job and waits for its result. See docs/worker-reference.md."""
 
 from threading import Thread
 

@@ -1,10 +1,11 @@
-"""Retries a failing message until it becomes a dead letter, and replays it. See docs/retries.md."""
+"""Retries a failing job until it becomes a dead letter, and replays it. See docs/retries.md."""
 
 from threading import Event, Thread
 
-from queen_client import Client, Job
+from queen_client import Client, Job, JobKind
 
 QUEUE = "example-payments"
+payment = JobKind("payment", str, queue=QUEUE, group="billing", partition=lambda _: "customer-42")
 blocked_cards = {"card-1"}
 charged = {"card-1": Event(), "card-2": Event()}
 
@@ -18,15 +19,15 @@ def charge_card(card: str) -> None:
 
 with Client.from_env() as client:
     client.request("DELETE", f"/api/v1/resources/queues/{QUEUE}")
-    client.configure(QUEUE, {"retryLimit": 2, "retryDelay": 100})
+    client.configure(QUEUE, {"preset": "jobs", "retryLimit": 2, "retryDelay": 100})
 
-    def charge(job: Job) -> None:
+    def charge(card: str, job: Job) -> None:
         print(f"{job.transaction_id}: attempt {job.attempt}")
-        charge_card(job.data["card"])  # Raises an exception if the card is declined.
+        charge_card(card)  # Raises an exception if the card is declined.
 
     for n in (1, 2):
-        client.push(QUEUE, {"card": f"card-{n}"}, partition="customer-42", transaction_id=f"payment-{n}")
-    Thread(target=client.worker(QUEUE, "billing", charge).run).start()
+        client.enqueue(payment, f"card-{n}", id=f"payment-{n}")
+    Thread(target=client.worker_for([payment.handle(charge)]).run).start()
 
     # The second payment runs only after the first has become a dead letter.
     charged["card-2"].wait()

@@ -1,4 +1,4 @@
-"""Pushes three orders and consumes them with a worker. See docs/workers.md."""
+"""Pushes three orders and consumes them with a worker. See docs/messages.md."""
 
 import signal
 

@@ -1,4 +1,4 @@
-"""The program of docs/presets.md. It runs until Ctrl-C."""
+"""Unordered and ordered plain messages in one queue. It runs until Ctrl-C."""
 
 from queen_client import Client, Job
 

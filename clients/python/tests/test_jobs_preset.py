@@ -1,4 +1,4 @@
-"""The program of docs/presets.md, whose only set-up is the preset `jobs`."""
+"""The program examples/mail.py, whose only set-up is the preset `jobs`."""
 
 import asyncio
 from pathlib import Path
