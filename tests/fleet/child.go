@@ -22,8 +22,9 @@ import (
 
 // A job is about 250 bytes of JSON.
 type job struct {
-	N   int64  `json:"n"`
-	Pad string `json:"pad"`
+	N        int64  `json:"n"`
+	Customer string `json:"customer"`
+	Pad      string `json:"pad"`
 }
 
 func (j job) encode() []byte {
@@ -121,15 +122,15 @@ func (t trial) startWorker(c client, book *ledger) (stop func()) {
 func (t trial) startProducer(c client, book *ledger) (stop func()) {
 	queues := queueNames(t.Queues)
 	push := func() {
-		n, pad := book.pushed.Add(1)-1, make([]byte, 171)
+		n, pad := book.pushed.Add(1)-1, make([]byte, 153)
 		rand.Read(pad)
 		customer := n % customers
 		if t.NewCustomers {
 			customer = customers + n
 		}
-		j := job{n, base64.StdEncoding.EncodeToString(pad)}
+		j := job{n, fmt.Sprint("customer-", customer), base64.StdEncoding.EncodeToString(pad)}
 		book.jobs[n].called.Store(now())
-		must(c.push(context.Background(), queues[int(customer)%len(queues)], fmt.Sprint("customer-", customer), j))
+		must(c.push(context.Background(), queues[int(customer)%len(queues)], j))
 		book.jobs[n].confirmed.Store(now())
 	}
 	var isStopping atomic.Bool

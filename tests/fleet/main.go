@@ -33,17 +33,18 @@ type system struct {
 
 type client interface {
 	// push returns when the broker has confirmed the job.
-	push(ctx context.Context, queue, customer string, j job) error
+	push(ctx context.Context, queue string, j job) error
 	// work starts so many handlers for each queue. stop waits for them and their acks.
 	work(queues []string, handlers int, handle func(job)) (stop func(), err error)
 }
 
 var systems = []system{
-	{name: "queen-3", start: startQueen(3, 0), connect: connectQueen, entries: queenEntries},
-	{name: "queen-3-onelog", start: startQueen(3, 1), connect: connectQueen, entries: queenEntries, sharesLog: true},
+	{name: "queen-3", start: startQueen(3, 0, "jobs"), connect: connectKinds, entries: queenEntries},
+	{name: "queen-3-onelog", start: startQueen(3, 1, "jobs"), connect: connectKinds, entries: queenEntries, sharesLog: true},
+	{name: "queen-3-plain", start: startQueen(3, 1, "recommended"), connect: connectPlain, entries: queenEntries},
 	{name: "nats-3", start: startNATS, connect: connectNATS},
 	{name: "rabbit-3", start: startRabbit, connect: connectRabbit},
-	{name: "queen-1", start: startQueen(1, 0), connect: connectQueen, entries: queenEntries},
+	{name: "queen-1", start: startQueen(1, 0, "jobs"), connect: connectKinds, entries: queenEntries},
 }
 
 func (s system) isPeer() bool { return s.entries == nil }
@@ -93,7 +94,7 @@ const (
 
 var (
 	queenBin    = flag.String("bin", "", "the `path` of the broker")
-	systemNames = flag.String("systems", "queen-3,queen-3-onelog,nats-3,rabbit-3", "also: queen-1")
+	systemNames = flag.String("systems", "queen-3,queen-3-onelog,queen-3-plain,nats-3,rabbit-3", "also: queen-1")
 	loadNames   = flag.String("cases", "closed-1,closed-16,closed-256,queues-20,open,idle", "also: sparse, sparse-new")
 	diskNames   = flag.String("disks", "local,slow", "the disks")
 	syncDelay   = flag.Duration("sync-delay", 1500*time.Microsecond, "what the slow disk adds to a sync")

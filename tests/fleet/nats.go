@@ -63,7 +63,7 @@ func connectNATS(urls []string, _ load) (client, error) {
 	return natsClient{js}, err
 }
 
-func (c natsClient) push(ctx context.Context, queue, _ string, j job) error {
+func (c natsClient) push(ctx context.Context, queue string, j job) error {
 	_, err := c.Publish(ctx, queue, j.encode(), jetstream.WithMsgID(fmt.Sprint(j.N)))
 	return err
 }

@@ -13,7 +13,7 @@ import (
 	queen "queen.invalid/queen.git/clients/go"
 )
 
-func startQueen(nodes, sharedLogs int) func(context.Context, *site) ([]string, error) {
+func startQueen(nodes, sharedLogs int, preset string) func(context.Context, *site) ([]string, error) {
 	return func(ctx context.Context, at *site) (urls []string, err error) {
 		ports, token := freePorts(2*nodes), rand.Text()
 		var peers []string
@@ -40,7 +40,7 @@ func startQueen(nodes, sharedLogs int) func(context.Context, *site) ([]string, e
 		}
 		defer c.Close(ctx)
 		for _, queue := range queueNames(queueCount) {
-			create := func() error { return c.Configure(ctx, queue, map[string]any{"preset": "recommended"}) }
+			create := func() error { return c.Configure(ctx, queue, map[string]any{"preset": preset}) }
 			if err := await(ctx, patience, create); err != nil {
 				return nil, err
 			}
@@ -60,27 +60,64 @@ func queenEntries(ctx context.Context, urls []string) (int64, error) {
 	return health.Raft.Commit, err
 }
 
-type queenClient struct{ *queen.Client }
+// kindsClient uses one unordered kind of job for each queue.
+type kindsClient struct{ *queen.Client }
 
-func connectQueen(urls []string, _ load) (client, error) {
+func connectKinds(urls []string, _ load) (client, error) {
 	c, err := queen.New(urls, queen.Options{})
-	return queenClient{c}, err
+	return kindsClient{c}, err
 }
 
-func (c queenClient) push(ctx context.Context, queue, customer string, j job) error {
-	_, err := c.Push(ctx, queen.Message{Queue: queue, Partition: customer, Data: j})
+func kindOf(queue string) queen.Kind[job, struct{}] {
+	return queen.Kind[job, struct{}]{Name: "fleet.job", Queue: queue, Key: func(j job) string { return j.Customer }}
+}
+
+func (c kindsClient) push(ctx context.Context, queue string, j job) error {
+	_, err := kindOf(queue).Enqueue(ctx, c.Client, j, queen.EnqueueOptions{})
 	return err
 }
 
-func (c queenClient) work(queues []string, handlers int, handle func(job)) (func(), error) {
-	ctx, cancel := context.WithCancel(context.Background())
-	var running sync.WaitGroup
+func (c kindsClient) work(queues []string, handlers int, handle func(job)) (func(), error) {
+	var kinds []queen.KindHandler
 	for _, queue := range queues {
-		worker := queen.NewWorker(c.Client, queue, "workers", func(_ context.Context, j *queen.Job[job]) error {
+		kinds = append(kinds, kindOf(queue).Handle(func(_ context.Context, j *queen.Job[job]) (struct{}, error) {
+			handle(j.Data)
+			return struct{}{}, nil
+		}))
+	}
+	options := queen.KindWorkerOptions{WorkerOptions: queen.WorkerOptions{Concurrency: handlers}}
+	return runWorkers(queen.NewKindWorker(c.Client, "workers", kinds, options)), nil
+}
+
+// plainClient pushes messages to one ordered partition for each customer.
+type plainClient struct{ *queen.Client }
+
+func connectPlain(urls []string, _ load) (client, error) {
+	c, err := queen.New(urls, queen.Options{})
+	return plainClient{c}, err
+}
+
+func (c plainClient) push(ctx context.Context, queue string, j job) error {
+	_, err := c.Push(ctx, queen.Message{Queue: queue, Partition: j.Customer, Data: j})
+	return err
+}
+
+func (c plainClient) work(queues []string, handlers int, handle func(job)) (func(), error) {
+	var workers []*queen.Worker
+	for _, queue := range queues {
+		workers = append(workers, queen.NewWorker(c.Client, queue, "workers", func(_ context.Context, j *queen.Job[job]) error {
 			handle(j.Data)
 			return nil
-		}, queen.WorkerOptions{Concurrency: handlers})
+		}, queen.WorkerOptions{Concurrency: handlers}))
+	}
+	return runWorkers(workers...), nil
+}
+
+func runWorkers(workers ...*queen.Worker) (stop func()) {
+	ctx, cancel := context.WithCancel(context.Background())
+	var running sync.WaitGroup
+	for _, worker := range workers {
 		running.Go(func() { must(worker.Run(ctx)) })
 	}
-	return func() { cancel(); running.Wait() }, nil
+	return func() { cancel(); running.Wait() }
 }

@@ -85,7 +85,7 @@ func connectRabbit(urls []string, _ load) (client, error) {
 	return rabbitClient{connection, channel}, channel.Confirm(false)
 }
 
-func (c rabbitClient) push(ctx context.Context, queue, _ string, j job) error {
+func (c rabbitClient) push(ctx context.Context, queue string, j job) error {
 	message := amqp.Publishing{DeliveryMode: amqp.Persistent, Body: j.encode()}
 	confirmation, err := c.pushes.PublishWithDeferredConfirmWithContext(ctx, "", queue, false, false, message)
 	if err == nil && !confirmation.Wait() {
