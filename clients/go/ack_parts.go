@@ -2,7 +2,6 @@ package queen
 
 import (
 	"context"
-	"encoding/json"
 	"net/http"
 	"time"
 )
@@ -78,14 +77,14 @@ func (p *ackPart) begin() []byte {
 // parseParts returns nil if the text is not the broker's response.
 func parseParts(text []byte, parts []*ackPart) []partResponse {
 	responses := make([]partResponse, 0, len(parts))
-	if json.Unmarshal(text, &responses) != nil || len(responses) != len(parts) {
+	if decodeResponse(text, &responses) != nil || len(responses) != len(parts) {
 		return nil
 	}
 	// Only a failure needs the text of its element.
 	var elements []element
 	for index := range responses {
 		if it := &responses[index]; it.Status != http.StatusOK || !parts[index].isComplete(&it.Body.Result) {
-			if elements == nil && json.Unmarshal(text, &elements) != nil {
+			if elements == nil && decodeResponse(text, &elements) != nil {
 				return nil
 			}
 			it.err = elements[index].refusal()

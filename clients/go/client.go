@@ -160,14 +160,19 @@ func (c *Client) Do(ctx context.Context, method, path string, body, response any
 	}
 	var raw json.RawMessage
 	call := request{method: method, path: path, isUnsafe: method != http.MethodGet}
-	call.accept = func(text []byte) bool { raw = text; return len(text) == 0 || json.Valid(text) }
+	call.accept = func(text []byte) bool {
+		if response != nil {
+			raw = bytes.Clone(text)
+		}
+		return len(text) == 0 || json.Valid(text)
+	}
 	var err error
 	if body != nil {
 		if call.body, err = encode(body); err != nil {
 			return err
 		}
 	}
-	if _, err = c.transport.send(ctx, call); err != nil || response == nil || len(raw) == 0 {
+	if _, err = c.transport.send(ctx, call); err != nil || len(raw) == 0 {
 		return err
 	}
 	return c.unmarshal(raw, response)

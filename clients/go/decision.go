@@ -73,7 +73,7 @@ type txOutcome struct {
 func (e element) refusal() *Error { return refusal("the broker", e.Status, e.Body) }
 
 func (e element) outcome(isComplete func(*decision) bool) (outcome txOutcome) {
-	if e.Status != http.StatusOK || json.Unmarshal(e.Body, &outcome.decision) != nil || !isComplete(&outcome.decision) {
+	if e.Status != http.StatusOK || decodeResponse(e.Body, &outcome.decision) != nil || !isComplete(&outcome.decision) {
 		outcome.err = e.refusal()
 	}
 	return outcome

@@ -4,8 +4,9 @@ import (
 	"cmp"
 	"context"
 	"maps"
-	"strings"
 	"time"
+
+	"queen.invalid/queen.git/clients/go/internal/faithful"
 )
 
 // EnqueueOptions configure one job. A zero field selects its default.
@@ -24,10 +25,12 @@ func (k Kind[P, R]) Enqueue(ctx context.Context, client *Client, payload P, opti
 		return nil, err
 	}
 	var receipt *Receipt
-	err = client.aroundPush(ctx, job.Message, func(ctx context.Context) (err error) {
+	// Only the call with middleware moves the draft to the heap.
+	if len(client.options.Middleware) == 0 {
 		receipt, err = client.enqueue(ctx, job)
-		return err
-	})
+	} else {
+		receipt, err = client.enqueueInMiddleware(ctx, job)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -112,8 +115,8 @@ func (k Kind[P, R]) draft(client *Client, payload P, options EnqueueOptions) (jo
 	if err := cmp.Or(k.check(), k.validate(payload, nil)); err != nil {
 		return job, err
 	}
-	if err := checkValue(client, "payload for "+k.Name, payload); err != nil {
-		return job, err
+	if err := faithful.Check(payload, client.unmarshal); err != nil {
+		return job, refusalOf("payload for "+k.Name, err)
 	}
 	read := func(part string, from func(P) string) (value string) {
 		if from != nil {
@@ -126,10 +129,14 @@ func (k Kind[P, R]) draft(client *Client, payload P, options EnqueueOptions) (jo
 	job = draft{
 		Message: Message{
 			Queue: k.Queue, Key: read("key", k.Key), Partition: read("partition", k.Partition), Spread: k.Partition == nil,
-			ID: options.ID, Data: payload, Headers: map[string]string{kindHeader: k.Name},
+			ID: options.ID, Data: payload,
 		},
 		kind: k.Name, unique: read("unique name", k.Unique), debounce: read("debounce name", k.Debounce),
 		when: options.When, callKey: newID(), rules: k.rules(),
+	}
+	if len(client.options.Middleware) > 0 {
+		// Only middleware reads this header. The request has the kind in a field.
+		job.Headers = map[string]string{kindHeader: k.Name}
 	}
 	if job.ID == "" {
 		job.ID = cmp.Or(read("ID", k.ID), job.callKey)
@@ -209,12 +216,12 @@ func (j jobFields) id() string { return cmp.Or(j.ID, j.Schedule, j.CallKey) }
 
 // orderKey is the same for the jobs whose calls must keep their order.
 func (j jobFields) orderKey() partitionKey {
-	names := []string{j.Key, j.Partition}
-	if j.Partition == "" {
-		names = append(names, j.Kind, cmp.Or(j.Unique, j.Debounce, j.id()))
-	}
 	// No UTF-8 text has this byte.
-	return partitionKey{j.Queue, strings.Join(names, "\xff")}
+	const and = "\xff"
+	if j.Partition != "" {
+		return partitionKey{j.Queue, j.Key + and + j.Partition}
+	}
+	return partitionKey{j.Queue, j.Key + and + j.Kind + and + cmp.Or(j.Unique, j.Debounce, j.id())}
 }
 
 // encodeJob passes a job through the middleware, and checks that the cluster can take it.
@@ -255,4 +262,12 @@ func (c *Client) enqueue(ctx context.Context, job draft) (*Receipt, error) {
 		return nil, err
 	}
 	return receipt, c.enqueuer.await(ctx, receipt)
+}
+
+func (c *Client) enqueueInMiddleware(ctx context.Context, job draft) (receipt *Receipt, err error) {
+	err = c.aroundPush(ctx, job.Message, func(ctx context.Context) (err error) {
+		receipt, err = c.enqueue(ctx, job)
+		return err
+	})
+	return receipt, err
 }

@@ -3,6 +3,7 @@ module queen.invalid/queen.git/clients/go
 go 1.24.0
 
 require (
+	github.com/goccy/go-json v0.12.0
 	go.opentelemetry.io/otel v1.41.0
 	go.opentelemetry.io/otel/sdk v1.41.0
 	go.opentelemetry.io/otel/trace v1.41.0

@@ -1,6 +1,7 @@
 package queen
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -60,7 +61,7 @@ func (t *transport) statusOf(index int) *raftStatus {
 	ctx, cancel := context.WithTimeout(t.alive, healthTimeout)
 	defer cancel()
 	var body health
-	response, text, err := t.exchange(ctx, index, request{method: http.MethodGet, path: "/health"}, nil)
+	response, text, err := t.exchange(ctx, index, request{method: http.MethodGet, path: "/health"}, nil, new(bytes.Buffer))
 	if err != nil {
 		return nil
 	}

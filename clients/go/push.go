@@ -38,9 +38,6 @@ func (c *Client) Push(ctx context.Context, message Message) (Pushed, error) {
 
 // aroundPush runs a push or an enqueue inside the middleware.
 func (c *Client) aroundPush(ctx context.Context, message Message, push func(context.Context) error) error {
-	if len(c.options.Middleware) == 0 {
-		return push(ctx)
-	}
 	var outcome error = invalid("a middleware did not call next, so nothing was pushed")
 	next := func(ctx context.Context) error {
 		outcome = push(ctx)

@@ -1,9 +1,6 @@
 package queen
 
-import (
-	"encoding/json"
-	"slices"
-)
+import "slices"
 
 const (
 	pushPath    = "/api/v1/push"
@@ -52,7 +49,7 @@ func parsePushes(text []byte, sent []*Receipt) []itemResult {
 		Offset              uint64
 		Room                int
 	}, 0, len(sent))
-	if json.Unmarshal(text, &items) != nil || len(items) != len(sent) {
+	if decodeResponse(text, &items) != nil || len(items) != len(sent) {
 		return nil
 	}
 	results := make([]itemResult, len(items))
@@ -73,11 +70,11 @@ func parsePushes(text []byte, sent []*Receipt) []itemResult {
 }
 
 func parseJobs(text []byte, sent []*Receipt) []itemResult {
-	var response struct{ Jobs []itemResult }
+	response := struct{ Jobs []itemResult }{make([]itemResult, 0, len(sent))}
 	isUnknown := func(it itemResult) bool {
 		return it.Status != "stored" && it.Status != "duplicate" && it.Status != "error"
 	}
-	if json.Unmarshal(text, &response) != nil || len(response.Jobs) != len(sent) || slices.ContainsFunc(response.Jobs, isUnknown) {
+	if decodeResponse(text, &response) != nil || len(response.Jobs) != len(sent) || slices.ContainsFunc(response.Jobs, isUnknown) {
 		return nil
 	}
 	return response.Jobs

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -92,6 +91,7 @@ type request struct {
 	isAside bool
 	check   versionCheck
 	// accept parses the body of a 2xx response, and reports whether it is the broker's.
+	// It must copy what it keeps, because the buffer is reused.
 	accept func([]byte) bool
 	// These replace the client's limits.
 	deadline          time.Time
@@ -200,21 +200,13 @@ func (t *transport) close() {
 	}
 }
 
-// into returns an accept function that parses a body into response, which isComplete then checks.
-func into[T any](response *T, isComplete func() bool) func([]byte) bool {
-	return func(text []byte) bool {
-		*response = *new(T)
-		return json.Unmarshal(text, response) == nil && isComplete()
-	}
-}
-
 // post sends a request that is safe to repeat.
 func (t *transport) post(ctx context.Context, path string, body, response any, isComplete func() bool) error {
 	encoded, err := encode(body)
 	if err != nil {
 		return err
 	}
-	accept := func(text []byte) bool { return json.Unmarshal(text, response) == nil && isComplete() }
+	accept := func(text []byte) bool { return decodeResponse(text, response) == nil && isComplete() }
 	_, err = t.send(ctx, request{path: path, body: encoded, accept: accept})
 	return err
 }
@@ -446,7 +438,9 @@ func (t *transport) checkedExchange(ctx context.Context, index int, r request, t
 	if r.onSend != nil {
 		ctx = r.onSend(ctx)
 	}
-	response, text, err := t.exchange(ctx, index, r, token)
+	buffer := borrowBuffer()
+	defer returnBuffer(buffer)
+	response, text, err := t.exchange(ctx, index, r, token, buffer)
 	if err != nil {
 		return err
 	}
@@ -472,7 +466,8 @@ func (t *transport) checkedExchange(ctx context.Context, index int, r request, t
 	return err
 }
 
-func (t *transport) exchange(ctx context.Context, index int, r request, token *token) (*http.Response, []byte, *Error) {
+// exchange reads the body of the response into an empty buffer.
+func (t *transport) exchange(ctx context.Context, index int, r request, token *token, buffer *bytes.Buffer) (*http.Response, []byte, *Error) {
 	call, err := http.NewRequestWithContext(ctx, cmp.Or(r.method, http.MethodPost), t.urls[index]+r.path, bytes.NewReader(r.body))
 	if err != nil {
 		return nil, nil, invalid("cannot send the request: %v", err)
@@ -528,10 +523,9 @@ func (t *transport) exchange(ctx context.Context, index int, r request, token *t
 		if r.moved != nil {
 			response.Body = countedBody{response.Body, r.moved}
 		}
-		var text []byte
-		if text, err = readBody(response); err == nil {
+		if err = readBody(response, buffer); err == nil {
 			t.nodes[index].contact.hear()
-			return response, text, nil
+			return response, buffer.Bytes(), nil
 		}
 	}
 	failure := newError(ErrUnavailable, "no response from %s: %v", t.urls[index], err)
@@ -542,15 +536,6 @@ func (t *transport) exchange(ctx context.Context, index int, r request, token *t
 	var network *net.OpError
 	failure.MayHaveTakenEffect = !errors.As(err, &network) || network.Op != "dial"
 	return nil, nil, failure
-}
-
-// readBody allocates once for a body whose length is known.
-func readBody(response *http.Response) ([]byte, error) {
-	// The length is only a hint: a response to HEAD has no body, and a faulty proxy can claim any.
-	size := min(max(response.ContentLength, 0), requestBytesMax) + bytes.MinRead
-	buffer := bytes.NewBuffer(make([]byte, 0, size))
-	_, err := buffer.ReadFrom(response.Body)
-	return buffer.Bytes(), err
 }
 
 // note acts on the headers of a response.

@@ -1,6 +1,7 @@
 package queen
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -95,7 +96,7 @@ func (n *node) needsCheck(r request) bool {
 
 // checkVersion refuses a node that is older than 0.8.0, which would ignore some fields.
 func (t *transport) checkVersion(ctx context.Context, index int, check versionCheck, token *token) *Error {
-	response, text, err := t.exchange(ctx, index, request{method: http.MethodGet, path: "/health"}, token)
+	response, text, err := t.exchange(ctx, index, request{method: http.MethodGet, path: "/health"}, token, new(bytes.Buffer))
 	if err != nil {
 		// A proxy can refuse a path by closing the connection.
 		if err.MayHaveTakenEffect && ctx.Err() == nil && check == checkLenient {

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"reflect"
 	"strings"
+	"sync"
 )
 
 // safeMax is 2^53-1. A float64 cannot tell any larger integer from its neighbours.
@@ -16,7 +17,7 @@ var unmarshaler = reflect.TypeFor[json.Unmarshaler]()
 // Unmarshal is like [json.Unmarshal] for one valid value, but a larger integer than safeMax becomes
 // a [json.Number] in an interface value.
 func Unmarshal(text []byte, value any) error {
-	if !hasLongDigits(text) {
+	if !canHoldInterface(reflect.TypeOf(value)) || !hasLongDigits(text) {
 		return json.Unmarshal(text, value)
 	}
 	decoder := json.NewDecoder(bytes.NewReader(text))
@@ -25,6 +26,36 @@ func Unmarshal(text []byte, value any) error {
 		return err
 	}
 	return visited{}.restoreFloats(reflect.ValueOf(value))
+}
+
+// interfaceHolders is the cache of canHoldInterface, by type.
+var interfaceHolders sync.Map
+
+// canHoldInterface reports whether any part of a value of the type is an interface value.
+func canHoldInterface(t reflect.Type) bool {
+	if known, ok := interfaceHolders.Load(t); ok {
+		return known.(bool)
+	}
+	answer := t != nil && reachesInterface(t, map[reflect.Type]bool{})
+	interfaceHolders.Store(t, answer)
+	return answer
+}
+
+func reachesInterface(t reflect.Type, seen map[reflect.Type]bool) bool {
+	if seen[t] {
+		return false
+	}
+	switch seen[t] = true; t.Kind() {
+	case reflect.Pointer, reflect.Slice, reflect.Array, reflect.Map:
+		return reachesInterface(t.Elem(), seen)
+	case reflect.Struct:
+		for index := range t.NumField() {
+			if reachesInterface(t.Field(index).Type, seen) {
+				return true
+			}
+		}
+	}
+	return t.Kind() == reflect.Interface
 }
 
 func hasLongDigits(text []byte) bool {
