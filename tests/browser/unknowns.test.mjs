@@ -90,7 +90,7 @@ test("a customer who has only dead letters is listed first, and Retry all offers
   assert.match(await cell(page, "Customer keys", "zeta", "Reason"), /1 dead letter/);
   await dash.go("key", "letters", "zeta");
   await press("Retry all");
-  await sees("A retry does not reach its 1 dead letter.", dialog);
+  await sees("It has 1 dead letter, which only a replay runs again.", dialog);
   await press("Replay", dialog);
   await sees("1 dead letter will be replayed", dialog);
   await press("Replay", dialog);
@@ -127,6 +127,25 @@ test("Cancel a message finds a spread job of the customer, and of no other", asy
   assert.deepEqual(jobs.map((job) => `${job.partition.split("/")[0]} ${job.status}`).sort(), ["acme cancelled", "globex pending"]);
   await cancel("job-8");
   await page.getByRole("button", { name: "Cancel timer" }).waitFor();
+});
+
+test("a cancel spares the job of another kind that has the same ID", async () => {
+  for (const kind of ["bill", "mail", "ship"]) await enqueue("kinds", "acme", { kind, transactionId: "o1", partition: "p" });
+  const states = async () => (await api("GET", "api/v1/jobs?transactionId=o1")).jobs.map((job) => `${job.kind} ${job.status}`).sort();
+  await dash.go("key", "kinds", "acme");
+  await press("Cancel a message");
+  await dialog.getByLabel("Transaction ID").fill("o1");
+  await press("Cancel message", dialog);
+  await sees("Several jobs have this ID", dialog);
+  await dialog.locator("[name=kind]").fill("mail");
+  await press("Cancel message", dialog);
+  await sees("Cancelled o1.");
+  assert.deepEqual(await states(), ["bill pending", "mail cancelled", "ship pending"]);
+  await dash.go("job", "o1");
+  await press("Cancel job");
+  await press("Cancel job", dialog);
+  await dialog.waitFor({ state: "hidden" });
+  assert.equal((await states()).filter((state) => state.endsWith("pending")).length, 1);
 });
 
 test("saving the options of a deleted queue does not create it", async () => {
@@ -194,4 +213,34 @@ test("a tenant's admin is told that Usage needs an operator's token", () =>
     await useToken(own, signed({ role: "admin", org: "acme" }));
     await go("usage");
     await sees("this requires an operator's token", own);
+  }));
+
+test("a narrow token can retry its group, and is told that a repeated push may be a copy", () =>
+  withNode({ JWT_ENABLED: "true", JWT_SECRET: process.env.QUEEN_SECRET }, async (node, { page: own, go }) => {
+    const admin = { at: node.at, token: signed({ role: "admin" }) };
+    const options = { retryLimit: 0, onRetriesExhausted: "hold", dedupWindowSeconds: 0 };
+    await api("POST", "api/v1/configure", { queue: "q", options }, admin);
+    await api("PUT", "api/v1/limits/q", { perKey: { separator: "/" } }, admin);
+    await push([{ queue: "q", partition: "acme/1", payload: 1 }], admin);
+    const popped = () => api("GET", "api/v1/pop/queue/q?consumerGroup=billing&subscriptionMode=all", undefined, admin);
+    const [{ transactionId, partitionId, leaseId }] = (await popped()).messages;
+    await useToken(own, signed({ queen_grants: ["read queue=q", "manage queue=q group=billing"] }));
+    await go("key", "q", "acme");
+    const ownDialog = own.getByRole("dialog");
+    await press("Retry all", own);
+    await sees("This ends its holds", ownDialog);
+    // The job fails only while the dialog is open.
+    await api("POST", "api/v1/ack", { transactionId, partitionId, leaseId, consumerGroup: "billing", status: "failed" }, admin);
+    await press("Retry all", ownDialog);
+    await sees("Retrying customer key acme of q.", own);
+    assert.equal((await popped()).messages.length, 1);
+
+    await useToken(own, signed({ role: "write-only" }));
+    await go("queues", "q");
+    await press("Push message", own);
+    await own.route("**/api/v1/push", (route) => route.fetch().then(() => route.abort()), { times: 1 });
+    await press("Push", ownDialog);
+    await sees("The outcome is unknown", ownDialog);
+    await press("Push", ownDialog);
+    await sees("the earlier attempt may have stored a copy", ownDialog);
   }));

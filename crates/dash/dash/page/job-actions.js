@@ -176,8 +176,10 @@ function cancel(job) {
     effects: async () => [
       "No group receives the job afterwards, and the jobs behind it no longer wait for its retries. This cannot be undone.",
       "A handler that is already running may still finish and take effect.",
-      `This cancels every message with this ID in ${job.queue} / ${job.partition}, including replays and later pushes that are stored by now. ` +
-        "Dead letters and timers with this ID stay.",
+      job.kind
+        ? `This cancels every job of the kind ${job.kind} with this ID in ${job.queue} / ${job.partition}, including replays and delayed jobs. Dead letters stay.`
+        : `This cancels every message with this ID in ${job.queue} / ${job.partition}, including replays and later pushes that are stored by now. ` +
+          "Dead letters and timers with this ID stay.",
     ],
     send: () => cancelById(job),
   };

@@ -59,22 +59,29 @@ export function push(given = {}, pushed = () => {}) {
         const body = `{"items":[${JSON.stringify(item).slice(0, -1)},"payload":${values.payload}}]}`;
         const earlier = isRepeated && !values.transactionId && (await stored(item));
         const [answer] = earlier || (await call("POST", "api/v1/push", { body }).catch(refusedItems));
+        const mayBeSecond = isRepeated && (earlier === null || values.transactionId) && answer.status === "queued";
         unanswered = undefined;
         // Only this dialog has used a generated ID.
         if (answer.status === "duplicate" && !values.transactionId) answer.status = "queued";
         if (answer.status !== "error") pushed();
-        return said(answer, values.partition || "Default");
+        const doubt = mayBeSecond && h("p", { class: "fair" }, "If this queue has no deduplication, the earlier attempt may have stored a copy.");
+        return h("div", null, said(answer, values.partition || "Default"), doubt);
       },
     }),
   );
 }
 
-/** The response to a push that is already stored. A queue without deduplication would store it again. */
+/** The response to a push that is already stored, because a queue without deduplication would store it again. Null if the token cannot read. */
 async function stored({ queue, partition = "Default", transactionId }) {
-  // A token may push without being allowed to read, and the queue need not exist yet.
-  const unknown = (failure) => ([403, 404].includes(failure.status) ? [] : Promise.reject(failure));
-  const [found] = await allMatches({ queue, partition, transactionId }).catch(unknown);
-  return found && [{ status: "queued", offset: found.offset, transaction_id: transactionId }];
+  try {
+    const [found] = await allMatches({ queue, partition, transactionId });
+    return found && [{ status: "queued", offset: found.offset, transaction_id: transactionId }];
+  } catch (failure) {
+    if (failure.status === 403) return null;
+    // The queue need not exist yet.
+    if (failure.status === 404) return undefined;
+    throw failure;
+  }
 }
 
 /** A cap or a quota refuses a push with 429. Any other failure is thrown again. */

@@ -12,7 +12,7 @@ import { watch } from "./watch.js";
 
 /**
  * @typedef {import("./key.js").Key} Key
- * @typedef {{ queue: string, partition: string, transactionId: string }} Message
+ * @typedef {{ queue: string, partition: string, transactionId: string, kind?: string | null }} Message
  * @typedef {{ partitions: number, messages: number, pending: number, bytes: number, deadLetters: number, timers: number, timersLeft?: number }} Counts
  * @typedef {{ id: string, status: string, requestedAt: string, waitingFor: { name: string, reason: string }[] }} Progress
  * @typedef {Counts & Progress} Erasure
@@ -37,11 +37,12 @@ function post(route, body) {
 }
 
 /**
- * Cancels the messages with an ID, and returns the outcome as text.
+ * Cancels the messages with an ID, and returns the outcome as text. With a kind, it cancels only its jobs, and also delayed ones.
  * @param {Message} message
  */
-export async function cancelById({ queue, partition, transactionId }) {
-  const { completedBy, heldBy } = await post("cancel", { queue, partition, transactionId });
+export async function cancelById({ queue, partition, transactionId, kind }) {
+  const message = { queue, partition, transactionId };
+  const { completedBy, heldBy } = await (kind ? post("jobs/cancel", { ...message, kind }) : post("cancel", message));
   /** @type {(label: string, groups: string[]) => string} */
   const listed = (label, groups) => (groups.length > 0 ? ` ${label} ${groups.map(group).join(", ")}.` : "");
   return `Cancelled ${transactionId}.${listed("Already completed by", completedBy)}${listed("Still leased to", heldBy)}`;
@@ -63,7 +64,7 @@ export function cancelMessage(message, changed) {
     title: `Cancel message ${message.transactionId}?`,
     about: [CANCEL_ABOUT, `This applies to every message with this transaction ID in ${message.queue} / ${message.partition}.`],
     action: "Cancel message",
-    send: () => sendCancel(message, changed),
+    send: () => sendCancel({ ...message, kind: null }, changed),
   });
 }
 
@@ -75,16 +76,17 @@ export function cancelMessage(message, changed) {
 export function cancelInKey(key, changed) {
   const fields = /** @type {never[]} */ ([
     field("Transaction ID", text("transactionId", "", { required: true })),
-    field("Partition", text("partition", "", { placeholder: "All of this customer key" }), "Needed only if several of its partitions have the ID."),
+    field("Kind", text("kind", "", { placeholder: "Any" })),
+    field("Partition", text("partition", "", { placeholder: "Any" }), "The kind and the partition are needed only if several jobs have the ID."),
   ]);
-  const send = async (/** @type {{ partition: string, transactionId: string }} */ { partition, transactionId }) => {
+  const send = async (/** @type {{ partition: string, transactionId: string, kind: string }} */ { partition, transactionId, kind }) => {
     if (partition && !covers(key, partition)) throw new Failure(0, "This partition belongs to another customer key.");
     const matches = await allMatches({ ...(partition ? { queue: key.queue, partition } : scopeOf(key)), transactionId });
-    const jobs = matches.filter(({ source }) => source === "message" || source === "timer");
-    const partitions = [...new Set(jobs.map((job) => job.partition))];
-    if (partitions.length === 0) throw new Failure(0, "The customer key has no message or delayed job with this ID.");
-    if (partitions.length > 1) throw new Failure(0, `Several partitions have this ID. Enter one of them: ${partitions.join(", ")}.`);
-    const found = { queue: key.queue, partition: partitions[0], transactionId };
+    const jobs = matches.filter((job) => ["message", "timer"].includes(job.source) && (!kind || job.kind === kind));
+    const choices = [...new Set(jobs.map((job) => `${job.kind ?? "a message"} in ${job.partition}`))];
+    if (choices.length === 0) throw new Failure(0, "The customer key has no such message or delayed job.");
+    if (choices.length > 1) throw new Failure(0, `Several jobs have this ID: ${choices.join(", ")}. Enter the kind or the partition of one.`);
+    const found = { queue: key.queue, partition: jobs[0].partition, transactionId, kind: jobs[0].kind };
     if (jobs.every(({ source }) => source === "message")) return sendCancel(found, changed);
     say(`${transactionId} is a delayed or recurring job. Nothing was cancelled yet: select “Cancel timer”.`);
     location.hash = jobAddress(found);

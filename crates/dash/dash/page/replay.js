@@ -97,7 +97,10 @@ function confirmation(filter, matched, close, changed) {
     isStopped = true;
   });
   const progress = h("div", { class: "progress", hidden: true }, meter, status, stop);
-  const tally = () => `Replayed ${isUnsure && replayed < matched ? "at least " : ""}${count(replayed)} of ${of(matched, "dead letter")}.`;
+  const tally = () =>
+    isUnsure && replayed === 0
+      ? "The number of replayed dead letters is unknown."
+      : `Replayed ${isUnsure && replayed < matched ? "at least " : ""}${count(replayed)} of ${of(matched, "dead letter")}.`;
   const draw = () => {
     meter.value = replayed;
     show(status, tally());

@@ -10,17 +10,23 @@ import { dryRun, replayMatching } from "./replay.js";
 
 /**
  * @typedef {import("./key.js").Scope} Scope
- * @typedef {{ pauses: import("./control.js").Pause[], hasBacklog: boolean, deadLetters: number, now: string }} Findings
+ * @typedef {{ pauses: import("./control.js").Pause[], hasBacklog: boolean, deadLetters: number }} Findings
  */
+
+/**
+ * The number of dead letters, and the node's time. A token that manages only some groups gets neither for the others.
+ * @param {Scope} scope
+ */
+const counted = (scope) => dryRun(scope).catch((failure) => (failure.status === 403 ? undefined : Promise.reject(failure)));
 
 /** @type {(scope: Scope) => Promise<Findings>} */
 async function examine(scope) {
-  const [{ pauses }, { partitions }, { matched, to }] = await Promise.all([
+  const [{ pauses }, { partitions }, letters] = await Promise.all([
     get(`api/v1/resources/pauses${query(scope)}`),
     get(`api/v1/resources/partition-lag${query({ ...scope, limit: 1 })}`),
-    dryRun(scope),
+    counted(scope),
   ]);
-  return { pauses, hasBacklog: partitions.length > 0, deadLetters: matched, now: to };
+  return { pauses, hasBacklog: partitions.length > 0, deadLetters: letters?.matched ?? 0 };
 }
 
 /**
@@ -35,27 +41,32 @@ export function retryAll(scope, groups, changed) {
       close();
       replayMatching(scope, changed);
     };
-    const draw = (/** @type {Findings} */ { pauses, hasBacklog, deadLetters, now }) => {
-      // With the dialog's time, a repetition leaves out the jobs that have run and failed again.
-      const retry = (/** @type {string} */ consumerGroup) => {
-        const options = { body: { ...scope, consumerGroup, action: "retry", failedBy: now }, exact: false };
-        return call("POST", "api/v1/unblock", options);
-      };
+    /** The time of each group's first attempt. With it, a repetition leaves out the jobs that have run and failed again. */
+    const firstAttempts = new Map();
+    const retry = async (/** @type {string} */ consumerGroup) => {
+      if (!firstAttempts.has(consumerGroup)) firstAttempts.set(consumerGroup, (await counted({ ...scope, consumerGroup }))?.to);
+      const body = { ...scope, consumerGroup, action: "retry", failedBy: firstAttempts.get(consumerGroup) };
+      return call("POST", "api/v1/unblock", { body, exact: false });
+    };
+    const draw = (/** @type {Findings} */ { pauses, hasBacklog, deadLetters }) => {
       const send = async () => {
+        const nothing = firstAttempts.size > 0 ? "Nothing more" : "Nothing";
         const results = await Promise.all(groups.map(retry)).finally(changed);
         close();
         const hasRetried = results.some(({ partitions, keys }) => partitions + keys > 0);
-        say(hasRetried ? `Retrying ${scopeName(scope)}.` : `Nothing more of ${scopeName(scope)} was waiting for a retry.`);
+        const pause = pauses.length > 0 ? " A pause still applies." : "";
+        say(hasRetried ? `Retrying ${scopeName(scope)}.${pause}` : `${nothing} of ${scopeName(scope)} was waiting for a retry.`);
       };
       const names = `${of(groups.length, "group")}: ${groups.map(group).join(", ")}`;
       const fields = [
-        h("p", null, hasBacklog ? `This ends the waits of its held, failed and delayed messages, for ${names}.` : "It has no message that waits for a retry."),
+        h("p", null, hasBacklog ? `This ends its holds and its waits for a retry, for ${names}.` : "It has no message that waits for a retry."),
         pauses.map((pause) => h("p", { class: "fair" }, `The pause of ${scopeName(pause)} still applies. Nothing that it covers is delivered until it is resumed.`)),
-        deadLetters > 0 && h("p", null, `A retry does not reach its ${of(deadLetters, "dead letter")}.`),
+        deadLetters > 0 && h("p", null, `It has ${of(deadLetters, "dead letter")}, which only a replay runs again.`),
         deadLetters > 0 && h("p", null, button("Replay", replay, hasBacklog ? "" : "main")),
       ];
       // The delay of a key can outlast its backlog.
-      return hasBacklog || deadLetters === 0 ? form({ fields, note: null, action: "Retry all", kind: "main", cancel: close, send }) : fields;
+      if (!hasBacklog && deadLetters > 0) return h("form", null, fields);
+      return form({ fields, note: null, action: "Retry all", kind: "main", cancel: close, send });
     };
     const body = h("div", null, h("p", { class: "note" }, "Loading…"));
     fill(body, () => examine(scope), draw);

@@ -285,7 +285,7 @@ fn refusal(reason: NotUnblocked) -> ApiError {
         NotUnblocked::OtherOffset(offset) => {
             ("offset_changed", format!("the partition is now blocked by the message at offset {offset}"))
         }
-        NotUnblocked::FailedAgain => ("failed_again", "the message has run and failed again meanwhile".to_owned()),
+        NotUnblocked::FailedAgain => ("failed_again", "the message has run and failed again meanwhile, so it was not retried once more".to_owned()),
         _ => ("not_blocked", "the group's next message has not failed. To dead-letter a message that is leased, give its offset".to_owned()),
     };
     ApiError::coded(StatusCode::CONFLICT, code, text)

@@ -73,6 +73,16 @@ impl Range {
         (to / self.width - from / self.width) as usize >= STEPS_MAX
     }
 
+    /// The minutes of the step that has not ended, and the one before them. None if the range has no such step of several minutes.
+    fn open_step(self, now: u32) -> Option<Self> {
+        let start = now - now % self.width;
+        (self.width > 1 && minute_of(self.to) >= start).then(|| Self {
+            from: at(start.saturating_sub(1)),
+            to: self.to,
+            width: 1,
+        })
+    }
+
     /// The first minute of each stretch that a node has not recorded in full, given the time that it has sampled in each
     /// step. Its first step may begin with its first start, and the step of `now` has not ended.
     fn partial_steps(self, sampled_ms: &[(u32, u64)], now: u32) -> impl Iterator<Item = u32> {
@@ -167,6 +177,8 @@ pub(super) struct QueuesTold {
     pub(super) steps: Vec<QueueStep>,
     /// The time that the node's samples cover in each step. A queue has a row only while it is used.
     sampled_ms: Vec<(u32, u64)>,
+    /// The first minute of each stretch that the node has not recorded in full.
+    partial: Vec<u32>,
     truncated: bool,
 }
 
@@ -180,6 +192,8 @@ struct QueuesWritten {
     steps: Vec<(u32, Vec<QueueWritten>)>,
     #[serde(default, rename = "sampledMs")]
     sampled_ms: Vec<(u32, u64)>,
+    #[serde(default)]
+    partial: Vec<u32>,
     #[serde(default)]
     truncated: bool,
 }
@@ -253,6 +267,7 @@ async fn own_queues(call: &Call<'_>, range: Range) -> Result<QueuesTold, ApiErro
             server: String::new(),
             steps: Vec::new(),
             sampled_ms: Vec::new(),
+            partial: Vec::new(),
             truncated: false,
         });
     };
@@ -269,9 +284,17 @@ async fn own_queues(call: &Call<'_>, range: Range) -> Result<QueuesTold, ApiErro
     let steps = tokio::task::spawn_blocking(read).await.map_err(|_| ApiError::panicked())?;
     let steps = steps.inspect_err(|error| debug!("cannot read the queue metrics history: {error}"));
     let (steps, truncated) = steps.unwrap_or((Vec::new(), true));
+    let (sampled_ms, now) = (own_sampled_ms(call, range).await?, minute_of(now()));
+    let mut partial: Vec<u32> = range.partial_steps(&sampled_ms, now).collect();
+    if let Some(open) = range.open_step(now) {
+        partial.extend(open.partial_steps(&own_sampled_ms(call, open).await?, now));
+    }
+    Ok(QueuesTold { server, steps, sampled_ms, partial, truncated })
+}
+
+async fn own_sampled_ms(call: &Call<'_>, range: Range) -> Result<Vec<(u32, u64)>, ApiError> {
     let rows = own(call, range).await?.rows.into_iter();
-    let sampled_ms = rows.map(|(minute, row)| (minute, row.count(Count::SampledMs))).collect();
-    Ok(QueuesTold { server, steps, sampled_ms, truncated })
+    Ok(rows.map(|(minute, row)| (minute, row.count(Count::SampledMs))).collect())
 }
 
 /// This node's samples of the backlog in the last hour.
@@ -301,13 +324,15 @@ pub(super) async fn backlog(
 )]
 async fn queue_rows(call: &Call<'_>) -> Handled {
     let range = Range::of(call)?;
-    let QueuesTold { server, steps, sampled_ms, truncated } = own_queues(call, range).await?;
+    let QueuesTold { server, steps, sampled_ms, partial, truncated } =
+        own_queues(call, range).await?;
     let values = |(queue, row): (String, QueueRow)| (queue, row.values());
     let response = QueueHistoryResponse {
         server,
         period: range.show(steps.len()),
         truncated,
         sampled_ms,
+        partial,
         steps: steps
             .into_iter()
             .map(|(minute, rows)| (minute, rows.into_iter().map(values).collect()))
@@ -326,6 +351,8 @@ pub(crate) struct QueueHistoryResponse {
     #[serde(rename = "sampledMs")]
     #[schema(value_type = Vec<Value>)]
     sampled_ms: Vec<(u32, u64)>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    partial: Vec<u32>,
     #[schema(value_type = Vec<Value>)]
     steps: Vec<(u32, Vec<QueueWritten>)>,
 }
@@ -349,10 +376,8 @@ pub(super) async fn gather_queues(
     let (others, mut gaps) = ask_others(call, range, path, read_queues).await?;
     told.extend(others);
     gaps.truncated = told.iter().any(|told| told.truncated);
-    let partial =
-        told.iter().flat_map(|node| range.partial_steps(&node.sampled_ms, minute_of(now())));
-    gaps.partial_from =
-        partial.collect::<BTreeSet<_>>().into_iter().map(|it| TimeSeconds(at(it))).collect();
+    let partial: BTreeSet<_> = told.iter().flat_map(|node| &node.partial).collect();
+    gaps.partial_from = partial.into_iter().map(|minute| TimeSeconds(at(*minute))).collect();
     Ok((told, gaps))
 }
 
@@ -397,11 +422,12 @@ async fn ask_others<T: Send + 'static>(
 }
 
 fn read_queues(text: &[u8]) -> Result<QueuesTold, String> {
-    let QueuesWritten { server, steps, sampled_ms, truncated } =
+    let QueuesWritten { server, steps, sampled_ms, partial, truncated } =
         serde_json::from_slice(text).map_err(|error| error.to_string())?;
     let row = |(queue, values): QueueWritten| Some((queue, QueueRow::from_values(&values)?));
     let step = |(minute, rows): (u32, Vec<_>)| (minute, rows.into_iter().filter_map(row).collect());
-    Ok(QueuesTold { server, steps: steps.into_iter().map(step).collect(), sampled_ms, truncated })
+    let steps = steps.into_iter().map(step).collect();
+    Ok(QueuesTold { server, steps, sampled_ms, partial, truncated })
 }
 
 fn read(text: &[u8]) -> Result<Told, String> {
@@ -434,6 +460,16 @@ mod tests {
         assert_eq!(partial(&[(18, 60_000), (20, 1_000)]), [19]);
         // A long interval between samples leaves nothing out.
         assert_eq!(partial(&[(4, 300_000), (9, 300_000)]), [0; 0]);
+    }
+
+    #[test]
+    fn the_step_that_has_not_ended_is_examined_by_the_minute() {
+        let range = Range { from: at(0), to: at(63), width: 5 };
+        let open = range.open_step(63).unwrap();
+        assert_eq!((open.minutes(), open.width), ((59, 63), 1));
+        let minutes = [(59, 60_000), (60, 60_000), (61, 20_000), (62, 60_000)];
+        assert_eq!(open.partial_steps(&minutes, 63).collect::<Vec<_>>(), [61]);
+        assert!(range.open_step(65).is_none() && open.open_step(63).is_none());
     }
 
     #[test]

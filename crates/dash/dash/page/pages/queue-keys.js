@@ -146,7 +146,7 @@ function reason(row) {
     code ? reasonBadge({ ...row, reason: code }) : badge("no backlog", row.needsAttention || row.deadLetters > 0 ? "" : "good"),
     row.consumerGroup && ` · ${group(row.consumerGroup)}`,
     row.heldPartitions > 0 && ` · ${of(row.heldPartitions, "held partition")}`,
-    row.deadLetters > 0 && [" · ", badge(of(row.deadLetters, "dead letter"), "bad")],
+    row.deadLetters > 0 && [" ", badge(of(row.deadLetters, "dead letter"), "bad")],
     row.explanation && h("small", null, withTimes(row.explanation)),
     row.lastRefusedAt && h("small", null, "A push was refused ", when(row.lastRefusedAt), "."),
     blockerNotes(row),
