@@ -21,6 +21,8 @@ x-settings: &settings
   QUEEN_EXIT_ON_STORAGE_FAILURE: "true"
   # A Kafka topic that declares no number gets this many partitions, instead of 1024; see docs/kafka.md.
   QUEEN_KAFKA_DEFAULT_PARTITIONS: "8"
+  # All queues share one log, so a round of writes takes one sync. An existing directory keeps its layout.
+  QUEEN_QLOG_SHARDS: "1"
   QUEEN_RAFT_REPLICATOR: openraft
   QUEEN_RAFT_PEERS: 1=queen-1:7400/queen-1:6632,2=queen-2:7400/queen-2:6632,3=queen-3:7400/queen-3:6632
   QUEEN_RAFT_TOKEN: ${QUEEN_RAFT_TOKEN:?set it to a secret of your own}

@@ -131,6 +131,8 @@ spec:
             - { name: QUEEN_EXIT_ON_STORAGE_FAILURE, value: "true" }
             # A Kafka topic that declares no number gets this many partitions, instead of 1024; see docs/kafka.md.
             - { name: QUEEN_KAFKA_DEFAULT_PARTITIONS, value: "8" }
+            # All queues share one log, so a round of writes takes one sync. An existing directory keeps its layout.
+            - { name: QUEEN_QLOG_SHARDS, value: "1" }
             - { name: QUEEN_RAFT_REPLICATOR, value: openraft }
             # Both IP families, or IPv4 on a kernel without IPv6.
             - { name: QUEEN_BIND_ADDR, value: "[::]" }

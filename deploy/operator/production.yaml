@@ -1,5 +1,5 @@
 # A new three-node cluster with the choices of `queen init`. Create its two Secrets first; see
-# docs/operator.md. Do not apply it to an existing cluster, whose log layout is fixed.
+# docs/operator.md.
 apiVersion: queenmq.com/v1alpha1
 kind: QueenCluster
 metadata:
@@ -31,5 +31,3 @@ spec:
     - { name: QUEEN_DEFAULT_TIMELINE, value: "true" }
     # Timers may be up to ten years away.
     - { name: QUEEN_TIMERS_MAX_HORIZON_S, value: "3653d" }
-    # All queues share one log, so a round of writes takes one sync. Fixed at the first start.
-    - { name: QUEEN_QLOG_SHARDS, value: "1" }

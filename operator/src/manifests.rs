@@ -19,6 +19,7 @@ pub(crate) const CONFIG_HASH: &str = "queenmq.com/config-hash";
 const CLIENT: &str = "queenmq.com/client";
 pub(crate) const CONTAINER: &str = "queen";
 pub(crate) const JOIN: &str = "QUEEN_RAFT_JOIN";
+pub(crate) const SHARDS: &str = "QUEEN_QLOG_SHARDS";
 pub(crate) const RAFT_TOKEN: &str = "QUEEN_RAFT_TOKEN";
 
 /// The host name under which the members reach a pod.
@@ -205,8 +206,9 @@ impl Manifests<'_> {
         env
     }
 
-    /// `has_ipv6` says whether the members' DNS names have IPv6 addresses.
-    pub(crate) fn stateful_set(self, layout: &Layout, has_ipv6: bool) -> Value {
+    /// `has_ipv6` says whether the members' DNS names have IPv6 addresses, and `shares_log` whether new
+    /// directories get one shared log, unless the spec says otherwise.
+    pub(crate) fn stateful_set(self, layout: &Layout, has_ipv6: bool, shares_log: bool) -> Value {
         let peer = |node| {
             let (raft, http) = self.addresses(node);
             format!("{node}={raft}/{http}")
@@ -220,6 +222,8 @@ impl Manifests<'_> {
         // The kubelet restarts a node whose log has failed. Not hashed, so that upgrading the operator restarts nothing.
         let exit = "QUEEN_EXIT_ON_STORAGE_FAILURE";
         unhashed.extend((!self.cluster.sets(exit)).then(|| json!({"name": exit, "value": "true"})));
+        let shares_log = shares_log && !self.cluster.sets(SHARDS);
+        unhashed.extend(shares_log.then(|| json!({"name": SHARDS, "value": "1"})));
         let spec = json!({
             "serviceName": self.headless_name(),
             "replicas": layout.replicas,
@@ -392,8 +396,11 @@ mod tests {
         let before = of(&cluster).config_hash();
         cluster.spec.replicas = 5;
         cluster.spec.storage.size = "1Ti".into();
-        let set = of(&cluster)
-            .stateful_set(&Layout { replicas: 1, joins: true, size: "1".into() }, false);
+        let set = of(&cluster).stateful_set(
+            &Layout { replicas: 1, joins: true, size: "1".into() },
+            false,
+            true,
+        );
         let template = &set["spec"]["template"];
         assert_eq!(template["metadata"]["annotations"][CONFIG_HASH], before);
         let host = "queen-0.queen-headless.queen.svc.cluster.local";
@@ -428,12 +435,28 @@ mod tests {
 
     fn container(cluster: &QueenCluster, has_ipv6: bool) -> (Value, BTreeMap<String, Value>) {
         let layout = Layout { replicas: 3, joins: false, size: "1".into() };
-        let set = of(cluster).stateful_set(&layout, has_ipv6);
+        let set = of(cluster).stateful_set(&layout, has_ipv6, true);
         let container = set["spec"]["template"]["spec"]["containers"][0].clone();
         let env = container["env"].as_array().unwrap().iter();
         let env =
             env.map(|it| (it["name"].as_str().unwrap().to_owned(), it["value"].clone())).collect();
         (container, env)
+    }
+
+    #[test]
+    fn a_new_cluster_shares_its_log_and_an_existing_one_keeps_its_layout() {
+        let layout = Layout { replicas: 3, joins: false, size: "1".into() };
+        let is_kept = |cluster: &QueenCluster, shares_log| {
+            let set = serde_json::from_value(of(cluster).stateful_set(&layout, false, shares_log));
+            crate::observe::shares_log(Some(&set.unwrap()))
+        };
+        let mut cluster = example();
+        assert!(crate::observe::shares_log(None));
+        assert_eq!([is_kept(&cluster, true), is_kept(&cluster, false)], [true, false]);
+        let name = SHARDS.into();
+        cluster.spec.env.push(Variable { name, value: Some("0".into()), value_from: None });
+        assert_eq!(container(&cluster, false).1[SHARDS], "0");
+        assert!(!is_kept(&cluster, true));
     }
 
     #[test]

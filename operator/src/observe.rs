@@ -5,7 +5,7 @@ use std::fmt::Debug;
 use std::net::SocketAddr;
 
 use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::{Container, PersistentVolumeClaim, Pod, Secret, Service};
+use k8s_openapi::api::core::v1::{Container, EnvVar, PersistentVolumeClaim, Pod, Secret, Service};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
@@ -19,7 +19,7 @@ use serde::de::DeserializeOwned;
 use crate::broker::{Nodes, View};
 use crate::crd::{PAUSE, QueenCluster, REPLACE_POD};
 use crate::manifests::{
-    CONFIG_HASH, CONTAINER, INSTANCE, JOIN, MANAGED_BY, MANAGER, Manifests, RAFT_TOKEN,
+    CONFIG_HASH, CONTAINER, INSTANCE, JOIN, MANAGED_BY, MANAGER, Manifests, RAFT_TOKEN, SHARDS,
 };
 use crate::refusals;
 use crate::tls::{self, Tls};
@@ -59,6 +59,8 @@ pub(crate) struct Snapshot {
     pub(crate) hints: Vec<String>,
     /// Whether the cluster has a policy that admits every source, and the spec names none.
     pub(crate) keeps_open_policy: bool,
+    /// Whether new directories get one shared log.
+    pub(crate) shares_log: bool,
     /// Whether the Secret has an encryption key.
     has_key: bool,
     /// The image tag of each pod.
@@ -79,6 +81,7 @@ pub(crate) async fn observe(
     let name = cluster.name_any();
     let set = reader.owned::<StatefulSet>(&name).await?;
     reader.snapshot.observed.set = set.as_ref().map(set_of);
+    reader.snapshot.shares_log = shares_log(set.as_ref());
     let mut pods = BTreeMap::new();
     for node in 1..=MAX_NODES {
         pods.extend(reader.pod_and_claim(node).await?.map(|pod| (node, pod)));
@@ -338,17 +341,26 @@ fn requested(claim: &PersistentVolumeClaim) -> Option<&str> {
     storage(claim.spec.as_ref()?.resources.as_ref()?.requests.as_ref())
 }
 
+fn env_of(set: &StatefulSet) -> &[EnvVar] {
+    let pod = set.spec.as_ref().and_then(|spec| spec.template.spec.as_ref());
+    pod.and_then(|pod| broker_of(&pod.containers)?.env.as_deref()).unwrap_or_default()
+}
+
+/// A new cluster has a shared log, and an existing one keeps what it has.
+pub(crate) fn shares_log(set: Option<&StatefulSet>) -> bool {
+    let is_shared = |it: &EnvVar| it.name == SHARDS && it.value.as_deref() == Some("1");
+    set.is_none_or(|set| env_of(set).iter().any(is_shared))
+}
+
 pub(crate) fn set_of(set: &StatefulSet) -> rollout::Set {
     let spec = set.spec.as_ref();
-    let env =
-        spec.and_then(|spec| broker_of(&spec.template.spec.as_ref()?.containers)?.env.as_ref());
     let size = spec.and_then(|spec| requested(spec.volume_claim_templates.as_ref()?.first()?));
     let seen = set.status.as_ref().and_then(|status| status.observed_generation);
     rollout::Set {
         uid: set.uid().unwrap_or_default(),
         replicas: spec.and_then(|spec| spec.replicas).unwrap_or(1).unsigned_abs().into(),
         size: size.unwrap_or_default().to_owned(),
-        joins: env.is_some_and(|env| env.iter().any(|variable| variable.name == JOIN)),
+        joins: env_of(set).iter().any(|variable| variable.name == JOIN),
         is_settled: seen == set.metadata.generation,
         is_terminating: set.metadata.deletion_timestamp.is_some(),
     }

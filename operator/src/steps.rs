@@ -55,7 +55,8 @@ impl Actor<'_> {
         } else if let Some(uid) = self.uid_of::<NetworkPolicy>(&name) {
             self.delete::<NetworkPolicy>(&name, uid, DeleteParams::default()).await?;
         }
-        self.apply(&name, self.manifests.stateful_set(layout, has_ipv6)).await
+        let set = self.manifests.stateful_set(layout, has_ipv6, self.snapshot.shares_log);
+        self.apply(&name, set).await
     }
 
     /// The UID of an object, if it exists and the cluster owns it.

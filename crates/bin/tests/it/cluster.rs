@@ -11,6 +11,7 @@ mod full;
 mod headers;
 mod identity;
 mod ipv6;
+mod layouts;
 mod leaving;
 mod members;
 mod paths;

@@ -37,7 +37,7 @@ fn the_settings_of_the_compose_file_are_taken() {
     let all = set(&compose, ": ");
     let (own, mut shared): (Vec<_>, Vec<_>) =
         all.into_iter().partition(|(name, _)| name == "QUEEN_RAFT_NODE_ID");
-    assert_eq!((own.len(), shared.len()), (3, 6), "three nodes, six shared settings");
+    assert_eq!((own.len(), shared.len()), (3, 7), "three nodes, seven shared settings");
     for (name, value) in &mut shared {
         if name == "QUEEN_RAFT_TOKEN" {
             "a-secret".clone_into(value);
@@ -91,6 +91,18 @@ fn every_supervisor_restarts_a_node_whose_storage_failed() {
 }
 
 #[test]
+fn every_shipped_file_starts_with_the_shared_log() {
+    for (name, line) in [
+        ("queen.env", "QUEEN_QLOG_SHARDS=1"),
+        ("compose.yaml", "QUEEN_QLOG_SHARDS: \"1\""),
+        ("kubernetes/queen.yaml", "- { name: QUEEN_QLOG_SHARDS, value: \"1\" }"),
+        ("../crates/cli/setup/templates/queen.toml", "qlog_shards = 1"),
+    ] {
+        assert_eq!(values(&file(name), line), [""], "{name}");
+    }
+}
+
+#[test]
 fn the_operators_production_example_has_the_choices_of_init() {
     let example = file("operator/production.yaml");
     let pairs = values(&example, "- { name: ").into_iter().map(|rest| {
@@ -99,12 +111,12 @@ fn the_operators_production_example_has_the_choices_of_init() {
     });
     let mut settings: Vec<_> = pairs.collect();
     let template = file("../crates/cli/setup/templates/queen.toml");
-    // The operator provides the rest: files, addresses, the memory limit and restarts.
+    // The operator provides the rest: files, addresses, the memory limit, restarts and the shared log.
     let choices =
         template.lines().filter_map(|line| line.split_once(" = ")).filter(|(key, value)| {
             !(key.ends_with("_file")
                 || value.contains('{')
-                || ["server_id", "exit_on_storage_failure"].contains(key))
+                || ["server_id", "exit_on_storage_failure", "qlog_shards"].contains(key))
         });
     let choices: Vec<_> =
         choices.map(|(key, value)| (key.to_owned(), value.trim_matches('"'))).collect();

@@ -390,7 +390,7 @@ fn recover_directory(
         recover::Recovery { kind, state, skips },
     )?;
     opened.qlog.use_account(account.clone());
-    tell_layout(options.qlog.shards, opened.qlog.layout().shards());
+    tell_layout(options, opened.qlog.layout().shards());
     if let Some(key) = key {
         fingerprint::keep(&**disk, &options.dir, key, found)?;
     }
@@ -398,9 +398,18 @@ fn recover_directory(
 }
 
 /// Shared logs are chosen when a directory is made: says so to whoever asks an existing one for others.
-fn tell_layout(wanted: Shards, found: Shards) {
-    let (wanted, found) = (wanted.number(), found.number());
-    if wanted != 0 && wanted != found {
+fn tell_layout(options: &NodeOptions, found: Shards) {
+    let (wanted, found) = (options.qlog.shards.number(), found.number());
+    if wanted == 0 || wanted == found {
+        return;
+    }
+    if options.cluster.is_some() {
+        // `queen relayout` refuses a member, and the shipped files have the setting for every cluster.
+        tracing::info!(
+            "this member keeps its layout of {found} shared logs: QUEEN_QLOG_SHARDS={wanted} applies \
+             only to a new directory"
+        );
+    } else {
         tracing::warn!(
             "QUEEN_QLOG_SHARDS={wanted} has no effect: this directory was created with {found}. Use `queen \
              relayout --shards {wanted}` to change it"
