@@ -175,7 +175,7 @@ impl Engine {
     /// Brings a group's ready list up to date. Filling it from the state may take several plans.
     pub(super) fn update_list(&mut self, state: &State, overlay: &Overlay, group: EngineGroup) {
         self.limiter(state).load(group);
-        self.readiness.catch_up(&self.groups, &self.cursors, group);
+        self.readiness.catch_up(state, &self.groups, &self.cursors, group);
         if self.readiness.is_filling(group) {
             let (name, is_limited) = (self.groups.get(group), self.throttles.is_limited(group));
             let walk = Walk { state, overlay, cursors: &self.cursors, name, is_limited };

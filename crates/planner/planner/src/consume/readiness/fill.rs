@@ -8,7 +8,7 @@ use queen_state::{Cursor, Queue, State};
 use super::{GroupList, QueueEntry, Readiness, ReadyList};
 use crate::consume::cursors::may_have_messages;
 use crate::consume::pace::Pace;
-use crate::consume::{Cursors, EngineGroup, GroupName, Groups, PerGroup, head};
+use crate::consume::{CursorKey, Cursors, EngineGroup, GroupName, Groups, PerGroup, head};
 
 /// In a queue with more groups, the arrivals that all have seen are freed only now and then.
 const GROUPS_COMPARED_MAX: usize = 8;
@@ -46,6 +46,7 @@ impl Readiness {
         }
         let may_take = |group: &&EngineGroup| {
             self.waits.is_free(cursors, head((id, **group)))
+                && !is_handed_over(state, cursors, (id, **group))
                 && may_have_matches(state, queue, id, &groups.get(**group).name)
         };
         let waits =
@@ -57,7 +58,13 @@ impl Readiness {
 
     /// Lists the free partitions that have got messages since a group's last claim. On the first
     /// call it starts the walk of [`Readiness::fill`] instead.
-    pub(crate) fn catch_up(&mut self, groups: &Groups, cursors: &Cursors, group: EngineGroup) {
+    pub(crate) fn catch_up(
+        &mut self,
+        state: &State,
+        groups: &Groups,
+        cursors: &Cursors,
+        group: EngineGroup,
+    ) {
         let (list, name) = (self.lists.get_mut(group), groups.get(group));
         let Some(from) = list.seen else {
             let queue = self.queues.entry((name.tenant, name.queue.clone())).or_default();
@@ -67,7 +74,11 @@ impl Readiness {
         let queue = self.queues.get_mut(&Name(name.tenant, &name.queue));
         let Some(queue) = queue.filter(|queue| from < queue.arrivals.end()) else { return };
         list.seen = Some(queue.arrivals.end());
-        let is_free = |id: &PartitionId| self.waits.is_free(cursors, head((*id, group)));
+        let is_unordered = list.is_unordered;
+        let is_free = |id: &PartitionId| {
+            self.waits.is_free(cursors, head((*id, group)))
+                && !(is_unordered && is_handed_over(state, cursors, (*id, group)))
+        };
         queue.arrivals.look(from).filter(is_free).for_each(|id| list.ready.push_back(id));
         let known = groups.of_queue(name.tenant, &name.queue);
         if known.len() <= GROUPS_COMPARED_MAX {
@@ -141,6 +152,16 @@ impl Readiness {
 fn forget_seen(queue: &mut QueueEntry, groups: &[EngineGroup], lists: &PerGroup<GroupList>) {
     let seen = groups.iter().filter_map(|group| lists.get(*group)?.seen).min();
     queue.arrivals.forget(seen.unwrap_or(u64::MAX), groups.len());
+}
+
+/// Whether the new jobs of an unordered partition have gone to a pop with the entry that stored them. They are then
+/// spans, so the cursor itself is free. If the partition were listed, the group would seem to have a backlog: its
+/// acks would not wait for another entry, and its next jobs would not be handed over.
+fn is_handed_over(state: &State, cursors: &Cursors, key: CursorKey) -> bool {
+    let parts = cursors.of(key).filter(|parts| parts.has_spans());
+    parts.is_some_and(|parts| {
+        state.partition(key.0).is_some_and(|row| parts.head.wanted() >= row.next_offset())
+    })
 }
 
 /// False if the group has a filter, and no match left in the partition.

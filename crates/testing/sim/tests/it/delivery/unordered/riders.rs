@@ -78,6 +78,22 @@ fn a_rider_shares_the_next_push_s_entry_and_takes_its_job() {
 }
 
 #[test]
+fn the_ack_of_an_unordered_job_that_was_handed_over_rides_too() {
+    let mut worker = Worker::new();
+    worker.set_limits(|it| it.share = Share::Time);
+    let mut ack = worker.lease("a/spread-0").0;
+    for partition in ["b/spread-1", "c/spread-2", "a/spread-3"] {
+        let before = worker.entries();
+        let mut popped = worker.ride(ack).1;
+        push(&mut worker.node, partition, 0..1).unwrap();
+        let granted = popped.try_recv().unwrap().unwrap();
+        assert_eq!((granted.claims.len(), worker.entries() - before), (1, 1), "{partition}");
+        let (id, lease) = (granted.claims[0].partition, granted.lease.map(|it| it.to_string()));
+        ack = Ack::new("0".into(), Some(id), lease, AckStatus::Completed);
+    }
+}
+
+#[test]
 fn a_rider_waits_at_most_5_ms() {
     let mut worker = Worker::new();
     let ack = worker.lease("a").0;
