@@ -15,6 +15,7 @@ use queen_model::{
 use queen_record::ids::EntryIndex;
 
 use crate::cut::RowKey;
+use crate::timers::options_for;
 use crate::{DeadLetterRow, Partition, QueueNumber, State};
 
 /// Why an entry cannot be applied. The node must stop.
@@ -40,11 +41,19 @@ impl State {
             return Ok(());
         }
         self.check_bases(index, entry).map_err(|detail| ApplyError { index, effect: 0, detail })?;
-        for (at, effect) in entry.effects.iter().enumerate() {
+        let mut effects = entry.effects.iter().enumerate().peekable();
+        while let Some((at, effect)) = effects.next() {
             if self.batches.has_parts() {
                 self.count_ended_by(effect);
             }
-            self.apply_effect(effect).map_err(|detail| ApplyError { index, effect: at, detail })?;
+            let applied = if let Effect::TimerSet(timer) = effect {
+                // Applied by itself, the effect with the timer's options would store the row again.
+                let next = effects.next_if(|(_, next)| options_for(timer, next).is_some());
+                self.set_timer(timer, next.and_then(|(_, next)| options_for(timer, next)))
+            } else {
+                self.apply_effect(effect)
+            };
+            applied.map_err(|detail| ApplyError { index, effect: at, detail })?;
         }
         if self.batches.has_parts() {
             self.count_passed_in(entry);
@@ -137,7 +146,7 @@ impl State {
             }
             Effect::KvDelete { tenant, namespace, key } => self.delete_kv(*tenant, namespace, key),
             Effect::LocksExtend { by_us } => self.extend_locks(*by_us),
-            Effect::TimerSet(timer) => self.set_timer(timer),
+            Effect::TimerSet(timer) => self.set_timer(timer, None),
             Effect::TimerDelete { tenant, queue, key } => self.delete_timer(*tenant, queue, key),
             Effect::QuerySet(query) => self.set_query(query),
             Effect::QueryStatePut(put) => self.put_query_state(put),

@@ -173,6 +173,11 @@ impl State {
         self.progress.selection(id, self.group_in(id, group)?)
     }
 
+    /// The same for a group of the partition's queue that the caller has already found.
+    pub fn selection_of(&self, id: PartitionId, group: &Group) -> Option<Selection<'_>> {
+        self.progress.selection(id, group)
+    }
+
     /// Whether a retained message was cancelled.
     pub fn is_cancelled(&self, id: PartitionId, offset: Offset) -> bool {
         self.cancelled_in(id, offset..Offset(offset.0.saturating_add(1))).next().is_some()

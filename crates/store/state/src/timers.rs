@@ -11,7 +11,9 @@
 use std::ops::Bound;
 
 use bytes::Bytes;
-use queen_model::{KvPut, TimerEffect, TimerOptions, TimerSet};
+use queen_model::{
+    DeliveryEffect, Effect, ExtensionEffect, KvPut, TimerEffect, TimerOptions, TimerSet,
+};
 use queen_record::ids::{Micros, Tenant, Uuid};
 
 use crate::clock::Step;
@@ -151,6 +153,14 @@ fn row_of(
     })
 }
 
+/// The options that an effect gives to this timer.
+pub(crate) fn options_for<'e>(timer: &TimerSet, effect: &'e Effect) -> Option<&'e TimerOptions> {
+    let Effect::Delivery(DeliveryEffect::Extension(effect)) = effect else { return None };
+    let ExtensionEffect::Timer { tenant, queue, key, effect } = effect else { return None };
+    let TimerEffect::Options(options) = &**effect else { return None };
+    ((*tenant, queue, key) == (timer.tenant, &timer.queue, &timer.key)).then_some(options)
+}
+
 impl State {
     /// The timer of this key.
     pub fn timer(&self, tenant: Tenant, queue: &str, key: &str) -> Option<TimerView<'_>> {
@@ -227,7 +237,11 @@ impl State {
         self.timers.totals(tenant)
     }
 
-    pub(crate) fn set_timer(&mut self, timer: &TimerSet) -> Result<(), String> {
+    pub(crate) fn set_timer(
+        &mut self,
+        timer: &TimerSet,
+        options: Option<&TimerOptions>,
+    ) -> Result<(), String> {
         let view = TimerView {
             key: &timer.key,
             due: timer.due,
@@ -241,7 +255,8 @@ impl State {
             created: timer.created,
             updated: timer.updated,
         };
-        self.put_timer(&row_of(timer.tenant, &timer.queue, &view, &TimerOptions::default())?)
+        let none = TimerOptions::default();
+        self.put_timer(&row_of(timer.tenant, &timer.queue, &view, options.unwrap_or(&none))?)
     }
 
     pub(crate) fn change_timer(

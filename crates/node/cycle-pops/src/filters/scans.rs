@@ -192,12 +192,15 @@ impl Scans {
             let named = group.and_then(|name| queue.group(name)).filter(|it| it.filter().is_some());
             let all = group.is_none().then(|| state.catalog().filtered_groups(queue));
             for group in all.into_iter().flatten().chain(named) {
-                let first = from.or_else(|| state.cursor(id, group.number).map(Cursor::wanted));
-                let rest = first.unwrap_or(Offset(0)).max(row.log_start())..row.next_offset();
-                if state
-                    .selection(id, &group.name)
-                    .is_some_and(|it| !it.unevaluated(rest).is_empty())
-                {
+                let Some(selection) = state.selection_of(id, group) else { continue };
+                // The plan has evaluated all of an append, or none of it.
+                let is_behind = if let Some(base) = from {
+                    selection.result(base).is_none()
+                } else {
+                    let first = state.cursor(id, group.number).map_or(Offset(0), Cursor::wanted);
+                    !selection.unevaluated(first.max(row.log_start())..row.next_offset()).is_empty()
+                };
+                if is_behind {
                     self.add((queue.tenant, queue.name.clone(), group.name.clone()), id, from);
                 }
             }
@@ -338,7 +341,7 @@ fn range_of(state: &State, group: &Group, job: &mut Job) -> Option<ScanRange> {
         return None;
     }
     let from = from.unwrap_or(Offset(0)).max(row.log_start());
-    let mut offsets = state.selection(job.id, &group.name)?.unevaluated(from..end);
+    let mut offsets = state.selection_of(job.id, group)?.unevaluated(from..end);
     if offsets.is_empty() {
         return None;
     }

@@ -98,7 +98,7 @@ pub(super) fn set(
     let replaced: Vec<String> =
         displaced.filter(|it| **it != key).filter(is_own).cloned().collect();
     // A schedule that moves to another key keeps its next occurrence.
-    let previous = [&key].into_iter().chain(&replaced).find(is_own).unwrap_or(&key).clone();
+    let previous = replaced.first().filter(|_| !is_own(&&key)).unwrap_or(&key).clone();
     let enqueued = round.now.0.to_string();
     // Headers that fill their block leave no room for the time, which is then that of the append.
     let with_time = schedule

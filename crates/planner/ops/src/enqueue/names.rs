@@ -140,7 +140,8 @@ impl<'a> Names<'a> {
 
 /// The timer key of a delayed job that is neither unique nor debounced.
 pub fn key_of_delayed(partition: &str, kind: &str, id: &str) -> String {
-    format!("{partition}/{}", Uuid(tx_hash(&format!("{}:{kind}{id}", kind.len())).0))
+    let hash = Uuid(tx_hash(&[&kind.len().to_string(), ":", kind, id].concat()).0).text();
+    [partition, "/", &String::from_utf8_lossy(&hash)].concat()
 }
 
 /// The ID of a batch within its tenant, from the names of its finishing job.

@@ -78,7 +78,7 @@ mod tests {
             ("missing from the index by time", |it| drop(it.timers.expiring.pop_first())),
             ("rows in the index by time", |it| {
                 let stale = it.timers.expiring.first().unwrap().clone();
-                it.set_timer(&timer("a", 30)).unwrap();
+                it.set_timer(&timer("a", 30), None).unwrap();
                 it.timers.expiring.insert(stale);
             }),
             ("totals", |it| it.timers.totals.clear()),
@@ -90,8 +90,8 @@ mod tests {
         ];
         for (expected, plant) in faults {
             let mut state = State::new();
-            state.set_timer(&timer("a", 10)).unwrap();
-            state.set_timer(&timer("b", 20)).unwrap();
+            state.set_timer(&timer("a", 10), None).unwrap();
+            state.set_timer(&timer("b", 20), None).unwrap();
             assert_eq!(state.check(), Ok(()));
             plant(&mut state);
             let fault = state.check().unwrap_err();
