@@ -15,10 +15,10 @@ use queen_http_core::call::Call;
 use queen_http_core::error::{ApiError, Handled};
 use queen_http_core::json::Json;
 use queen_http_core::shared::wide;
-use queen_http_core::wire::{ErrorResponse, Payload, TimeOffset};
+use queen_http_core::wire::{ErrorResponse, TimeOffset};
 use queen_http_core::{attempt, routes};
 use queen_record::hash::checksum;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::ToSchema;
 
@@ -89,9 +89,31 @@ pub(crate) struct LocksResponse<'a> {
 struct Holder {
     slot: u16,
     owner: Option<String>,
-    /// When the permit was granted first, as JSON.
-    since: Bytes,
+    /// When the permit was granted first, if it has been renewed.
+    renewed_since: Option<String>,
     row: KvRead,
+}
+
+impl Holder {
+    fn since(&self) -> Since<'_> {
+        self.renewed_since.as_deref().map_or(Since::Row(TimeOffset(self.row.updated)), Since::Kept)
+    }
+}
+
+/// When a permit was granted first. Before its first renewal, that is the time of its row.
+#[derive(Serialize)]
+#[serde(untagged)]
+enum Since<'a> {
+    Kept(&'a str),
+    Row(TimeOffset),
+}
+
+/// The value of a permit's key. A KV request can have put anything there.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Permit {
+    owner: Value,
+    since: Value,
 }
 
 /// What an operation came to.
@@ -144,7 +166,7 @@ impl Keeper<'_, '_> {
                 let (slot, token, owner) = (held.slot, held.row.version, held.owner.clone());
                 return Ok(Done::Granted { slot, token, owner, is_again: true });
             }
-            let is_free = |slot: &u16| holders.iter().all(|holder| holder.slot != *slot);
+            let is_free = |slot: &u16| holders.binary_search_by_key(slot, |it| it.slot).is_err();
             let free: Vec<u16> = (0..limit).filter(is_free).collect();
             // Who ask at the same time mostly try different ones; one owner who asks twice tries the same, and finds it held.
             let chance = match owner {
@@ -184,7 +206,8 @@ impl Keeper<'_, '_> {
             if held.row.version != token && !is_own {
                 return Ok(Done::Refused("lost", vec![held]));
             }
-            let (owner, since) = (held.owner.as_deref(), Some(&*held.since));
+            let since = Json::of(&held.since())?;
+            let (owner, since) = (held.owner.as_deref(), Some(since.as_slice()));
             if let Some(token) = self.write(slot, ttl, owner, since, held.row.version).await? {
                 return Ok(Done::Renewed { slot, token });
             }
@@ -227,7 +250,7 @@ impl Keeper<'_, '_> {
         })
     }
 
-    /// Who holds the slots below `limit`.
+    /// Who holds the slots below `limit`, in their order.
     async fn holders(&self, limit: u16) -> Result<Vec<Holder>, ApiError> {
         if limit == 1 {
             return Ok(self.holder(0).await?.into_iter().collect());
@@ -241,7 +264,8 @@ impl Keeper<'_, '_> {
         let of = |row: KvRead| {
             let (_, slot) = row.key.rsplit_once('#')?;
             // Other keys than permits are nobody's business here.
-            let number = slot.parse().ok().filter(|number: &u16| number.to_string() == slot)?;
+            let is_plain = slot == "0" || slot.starts_with(|first| ('1'..='9').contains(&first));
+            let number = slot.parse().ok().filter(|_| is_plain)?;
             Some(holder(number, row))
         };
         let mut holders: Vec<Holder> = rows.into_iter().filter_map(of).collect();
@@ -274,18 +298,10 @@ impl Keeper<'_, '_> {
 }
 
 fn holder(slot: u16, row: KvRead) -> Holder {
-    let value: Value =
+    let Permit { owner, since } =
         serde_json::from_slice(row.value.as_deref().unwrap_or_default()).unwrap_or_default();
-    let owner = value.get("owner").and_then(Value::as_str).map(str::to_owned);
-    // Before the first renewal it is the time of the row.
-    let since = if let Some(since) = value.get("since").filter(|since| since.is_string()) {
-        since.to_string().into()
-    } else {
-        let mut json = Json::new();
-        json.iso_offset(row.updated);
-        Bytes::copy_from_slice(json.as_slice())
-    };
-    Holder { slot, owner, since, row }
+    let text = |value| if let Value::String(text) = value { Some(text) } else { None };
+    Holder { slot, owner: text(owner), renewed_since: text(since), row }
 }
 
 fn operation_name(action: &LockAction) -> &'static str {
@@ -388,7 +404,7 @@ fn holders(holders: &[Holder], is_whole: bool) -> Vec<LockHolder<'_>> {
             owner: holder.owner.as_deref(),
             lock_lease: is_whole.then(|| LockLease {
                 token: holder.row.version,
-                since: Payload(&holder.since),
+                since: holder.since(),
                 expires_at: holder.row.expires.map(TimeOffset),
                 renewed_at: TimeOffset(holder.row.updated),
             }),
@@ -409,7 +425,8 @@ pub(crate) struct LockHolder<'a> {
 #[serde(rename_all = "camelCase")]
 pub(crate) struct LockLease<'a> {
     token: u64,
-    since: Payload<'a>,
+    #[schema(value_type = String)]
+    since: Since<'a>,
     #[schema(required)]
     expires_at: Option<TimeOffset>,
     renewed_at: TimeOffset,
