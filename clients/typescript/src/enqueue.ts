@@ -64,35 +64,45 @@ export function draftOf<Payload, Data>(settings: Settings, call: Call, definitio
   const { encoded, validation } = definition.schema ? checkPayload(settings, definition, payload) : {};
   // Its outcome is read when it is the job's turn, unless this call has failed by then.
   validation?.catch(() => {});
-  const read = (part: string, from?: (payload: Payload) => string): string | undefined => {
-    try {
-      return from && text(part, from(payload));
-    } catch (cause) {
-      const reason = redacted(describe(cause), payload);
-      throw new InvalidError(`the payload for ${kind} gives no ${part}: ${reason}`, { cause: revealsValue(cause, payload) ? undefined : cause, code: "invalid_payload" });
-    }
-  };
-  const { queue, group, debounce, onFailure, expiryMs, priority } = definition;
+  const { group, debounce, onFailure, expiryMs, priority } = definition;
   const { id, delayMs, at } = options;
-  const fields: JobFields = { queue, kind, key: read("key", definition.key), partition: read("partition", definition.partition), unique: read("unique name", definition.unique) };
+  // Fields that stay undefined would make the encoding slower.
+  const fields: JobFields = { queue: text("queue", definition.queue), kind };
+  if (definition.key) fields.key = read(kind, "key", definition.key, payload);
+  if (definition.partition) fields.partition = read(kind, "partition", definition.partition, payload);
+  if (definition.unique) fields.unique = read(kind, "unique name", definition.unique, payload);
   if (call === "schedule") {
     fields.schedule = text("name", options.name);
     fields.cron = text("cron", options.cron);
     fields.timezone = options.timezone;
   } else {
-    fields.transactionId = id === undefined ? read("id", definition.id) : text("id", id);
-    fields.debounce = read("debounce name", debounce?.name);
-    fields.delayMs = at === undefined ? (delayMs ?? debounce?.delayMs) : delayMs;
-    fields.deliverAt = at === undefined ? undefined : time("at", at);
-    fields.maxWaitMs = debounce?.maxWaitMs;
+    if (id !== undefined) fields.transactionId = text("id", id);
+    else if (definition.id) fields.transactionId = read(kind, "id", definition.id, payload);
+    if (debounce) {
+      fields.debounce = debounce.name && read(kind, "debounce name", debounce.name, payload);
+      fields.maxWaitMs = debounce.maxWaitMs;
+    }
+    const delay = at === undefined ? (delayMs ?? debounce?.delayMs) : delayMs;
+    if (delay !== undefined) fields.delayMs = delay;
+    if (at !== undefined) fields.deliverAt = time("at", at);
   }
-  if (priority !== "normal") fields.priority = priority;
+  if (priority !== undefined && priority !== "normal") fields.priority = priority;
   if (onFailure || expiryMs) Object.assign(fields, { consumerGroup: group, onFailure: onFailure?.name, expiryMs });
   if (call === "part" || call === "addPart") fields.consumerGroup = requireGroup(definition, "a part of a batch");
   if (call === "batch" || call === "part" || call === "addPart") checkForBatch(call, fields);
   if (call === "enqueue" || call === "schedule") fields.idempotencyKey = randomUUID();
   // The caller may change the payload while the job waits for its turn. Middleware must still get the object.
   return { fields, group, payload, encoded: settings.pushMiddleware.length > 0 ? undefined : (encoded ?? encodePayload(settings, payload)), validation };
+}
+
+/** Calls a function of the definition. Its error shows no value of the payload. */
+function read<Payload>(kind: string, part: string, from: (payload: Payload) => string, payload: Payload): string {
+  try {
+    return text(part, from(payload));
+  } catch (cause) {
+    const reason = redacted(describe(cause), payload);
+    throw new InvalidError(`the payload for ${kind} gives no ${part}: ${reason}`, { cause: revealsValue(cause, payload) ? undefined : cause, code: "invalid_payload" });
+  }
 }
 
 /** Returns the group that the kind names. @internal */
@@ -118,21 +128,29 @@ export function encodeJob<T>(settings: Settings, draft: Draft, add: (item: JobIt
 export function enqueuing<T>(settings: Settings, draft: Draft, add: (item: JobItem) => T, isSent: boolean): T | Promise<Awaited<T>> {
   const { fields } = draft;
   const transactionId = fields.transactionId ?? fields.schedule ?? fields.idempotencyKey ?? "";
-  const message: OutgoingMessage = { queue: fields.queue, data: draft.payload, key: fields.key, partition: fields.partition ?? "", headers: { kind: fields.kind } };
   // The occurrences of a schedule would all join one trace.
   const tracing = settings.tracing && fields.cron === undefined;
+  const addWith = (sent: JobFields, payload: string): T => {
+    const body = `${json("an option", sent).slice(0, -1)},"payload":${payload}}`;
+    return add({ queue: sent.queue, kind: sent.kind, key: sent.key, group: draft.group, transactionId, orderKey: orderKeyOf(sent, transactionId), json: body });
+  };
+  // Without middleware and a trace context, nothing can change the draft.
+  if (draft.encoded !== undefined && !isTraced(tracing)) return addWith(fields, draft.encoded);
+  const message: OutgoingMessage = { queue: fields.queue, data: draft.payload, key: fields.key, partition: fields.partition ?? "", headers: { kind: fields.kind } };
   const encodeAndAdd = (): T => {
     const { kind = fields.kind, ...headers } = messageHeaders(message.headers, tracing) ?? {};
     const queue = text("queue", message.queue);
     const sent = { ...fields, queue, kind, key: message.key, partition: message.partition || undefined, headers: Object.keys(headers).length > 0 ? headers : undefined };
-    const body = `${json("an option", sent).slice(0, -1)},"payload":${draft.encoded ?? encodePayload(settings, message.data)}}`;
-    return add({ queue, kind, key: sent.key, group: draft.group, transactionId, orderKey: orderKeyOf(sent, transactionId), json: body });
+    return addWith(sent, draft.encoded ?? encodePayload(settings, message.data));
   };
   if (!isSent || !isTraced(tracing)) return around(settings, message, encodeAndAdd);
   return around(settings, message, () => inProducerSpan({ ...message, transactionId }, encodeAndAdd) as T);
 }
 
 /** Unordered jobs keep their order only if one can replace the other, or be its duplicate. */
-function orderKeyOf({ queue, key, partition, kind, schedule, unique, debounce }: JobFields, id: string): string {
-  return JSON.stringify(partition === undefined ? [queue, key, kind, schedule ?? unique ?? debounce ?? id] : [queue, key, partition]);
+function orderKeyOf({ queue, key, partition, kind, schedule, unique, debounce, transactionId }: JobFields, id: string): string {
+  if (partition !== undefined) return JSON.stringify([queue, key, partition]);
+  const name = schedule ?? unique ?? debounce ?? transactionId;
+  // Without a name, the ID is random.
+  return name === undefined ? id : JSON.stringify([queue, key, kind, name]);
 }
