@@ -77,6 +77,8 @@ struct Route {
     search_at: Moment,
     /// The earliest time of the next probe.
     probe_at: Moment,
+    /// The earliest time at which a low cluster version is read again.
+    version_at: Moment,
     nodes: Vec<node::Node>,
     /// How often a failure has moved the client since its last success.
     failures: usize,
@@ -154,6 +156,7 @@ impl Connection {
             open_at,
             search_at: Moment::PAST,
             probe_at: Moment::PAST,
+            version_at: Moment::now().plus(version::INTERVAL),
             nodes,
             failures: 0,
         });

@@ -7,7 +7,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use reqwest::header::{
     ACCEPT_ENCODING, CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, EXPECT, HeaderMap, RETRY_AFTER,
 };
@@ -18,10 +17,11 @@ use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
 use crate::clock::Moment;
 use crate::error::{Error, describe};
-use crate::transport::{Attempt, BoxFuture, Request, Transport, parse_retry_after};
+use crate::transport::{
+    Attempt, BoxFuture, Request, Transport, parse_retry_after, percent_encoded,
+};
 use crate::{background, lock};
 
-const NAME: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
 const WARNINGS_MAX: usize = 256;
 /// A node reads a smaller body to its end, even one that it refuses.
 const LARGE_BODY_BYTES: usize = 1 << 20;
@@ -173,11 +173,11 @@ fn address(url: &str, request: &Request) -> Result<String, Error> {
             return Err(Error::invalid(format!("the name {segment:?} cannot be part of a URL")));
         }
         address.push('/');
-        address.extend(utf8_percent_encode(segment, NAME));
+        address.extend(percent_encoded(segment));
     }
-    for (index, (name, value)) in request.query.iter().enumerate() {
-        address.extend([if index == 0 { "?" } else { "&" }, name, "="]);
-        address.extend(utf8_percent_encode(value, NAME));
+    if !request.query.is_empty() {
+        address.push('?');
+        address.push_str(&request.query_string());
     }
     Ok(address)
 }

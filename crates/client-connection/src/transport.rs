@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 
 use crate::error::Error;
@@ -191,6 +192,23 @@ impl Request {
             None => self,
         }
     }
+
+    /// The query parameters as they follow the `?` of a URL.
+    #[doc(hidden)]
+    pub fn query_string(&self) -> String {
+        let mut text = String::new();
+        for (index, (name, value)) in self.query.iter().enumerate() {
+            text.extend([if index == 0 { "" } else { "&" }, name, "="]);
+            text.extend(percent_encoded(value));
+        }
+        text
+    }
+}
+
+/// The pieces of a path segment or of a parameter's value in a URL.
+pub(crate) fn percent_encoded(text: &str) -> impl Iterator<Item = &str> {
+    const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
+    utf8_percent_encode(text, ENCODED)
 }
 
 /// Parses a `Retry-After` header, which has seconds or an HTTP date. A date in the past gives zero.

@@ -10,12 +10,14 @@ use queen_client_connection::connection::{Connection as Nodes, Options};
 use crate::client::ClientOptions;
 use crate::error::Error;
 use crate::transport::Transport;
+use crate::worker::ack_pool::AckPool;
 use crate::worker::cancels::Watch;
 use crate::worker::progress;
 
 pub(crate) struct Connection {
     nodes: Arc<Nodes>,
     pub(crate) options: ClientOptions,
+    pub(crate) acks: AckPool,
     pub(crate) watch: Watch,
     pub(crate) progress: progress::Writer,
 }
@@ -31,7 +33,7 @@ impl Connection {
         let requests = Options { token, timeout, deadline, max_pause, shares_requests };
         let nodes = Nodes::new(urls, requests, transport)?;
         let (watch, progress) = (Watch::default(), progress::Writer::default());
-        Ok(Arc::new(Self { nodes, options, watch, progress }))
+        Ok(Arc::new(Self { nodes, options, acks: AckPool::default(), watch, progress }))
     }
 }
 

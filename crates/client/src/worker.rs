@@ -5,6 +5,7 @@
 //!   lease    a task for each pop: renews its lease, and releases what is left
 //!   lane     a task for each partition of a lease: holds a slot, and runs its messages in order
 //!   line     sends the lanes' acks or commits in shared requests, which also pop for the slots that they free
+//!   ack_pool one task for all of a client's workers: lets their lines of acks share requests
 //!   slots    bounds the running handlers, and leases ahead for short jobs
 //!   pop_keys gives back the pops whose responses were lost
 //!   cancels  one task for all of a client's workers: asks which long jobs have been cancelled
@@ -13,6 +14,8 @@
 //!
 //! These tasks run on the library's own runtime. Only `invoke` and `handover` start tasks on the application's.
 
+mod ack_parts;
+pub(crate) mod ack_pool;
 pub(crate) mod cancels;
 mod claims;
 mod commit;
@@ -29,6 +32,7 @@ pub(crate) mod lease;
 mod leftovers;
 mod line;
 pub(crate) mod locks;
+mod next_pop;
 pub(crate) mod notes;
 mod pipeline;
 mod poll;
@@ -462,10 +466,15 @@ impl Running {
         is_expected: impl Fn(&T) -> bool,
     ) -> Result<T, Error> {
         let response = self.connection.attempt(request, timeout, is_expected).await?;
+        self.report_success();
+        Ok(response)
+    }
+
+    /// Reports the end of an outage, if there was one.
+    fn report_success(&self) {
         if self.outages.end() {
             self.emit(&Event::Recovered);
         }
-        Ok(response)
     }
 
     /// Reports a failure that will be retried.

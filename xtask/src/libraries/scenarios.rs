@@ -354,10 +354,9 @@ fn lost_lease(stage: &Stage<'_>) -> Result<()> {
     node.stop()
 }
 
-/// Runs the libraries that share acks in turn, because each needs a leader kill at its own time.
+/// Runs the libraries in turn, because each needs a leader kill at its own time.
 fn shared_acks(stage: &Stage<'_>) -> Result<()> {
-    const SHARING: [&str; 4] = ["go", "typescript", "python-async", "python-sync"];
-    for library in stage.libraries.iter().filter(|it| SHARING.contains(&it.name)) {
+    for library in stage.libraries {
         let base = stage.base.join(library.name);
         fs::create_dir_all(&base)?;
         shared_acks_of(library, &base, stage.binary).context(library.name)?;

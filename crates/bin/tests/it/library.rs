@@ -8,6 +8,7 @@ mod manual;
 mod process;
 mod pushes;
 mod removal;
+mod shared_acks;
 mod stops;
 mod workers;
 
@@ -16,10 +17,11 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use queen_client::rustls::RootCertStore;
 use queen_client::{
     Attempt, BoxFuture, Client, ClientOptions, Error, ErrorKind, Expiry, HttpTransport, Job,
-    JobError, Push, Transport,
+    JobError, JobKind, Push, Transport,
 };
 use serde_json::{Value, json};
 use tokio::sync::Barrier;
@@ -100,6 +102,24 @@ async fn pushes_share_a_request_and_only_a_bad_one_fails() {
         assert_eq!(offsets, (round * 20..20 + round * 19).map(|n| (n, false)).collect::<Vec<_>>());
         assert!(bad.is_some() || routes.lock().unwrap().len() == 2);
     }
+}
+
+#[tokio::test]
+async fn concurrent_enqueues_need_no_more_requests_than_pushes() {
+    const CALLS: usize = 5;
+    let node = Program::fresh(&[]);
+    let (client, routes) = lossy(&node, ClientOptions::default(), 0);
+    let kind = JobKind::<u8>::new("mail", "jobs").key(|customer| format!("c{customer}"));
+    join_all((0..16).map(async |caller| {
+        for _ in 0..CALLS {
+            client.push(Push::new("plain", &caller).spread()).await.unwrap();
+        }
+        for _ in 0..CALLS {
+            client.enqueue_job(kind.job(&caller)).await.unwrap();
+        }
+    }))
+    .await;
+    assert_eq!(*routes.lock().unwrap(), [["push"; CALLS], ["jobs/enqueue"; CALLS]].concat());
 }
 
 #[tokio::test]

@@ -93,7 +93,10 @@ impl Connection {
         let (request, reported) = (&Request::health(), &Reported::default());
         let attempt = Attempt { url, token: None, request, timeout: TIMEOUT, reported };
         let status = match self.transport.send(attempt).await {
-            Ok(body) => Status::parse(&body),
+            Ok(body) => {
+                self.record_version(&body);
+                Status::parse(&body)
+            }
             Err(error) if error.status.is_some() => None,
             Err(_) => return Health::Silent,
         };

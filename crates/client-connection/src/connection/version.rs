@@ -1,6 +1,7 @@
 //! Refuses a node that is older than 0.8.0, which would ignore some fields (rule R12).
 
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use serde_json::Value;
 
@@ -14,8 +15,12 @@ use crate::transport::{Attempt, Reported, Request, VersionCheck};
 const KINDS_MIN: u64 = 14;
 /// The cluster version of progress, checkpoints and repairs.
 pub const NOTES_VERSION: u64 = 14;
+/// The cluster version from which one request can have the acks of several workers.
+pub const ACK_PARTS_VERSION: u64 = 14;
 /// The cluster version from which the broker enqueues and reads jobs.
 pub const ENQUEUE_VERSION: u64 = 15;
+/// How often [`Connection::knows_version`] reads a version that is too low.
+pub(super) const INTERVAL: Duration = Duration::from_mins(1);
 const TOO_OLD: &str = "cluster_version";
 
 impl Connection {
@@ -29,7 +34,7 @@ impl Connection {
         if self.cluster_version.load(Relaxed) < version {
             let health: Value =
                 Box::pin(self.call_until(deadline, &Request::health(), |_| true)).await?;
-            let seen = health.pointer("/raft/clusterVersion").and_then(Value::as_u64).unwrap_or(0);
+            let seen = cluster_version(&health);
             self.cluster_version.fetch_max(seen, Relaxed);
             if seen < version {
                 let text = format!("this call needs cluster version {version}: upgrade every node");
@@ -37,6 +42,29 @@ impl Connection {
             }
         }
         Ok(())
+    }
+
+    /// Whether the cluster is known to have this version. If not, it may be read in the background.
+    pub fn knows_version(&self, version: u64) -> bool {
+        if self.cluster_version.load(Relaxed) >= version {
+            return true;
+        }
+        let mut route = lock(&self.route);
+        if route.version_at.has_passed()
+            && let Some(connection) = self.this.upgrade()
+        {
+            route.version_at = Moment::now().plus(INTERVAL);
+            let index = route.current;
+            tokio::spawn(async move { connection.health(index).await });
+        }
+        false
+    }
+
+    /// Remembers the cluster version in a response to `/health`, if it has one.
+    pub(super) fn record_version(&self, health: &[u8]) {
+        if let Ok(health) = serde_json::from_slice(health) {
+            self.cluster_version.fetch_max(cluster_version(&health), Relaxed);
+        }
     }
 
     /// Whether the node has yet to pass this check.
@@ -83,12 +111,17 @@ impl Connection {
         };
         if shows_version(url, &body)? {
             self.record_check(index, VersionCheck::Strict);
+            self.record_version(&body);
         } else if is_strict {
             let text = format!("this call needs the broker's version, but {url}/health shows none");
             return Err(Error::new(ErrorKind::Unavailable, text));
         }
         Ok(())
     }
+}
+
+fn cluster_version(health: &Value) -> u64 {
+    health.pointer("/raft/clusterVersion").and_then(Value::as_u64).unwrap_or(0)
 }
 
 /// Whether a response to `/health` has a version. It fails if that is too old.

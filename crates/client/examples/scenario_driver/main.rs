@@ -10,6 +10,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use futures_util::future::try_join_all;
 use opentelemetry::global;
 use opentelemetry::trace::Status;
 use opentelemetry_sdk::error::OTelSdkResult;
@@ -35,6 +36,7 @@ const HOUR: Duration = Duration::from_hours(1);
 struct Settings {
     urls: Vec<String>,
     queue: String,
+    more_queues: Vec<String>,
     group: Option<String>,
     token_file: Option<String>,
     ca_file: Option<String>,
@@ -158,8 +160,8 @@ fn kind_handler(driver: &Arc<Driver>, name: &str, settings: &Settings) -> KindHa
     })
 }
 
-fn worker(driver: &Arc<Driver>, settings: &Settings) -> Worker {
-    let (Driver { client, queue, group, .. }, shared) = (&**driver, Arc::clone(driver));
+fn worker(driver: &Arc<Driver>, queue: &str, settings: &Settings) -> Worker {
+    let (Driver { client, group, .. }, shared) = (&**driver, Arc::clone(driver));
     let mut worker = match &*settings.style {
         "batch" => {
             client.batch_worker(queue, group, move |jobs| handler::all(shared.clone(), jobs))
@@ -215,20 +217,22 @@ async fn main() -> Result<ExitCode, Failure> {
     let driver = Arc::new(Driver { client, queue, group, lock: RwLock::default() });
     let (sender, lines) = mpsc::unbounded_channel();
     std::thread::spawn(move || std::io::stdin().lines().all(|line| sender.send(line).is_ok()));
-    let worker = (settings.concurrency > 0).then(|| worker(&driver, &settings));
-    let control = worker.as_ref().map(Worker::control).unwrap_or_default();
+    let queues = std::iter::once(&settings.queue).chain(&settings.more_queues);
+    let queues = queues.filter(|_| settings.concurrency > 0);
+    let workers: Vec<_> = queues.map(|queue| worker(&driver, queue, &settings)).collect();
+    let controls: Vec<_> = workers.iter().map(Worker::control).collect();
     let commands = tokio::spawn({
         let driver = Arc::clone(&driver);
         async move {
             let pushes = commands::obey(driver, lines).await;
-            control.stop();
+            for control in controls {
+                control.stop();
+            }
             emit("closing", json!({}));
             pushes
         }
     });
-    if let Some(worker) = worker
-        && let Err(error) = worker.run().await
-    {
+    if let Err(error) = try_join_all(workers.into_iter().map(Worker::run)).await {
         emit("workerError", describe(&error));
         return Ok(ExitCode::FAILURE);
     }

@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-use super::Running;
+use super::ack_pool::AckPool;
 use super::event::Event;
 use super::handler::JobError;
 use super::job::Job;
@@ -16,6 +16,7 @@ use super::line::{self, Item, Line};
 use super::refusals::Verdict;
 use super::settle::{ACK_PATIENCE, Ack, Retries, Settled, attempt_timeout};
 use super::slots::Slot;
+use super::{Running, next_pop};
 use crate::error::{Error, ErrorKind};
 use crate::push::not_json;
 use crate::transaction::{self, Outcome, TRANSACTIONS_MAX, Transaction, batch_body};
@@ -182,7 +183,7 @@ impl Commit {
         let body = batch_body(commits.iter().map(|commit| &*commit.0));
         let is_complete = |outcomes: &Vec<Outcome>| outcomes.len() == commits.len();
         let outcomes = if let Some(slots) = slots {
-            line::send_and_pop(worker, (ROUTE, body), (slots, commits.len()), is_complete).await?
+            next_pop::send(worker, (ROUTE, body), (slots, commits.len()), is_complete).await?
         } else {
             let request = Request::post(ROUTE).text(body);
             worker.attempt_expecting(&request, attempt_timeout(worker), is_complete).await?
@@ -199,6 +200,10 @@ impl Item for Commit {
         &worker.commits
     }
 
+    fn pool(_: &Running) -> Option<&AckPool> {
+        None
+    }
+
     fn bytes(&self) -> usize {
         self.0.len()
     }
@@ -208,12 +213,12 @@ impl Item for Commit {
         commits: &[Self],
         slots: &mut Vec<Slot>,
     ) -> Vec<Result<Decision, Error>> {
-        let pass = line::pop_pass(worker, slots);
+        let pass = next_pop::pass(worker, slots);
         let response = match commits {
             [only] if pass.is_some() => {
                 let request = (&["transaction"][..], only.0.to_string());
                 Some(
-                    line::send_and_pop(worker, request, (slots, 1), |_| true)
+                    next_pop::send(worker, request, (slots, 1), |_| true)
                         .await
                         .map(|it| vec![Ok(it)]),
                 )

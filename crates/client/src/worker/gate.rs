@@ -17,10 +17,10 @@ struct State {
 }
 
 /// Allows one pop. It is held until the response's lease is counted.
-pub(super) struct Pass<'a>(&'a Gate);
+pub(super) struct Pass(watch::Sender<State>);
 
 impl Gate {
-    pub(super) fn try_pass(&self) -> Option<Pass<'_>> {
+    pub(super) fn try_pass(&self) -> Option<Pass> {
         let mut is_open = false;
         // Nobody waits for an increase.
         self.0.send_if_modified(|state| {
@@ -28,10 +28,10 @@ impl Gate {
             state.pops += usize::from(is_open);
             false
         });
-        is_open.then(|| Pass(self))
+        is_open.then(|| Pass(self.0.clone()))
     }
 
-    pub(super) async fn pass(&self) -> Pass<'_> {
+    pub(super) async fn pass(&self) -> Pass {
         loop {
             if let Some(pass) = self.try_pass() {
                 return pass;
@@ -65,9 +65,9 @@ impl Gate {
     }
 }
 
-impl Drop for Pass<'_> {
+impl Drop for Pass {
     fn drop(&mut self) {
-        self.0.0.send_if_modified(|state| {
+        self.0.send_if_modified(|state| {
             state.pops -= 1;
             state.has_suspect
         });

@@ -1,26 +1,18 @@
-//! Acks or commits that wait for room in a request, and the pop that such a request makes for their slots.
+//! A worker's acks or commits that wait for room in a request (rule W3).
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 
-use serde::Deserialize;
-use serde::de::{DeserializeOwned, IgnoredAny};
 use tokio::sync::oneshot;
 use tokio::task::yield_now;
 
-use super::gate::Pass;
-use super::poll::{self, Popped};
-use super::pop_keys::PopKey;
-use super::settle::attempt_timeout;
+use super::ack_pool::AckPool;
 use super::slots::Slot;
-use super::{Running, lane};
-use crate::clock::Moment;
+use super::{Running, poll};
 use crate::error::{Error, ErrorKind};
 use crate::lock;
-use crate::transport::Request;
 
-const REQUEST_BYTES: usize = 1 << 20;
-const MAY_WAIT_HEADER: &str = "queen-ack-may-wait";
+pub(super) const REQUEST_BYTES: usize = 1 << 20;
 
 pub(super) trait Item: Sized + Send + Sync + 'static {
     type Outcome: Send;
@@ -28,6 +20,9 @@ pub(super) trait Item: Sized + Send + Sync + 'static {
     const COUNT_MAX: usize;
 
     fn line(worker: &Running) -> &Line<Self>;
+
+    /// The pool that sends the line's items, if they share requests with other workers now.
+    fn pool(worker: &Running) -> Option<&AckPool>;
 
     fn bytes(&self) -> usize;
 
@@ -43,12 +38,26 @@ pub(super) struct Line<I: Item>(Mutex<State<I>>);
 
 struct State<I: Item> {
     waiting: VecDeque<Waiting<I>>,
-    senders: usize,
+    /// The batches in flight, and those that a task or the pool has yet to take.
+    batches: usize,
+    /// Whether the pool has yet to take a batch.
+    is_offered: bool,
 }
 
 impl<I: Item> Default for Line<I> {
     fn default() -> Self {
-        Self(Mutex::new(State { waiting: VecDeque::new(), senders: 0 }))
+        Self(Mutex::new(State { waiting: VecDeque::new(), batches: 0, is_offered: false }))
+    }
+}
+
+impl<I: Item> Line<I> {
+    pub(super) fn len(&self) -> usize {
+        lock(&self.0).waiting.len()
+    }
+
+    /// Whether a waiting item keeps another job from running.
+    pub(super) fn is_urgent(&self) -> bool {
+        lock(&self.0).waiting.iter().any(Waiting::keeps_seat)
     }
 }
 
@@ -59,6 +68,12 @@ struct Waiting<I: Item> {
     item: I,
     slot: Option<Slot>,
     reply: oneshot::Sender<Reply<I>>,
+}
+
+impl<I: Item> Waiting<I> {
+    fn keeps_seat(&self) -> bool {
+        !self.slot.as_ref().is_some_and(Slot::is_finished)
+    }
 }
 
 /// Sends an item once, in the next request. That can pop for the slot, and then takes it.
@@ -78,99 +93,114 @@ pub(super) async fn submit<I: Item>(
 
 fn add<I: Item>(worker: &Arc<Running>, waiting: Waiting<I>) {
     let mut line = lock(&I::line(worker).0);
+    let shortens_hold = line.is_offered && waiting.keeps_seat();
     line.waiting.push_back(waiting);
-    let pops = usize::from(worker.options.concurrency).div_ceil(poll::PARTITIONS_MAX);
-    if line.senders < worker.connection.options.requests_max().max(pops) {
-        line.senders += 1;
-        let worker = Arc::clone(worker);
-        tokio::spawn(async move {
-            while let Some(batch) = next_batch::<I>(&worker).await {
-                send(&worker, batch).await;
-            }
-        });
+    drop(line);
+    if shortens_hold {
+        worker.connection.acks.wake();
     }
+    dispatch::<I>(worker);
 }
 
-async fn next_batch<I: Item>(worker: &Running) -> Option<Vec<Waiting<I>>> {
-    // Handlers end on other threads, so their acks arrive one by one. A request for the first few would make the others
-    // wait for its response.
-    let count_max = worker.connection.options.batch_size.min(I::COUNT_MAX);
-    let (waiting, mut before) = (|| lock(&I::line(worker).0).waiting.len(), 0);
-    while (before + 1..count_max).contains(&waiting()) {
+/// How many requests of one line may be in flight.
+pub(super) fn requests_max(worker: &Running) -> usize {
+    let pops = usize::from(worker.options.concurrency).div_ceil(poll::PARTITIONS_MAX);
+    worker.connection.options.requests_max().max(pops)
+}
+
+/// Arranges a request for the waiting items, if the worker has room for one.
+pub(super) fn dispatch<I: Item>(worker: &Arc<Running>) {
+    // The pool locks lines while it holds its own lock, so it is never called under a line's.
+    let pool = I::pool(worker);
+    let mut line = lock(&I::line(worker).0);
+    if line.waiting.is_empty() || line.is_offered || line.batches >= requests_max(worker) {
+        return;
+    }
+    line.batches += 1;
+    line.is_offered = pool.is_some();
+    drop(line);
+    let worker = Arc::clone(worker);
+    if let Some(pool) = pool {
+        return pool.offer(worker);
+    }
+    tokio::spawn(async move {
+        let count_max = worker.connection.options.batch_size.min(I::COUNT_MAX);
+        gather(count_max, || I::line(&worker).len()).await;
+        Batch::<I>::take(worker, count_max).send().await;
+    });
+}
+
+/// Yields until the number of waiting items is enough, or stops growing.
+///
+/// Handlers end on other threads, so their acks arrive one by one. A request for the first few
+/// would make the others wait for its response.
+pub(super) async fn gather(enough: usize, waiting: impl Fn() -> usize) {
+    let mut before = 0;
+    while (before + 1..enough).contains(&waiting()) {
         before = waiting();
         yield_now().await;
     }
-    let (mut line, mut bytes, mut slots) = (lock(&I::line(worker).0), 0, 0);
-    // A request frees no more slots than it can pop for.
-    let fits = |it: &&Waiting<I>| {
-        (bytes, slots) = (bytes + it.item.bytes(), slots + usize::from(it.slot.is_some()));
-        bytes <= REQUEST_BYTES && slots <= poll::PARTITIONS_MAX
-    };
-    let count = line.waiting.iter().take(count_max).take_while(fits).count();
-    let count = count.max(1).min(line.waiting.len());
-    line.senders -= usize::from(count == 0);
-    (count > 0).then(|| line.waiting.drain(..count).collect())
 }
 
-async fn send<I: Item>(worker: &Arc<Running>, batch: Vec<Waiting<I>>) {
-    let (mut items, mut replies, mut slots) = (Vec::new(), Vec::new(), Vec::new());
-    for Waiting { item, slot, reply } in batch {
-        items.push(item);
-        replies.push((reply, slot.is_some()));
-        slots.extend(slot);
-    }
-    let results = I::send(worker, &items, &mut slots).await;
-    for ((reply, had_slot), result) in replies.into_iter().zip(results) {
-        // The lane is gone only if the runtime shuts down.
-        drop(reply.send((result, had_slot.then(|| slots.pop()).flatten())));
-    }
+/// One worker's items in one request. Dropping it makes room for the line's next batch.
+pub(super) struct Batch<I: Item> {
+    pub(super) worker: Arc<Running>,
+    /// It is empty if another batch has taken them all.
+    pub(super) items: Vec<I>,
+    pub(super) slots: Vec<Slot>,
+    /// For each item, its lane and whether that has given its slot.
+    replies: Vec<(oneshot::Sender<Reply<I>>, bool)>,
 }
 
-/// Allows a request to pop for these slots.
-pub(super) fn pop_pass<'a>(worker: &'a Running, slots: &[Slot]) -> Option<Pass<'a>> {
-    let wants_pop = !worker.control.is_stopping() && worker.slots.is_pop_wanted(slots.len());
-    wants_pop.then(|| worker.gate.try_pass()).flatten()
-}
+impl<I: Item> Batch<I> {
+    /// Takes the batch that the line has offered to the pool. [`dispatch`] must follow.
+    pub(super) fn take_offered(worker: Arc<Running>, count_max: usize) -> Self {
+        let batch = Self::take(worker, count_max);
+        lock(&I::line(&batch.worker).0).is_offered = false;
+        batch
+    }
 
-/// Sends a body to the variant of a route that also pops, and starts the new lanes.
-pub(super) async fn send_and_pop<T: DeserializeOwned>(
-    worker: &Arc<Running>,
-    (route, body): (&[&str], String),
-    (slots, items): (&mut Vec<Slot>, usize),
-    is_complete: impl Fn(&T) -> bool,
-) -> Result<T, Error> {
-    #[derive(Deserialize)]
-    #[serde(rename_all = "camelCase")]
-    struct Response<T> {
-        result: T,
-        next: Option<Popped>,
-        /// The plain pop that follows reports an error that persists.
-        next_error: Option<IgnoredAny>,
-    }
-    let options = &worker.options;
-    let request = Request::post(&[route, &["pop", &options.queue]].concat()).text(body);
-    let request = request.with_some("partition", options.partition.as_ref());
-    let (partitions, may_wait) = worker.slots.begin_ack(slots, items);
-    let (mut request, requested) = (poll::popping(worker, request, partitions), Moment::now());
-    if may_wait {
-        request.headers.push((MAY_WAIT_HEADER, "true".to_owned()));
-    }
-    let key = PopKey::add_to(&mut request);
-    let is_complete = |response: &Response<T>| is_complete(&response.result);
-    let response = worker.attempt_expecting(&request, attempt_timeout(worker), is_complete).await;
-    let popped = response.as_ref().ok().and_then(|it| it.next.as_ref());
-    worker.slots.end_ack(popped.is_some_and(|it| it.partitions >= partitions));
-    let Response { result, next, next_error } = match response {
-        Ok(response) => response,
-        Err(error) => {
-            key.failed(worker, &error);
-            return Err(error);
+    fn take(worker: Arc<Running>, count_max: usize) -> Self {
+        let mut line = lock(&I::line(&worker).0);
+        let (mut bytes, mut freed) = (0, 0);
+        // A request frees no more slots than it can pop for.
+        let fits = |it: &&Waiting<I>| {
+            bytes += it.item.bytes();
+            freed += usize::from(it.slot.is_some());
+            bytes <= REQUEST_BYTES && freed <= poll::PARTITIONS_MAX
+        };
+        let count = line.waiting.iter().take(count_max).take_while(fits).count();
+        let count = count.max(1).min(line.waiting.len());
+        let (mut items, mut replies, mut slots) = (Vec::new(), Vec::new(), Vec::new());
+        for Waiting { item, slot, reply } in line.waiting.drain(..count) {
+            items.push(item);
+            replies.push((reply, slot.is_some()));
+            slots.extend(slot);
         }
-    };
-    if next_error.is_some() {
-        key.release_later(worker);
-    } else if let Some(popped) = next {
-        lane::start(worker, popped, requested, slots);
+        drop(line);
+        Self { worker, items, slots, replies }
     }
-    Ok(result)
+
+    /// Sends it by the worker's own route.
+    pub(super) async fn send(mut self) {
+        if !self.items.is_empty() {
+            let results = I::send(&self.worker, &self.items, &mut self.slots).await;
+            self.reply(results);
+        }
+    }
+
+    /// Gives each item its result.
+    pub(super) fn reply(mut self, results: Vec<Result<I::Outcome, Error>>) {
+        for ((reply, had_slot), result) in self.replies.drain(..).zip(results) {
+            // The lane is gone only if the runtime shuts down.
+            drop(reply.send((result, had_slot.then(|| self.slots.pop()).flatten())));
+        }
+    }
+}
+
+impl<I: Item> Drop for Batch<I> {
+    fn drop(&mut self) {
+        lock(&I::line(&self.worker).0).batches -= 1;
+        dispatch::<I>(&self.worker);
+    }
 }

@@ -37,9 +37,9 @@ const POLL_MIN: Duration = Duration::from_millis(100);
 /// The API's limits for one pop.
 pub(super) const PARTITIONS_MAX: usize = 64;
 const MESSAGES_MAX: usize = 10_000;
-/// Lets a pop take an unordered partition that other leases hold.
 const CHECK_GROUP_HEADER: &str = "queen-check-group";
-const UNORDERED_HEADER: &str = "x-queen-unordered";
+/// Lets a pop take an unordered partition that other leases hold.
+pub(super) const UNORDERED_HEADER: &str = "x-queen-unordered";
 const SPARE_LEASES_HEADER: &str = "queen-spare-leases";
 
 #[derive(Debug, Default, Deserialize)]
@@ -94,7 +94,7 @@ pub(super) async fn run(worker: Arc<Running>) {
 }
 
 /// Waits until a pop may be sent, and takes the free slots. The error is that of the handler's check.
-async fn ready(worker: &Arc<Running>) -> Result<(Vec<Slot>, Pass<'_>), String> {
+async fn ready(worker: &Arc<Running>) -> Result<(Vec<Slot>, Pass), String> {
     worker.slots.wait_for_room().await;
     worker.connection.ready().await;
     invoke::check(worker).await?;
@@ -106,7 +106,7 @@ async fn ready(worker: &Arc<Running>) -> Result<(Vec<Slot>, Pass<'_>), String> {
 async fn poll(
     worker: &Arc<Running>,
     mut slots: Vec<Slot>,
-    pass: Pass<'_>,
+    pass: Pass,
 ) -> Result<Option<Duration>, Error> {
     let options = &worker.options;
     let mut path = vec!["pop", "queue", &options.queue];
@@ -244,6 +244,12 @@ fn partitions_max(worker: &Running) -> usize {
     }
 }
 
+/// Whether the worker's pops ask for spare leases.
+pub(super) fn takes_spares(worker: &Running) -> bool {
+    let options = &worker.options;
+    options.spare_leases && options.partition.is_none() && options.prefetch() == 1
+}
+
 /// Adds the parameters of a pop for this many slots.
 pub(super) fn popping(worker: &Running, mut request: Request, slots: usize) -> Request {
     let (options, partitions) = (&worker.options, slots.min(partitions_max(worker)));
@@ -252,7 +258,7 @@ pub(super) fn popping(worker: &Running, mut request: Request, slots: usize) -> R
     if options.start.is_none() {
         request.headers.push((CHECK_GROUP_HEADER, "true".to_owned()));
     }
-    if options.spare_leases && options.partition.is_none() && options.prefetch() == 1 {
+    if takes_spares(worker) {
         request.headers.push((SPARE_LEASES_HEADER, "true".to_owned()));
     }
     let mut request = request

@@ -71,6 +71,10 @@ impl PopKey {
         Self { text, poll_length: request.poll_length }
     }
 
+    pub(super) fn text(&self) -> &str {
+        &self.text
+    }
+
     /// Gives the pop back if its failed attempt may have leased messages.
     pub(super) fn failed(self, worker: &Arc<Running>, error: &Error) {
         if error.may_have_taken_effect {

@@ -1,5 +1,6 @@
 //! Acknowledges and releases messages. Both name the lease, so they are safe to repeat.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
@@ -10,7 +11,7 @@ use serde::{Deserialize, Serialize, Serializer};
 use serde_json::json;
 use tokio::time::{sleep, timeout};
 
-use super::Running;
+use super::ack_pool::{self, AckPool};
 use super::commit::{self, Uncommitted};
 use super::event::Event;
 use super::handler::JobError;
@@ -18,6 +19,7 @@ use super::job::Job;
 use super::line::{self, Item, Line};
 use super::routes::Route;
 use super::slots::Slot;
+use super::{Running, next_pop};
 use crate::clock::{self, Moment};
 use crate::connection::Backoff;
 use crate::error::Error;
@@ -410,6 +412,10 @@ impl Item for Ack {
         &worker.acks
     }
 
+    fn pool(worker: &Running) -> Option<&AckPool> {
+        ack_pool::is_open(&worker.connection).then_some(&worker.connection.acks)
+    }
+
     fn bytes(&self) -> usize {
         self.error.as_ref().map_or(0, String::len) + self.repeats * REPEAT_BYTES
     }
@@ -419,12 +425,12 @@ impl Item for Ack {
         acks: &[Self],
         slots: &mut Vec<Slot>,
     ) -> Vec<Result<AckResult, Error>> {
-        let pass = line::pop_pass(worker, slots);
+        let pass = next_pop::pass(worker, slots);
         let pops = pass.is_some();
         let response = match body(worker, acks) {
             Ok(body) if pops => {
                 let is_complete = |results: &Vec<AckResult>| results.len() == item_count(acks);
-                line::send_and_pop(worker, (&["ack"], body), (slots, acks.len()), is_complete).await
+                next_pop::send(worker, (&["ack"], body), (slots, acks.len()), is_complete).await
             }
             Ok(body) => send_body(worker, body, item_count(acks)).await,
             Err(error) => Err(error),
@@ -445,22 +451,25 @@ impl Item for Ack {
     }
 }
 
-fn item_count(acks: &[Ack]) -> usize {
+pub(super) fn item_count(acks: &[Ack]) -> usize {
     acks.iter().map(|ack| 1 + ack.repeats).sum()
 }
 
 /// The repeats go last, and their results are not read: they share the lease of their ack.
-fn body(worker: &Running, acks: &[Ack]) -> Result<String, Error> {
+pub(super) fn fields<'a>(worker: &'a Running, acks: &'a [Ack]) -> impl Serialize {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
     struct Body<'a> {
-        acknowledgments: Vec<&'a Ack>,
+        acknowledgments: Vec<Cow<'a, Ack>>,
         consumer_group: &'a str,
     }
-    let repeats: Vec<Ack> = acks.iter().flat_map(Ack::repeated).collect();
-    let acknowledgments = acks.iter().chain(&repeats).collect();
-    serde_json::to_string(&Body { acknowledgments, consumer_group: &worker.options.group })
-        .map_err(|error| not_json(&error))
+    let repeats = acks.iter().flat_map(Ack::repeated).map(Cow::Owned);
+    let acknowledgments = acks.iter().map(Cow::Borrowed).chain(repeats).collect();
+    Body { acknowledgments, consumer_group: &worker.options.group }
+}
+
+fn body(worker: &Running, acks: &[Ack]) -> Result<String, Error> {
+    serde_json::to_string(&fields(worker, acks)).map_err(|error| not_json(&error))
 }
 
 /// Returns one result for each ack, and then those of the repeats.

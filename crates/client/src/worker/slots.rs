@@ -212,6 +212,10 @@ impl Slot {
         self.turn.is_some()
     }
 
+    pub(super) fn is_finished(&self) -> bool {
+        self.is_finished
+    }
+
     /// Returns how long a spare lane has waited, or `None` if it gets no seat.
     pub(super) async fn wait_for_seat(&mut self) -> Option<Duration> {
         let (_, turn) = self.turn.as_mut()?;

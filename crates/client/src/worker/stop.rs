@@ -18,6 +18,7 @@ pub(super) const SETTLE_TIME: Duration = Duration::from_secs(2);
 
 /// Runs a worker until it has ended.
 pub(super) async fn supervise(worker: Arc<Running>) {
+    let _member = worker.connection.acks.join();
     let shared = Arc::clone(&worker);
     let polls = tokio::spawn(async move {
         unless_given_up(&shared, pin!(poll::run(Arc::clone(&shared)))).await;
