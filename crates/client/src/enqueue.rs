@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
+use std::sync::Arc;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
+use serde::ser::SerializeMap;
+use serde::{Deserialize, Serialize, Serializer};
 use serde_json::Value;
 use serde_json::value::RawValue;
 
@@ -13,10 +15,13 @@ use crate::clock;
 use crate::error::Error;
 use crate::job_handle::{JobHandle, Target};
 use crate::kinds::{KIND_HEADER, Priority};
-use crate::push::{Push, not_json};
+use crate::push::{Push, to_json};
 use crate::timers::When;
 use crate::transaction::Transaction;
 use crate::worker::job::Job;
+
+/// Room for the field names, a kind, a key and a generated ID.
+const OTHER_BYTES: usize = 160;
 
 /// A job from [`JobKind::job`](crate::JobKind::job) that has yet to be enqueued.
 #[derive(Debug)]
@@ -45,19 +50,36 @@ pub(crate) struct Terms {
     pub(crate) part_of: Option<String>,
 }
 
-/// A job in the HTTP API.
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
+/// A job in the HTTP API. A text or a time that is `None` is omitted.
 struct Fields<'a> {
-    queue: &'a str,
-    kind: &'a str,
+    message: &'a Push,
     payload: &'a RawValue,
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    headers: BTreeMap<&'a str, &'a str>,
-    #[serde(flatten)]
-    texts: BTreeMap<&'static str, &'a str>,
-    #[serde(flatten)]
-    times: BTreeMap<&'static str, u64>,
+    texts: &'a [(&'static str, Option<&'a str>)],
+    times: &'a [(&'static str, Option<Duration>)],
+}
+
+impl Serialize for Fields<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut fields = serializer.serialize_map(None)?;
+        fields.serialize_entry("queue", &self.message.queue)?;
+        fields.serialize_entry("kind", self.message.kind())?;
+        fields.serialize_entry("payload", self.payload)?;
+        let headers = || self.message.headers.iter().filter(|(name, _)| *name != KIND_HEADER);
+        if headers().next().is_some() {
+            fields.serialize_entry("headers", &headers().collect::<BTreeMap<_, _>>())?;
+        }
+        for (name, text) in self.texts {
+            if let Some(text) = text {
+                fields.serialize_entry(name, text)?;
+            }
+        }
+        for (name, time) in self.times {
+            if let Some(time) = time {
+                fields.serialize_entry(name, &clock::millis(*time))?;
+            }
+        }
+        fields.end()
+    }
 }
 
 impl<R> NewJob<R> {
@@ -140,25 +162,13 @@ impl Terms {
             ("priority", self.priority.field()),
             ("partOf", self.part_of.as_deref()),
         ];
-
         let times = [
             ("delayMs", delay),
             ("maxWaitMs", max_wait.filter(|_| self.debounce.is_some())),
             ("expiryMs", self.expiry),
         ];
-        let headers = message.headers.iter().map(|(name, value)| (&**name, &**value));
-        let fields = Fields {
-            queue: &message.queue,
-            kind: message.kind(),
-            payload,
-            headers: headers.filter(|(name, _)| *name != KIND_HEADER).collect(),
-            texts: texts.into_iter().filter_map(|(name, it)| Some((name, it?))).collect(),
-            times: times
-                .into_iter()
-                .filter_map(|(name, it)| Some((name, clock::millis(it?))))
-                .collect(),
-        };
-        serde_json::to_string(&fields).map_err(|error| not_json(&error))
+        let fields = Fields { message, payload, texts: &texts, times: &times };
+        to_json(&fields, message.queue.len() + payload.get().len() + OTHER_BYTES)
     }
 
     /// Fails if the job is delayed or can be replaced, which a job in this `role` must not.
@@ -189,10 +199,10 @@ impl Terms {
     pub(crate) fn lane(&self, message: &Push, id: &str) -> String {
         let key = message.key.as_deref().unwrap_or_default();
         if let Some(partition) = message.job_partition() {
-            return format!("{key}/{partition}");
+            return [key, "/", partition].concat();
         }
         let name = self.schedule.as_ref().or(self.debounce.as_ref()).or(self.unique.as_ref());
-        format!("{key}//{}/{}", message.kind(), name.map_or(id, String::as_str))
+        [key, "//", message.kind(), "/", name.map_or(id, String::as_str)].concat()
     }
 }
 
@@ -205,7 +215,8 @@ impl Client {
         let mut target = Target::of(&message);
         let stored =
             if is_delayed { self.store_timer(message).await } else { self.push(message).await }?;
-        (target.queue, target.partition) = (stored.place.0.clone(), stored.place.1.clone().into());
+        let (queue, partition) = Arc::unwrap_or_clone(stored.place);
+        (target.queue, target.partition) = (queue, partition.into());
         target.offset = stored.has_offset.then_some(stored.offset);
         (target.id, target.message_id) = (stored.transaction_id, Some(stored.message_id));
         Ok(JobHandle::of(self, target, stored.is_duplicate))

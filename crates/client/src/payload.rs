@@ -11,6 +11,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
+use record::Record;
 use shape::Shape;
 
 /// Errors of serde that have only names and lengths.
@@ -42,7 +43,12 @@ pub(crate) fn check<T: Serialize>(
         if std::mem::discriminant(value) != std::mem::discriminant(&copy) {
             return Err(changed(""));
         }
-        Shape::of(value)?.difference(&Shape::of(&copy)?).map_or(Ok(()), |path| Err(changed(&path)))
+        let (sent, read) = (Record::of(value, json.len())?, Record::of(&copy, json.len())?);
+        if sent == read {
+            return Ok(());
+        }
+        // They can still be the same value, with a hash map or a set in another order.
+        Shape::of(&sent).difference(&Shape::of(&read)).map_or(Ok(()), |path| Err(changed(&path)))
     });
     // A number that has become null explains more than its consequence.
     compared.map_err(|reason| check_numbers(value, json, root).err().unwrap_or(reason))
@@ -56,7 +62,7 @@ where
     if !json.contains("null") {
         return Ok(());
     }
-    match Shape::of(value)?.non_finite() {
+    match Shape::of(&Record::of(value, json.len())?).non_finite() {
         Some(path) => Err(format!("{root}{path} is NaN or infinite, which JSON does not have")),
         None => Ok(()),
     }

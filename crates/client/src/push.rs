@@ -184,10 +184,7 @@ impl Push {
         let payload = payload.as_deref().map_err(Clone::clone)?;
         let headers = Some(headers).filter(|headers| !headers.is_empty());
         let size = queue.len() + partition.len() + payload.get().len() + OTHER_BYTES;
-        let mut json = Vec::with_capacity(size);
-        serde_json::to_writer(&mut json, &Fields { queue, partition, payload, headers, other })
-            .map_err(|error| not_json(&error))?;
-        String::from_utf8(json).map_err(|error| Error::invalid(error.to_string()))
+        to_json(&Fields { queue, partition, payload, headers, other }, size)
     }
 }
 
@@ -207,6 +204,13 @@ pub fn spread_partition(id: &str, key: Option<&str>, partitions: Option<NonZeroU
 pub(crate) fn parse_payload<'a, T: Deserialize<'a>>(payload: &'a RawValue) -> Result<T, Error> {
     crate::payload::decode(payload.get(), "payload")
         .map_err(|error| Error::invalid(format!("invalid payload: {error}")))
+}
+
+/// Writes JSON of about `size` bytes with one allocation.
+pub(crate) fn to_json(value: &impl Serialize, size: usize) -> Result<String, Error> {
+    let mut json = Vec::with_capacity(size);
+    serde_json::to_writer(&mut json, value).map_err(|error| not_json(&error))?;
+    String::from_utf8(json).map_err(|error| Error::invalid(error.to_string()))
 }
 
 pub(crate) fn not_json(error: &serde_json::Error) -> Error {

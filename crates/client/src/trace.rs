@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
+use opentelemetry::propagation::Extractor;
 use opentelemetry::trace::{FutureExt, SpanKind, Status, TraceContextExt, Tracer};
 use opentelemetry::{Context, KeyValue, global};
 
@@ -42,6 +43,19 @@ pub(crate) async fn in_producer_span<F: Future<Output = Result<Pushed, Error>>>(
     result
 }
 
+/// Shows a message's headers to a propagator without copying them.
+struct Headers<'a>(&'a BTreeMap<String, String>);
+
+impl Extractor for Headers<'_> {
+    fn get(&self, key: &str) -> Option<&str> {
+        self.0.iter().find(|(name, _)| name.eq_ignore_ascii_case(key)).map(|(_, value)| &**value)
+    }
+
+    fn keys(&self) -> Vec<&str> {
+        self.0.keys().map(String::as_str).collect()
+    }
+}
+
 /// Starts a span whose parent is the context in a message's headers.
 fn start(
     (operation, kind): (&'static str, SpanKind),
@@ -49,9 +63,8 @@ fn start(
     headers: &BTreeMap<String, String>,
 ) -> Context {
     let job_kind = headers.get(KIND_HEADER).map(|it| KeyValue::new("queen.job.kind", it.clone()));
-    let headers: HashMap<String, String> = headers.clone().into_iter().collect();
     let parent = global::get_text_map_propagator(|propagator| {
-        propagator.extract_with_context(&Context::new(), &headers)
+        propagator.extract_with_context(&Context::new(), &Headers(headers))
     });
     let attributes = [
         KeyValue::new("messaging.system", "queen"),
@@ -71,12 +84,14 @@ pub(crate) async fn in_span(
     handler: impl Future<Output = Result<(), JobError>>,
 ) -> Result<(), JobError> {
     let context = start(("process", SpanKind::Consumer), queue, &message.headers);
-    context.span().set_attributes([
-        KeyValue::new("messaging.destination.partition.id", message.partition.clone()),
-        KeyValue::new("messaging.consumer.group.name", group.to_owned()),
-        KeyValue::new("messaging.message.id", message.transaction_id.clone()),
-        KeyValue::new("messaging.queen.attempt", message.attempt().cast_signed()),
-    ]);
+    if context.span().is_recording() {
+        context.span().set_attributes([
+            KeyValue::new("messaging.destination.partition.id", message.partition.clone()),
+            KeyValue::new("messaging.consumer.group.name", group.to_owned()),
+            KeyValue::new("messaging.message.id", message.transaction_id.clone()),
+            KeyValue::new("messaging.queen.attempt", message.attempt().cast_signed()),
+        ]);
+    }
     let result = handler.with_context(context.clone()).await;
     if let Err(JobError::Failed(reason) | JobError::DeadLetter(reason)) = &result {
         context.span().set_status(Status::error(reason.clone()));

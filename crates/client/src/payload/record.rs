@@ -1,87 +1,126 @@
-//! The serializer that records a value's [`Shape`].
+//! Records what a value shows of itself to a serializer, including the types and variants that JSON omits.
+//!
+//! A record is one buffer, so an ordinary value is compared without building a tree.
 
 use serde::ser::{self, Serialize, Serializer};
 
-use super::shape::Shape;
-
 type Error = serde_json::Error;
-type Recorded = Result<Shape, Error>;
+type Recorded = Result<(), Error>;
 
-pub(super) struct Recorder;
-
-/// The parts of a value, and the names of its type and its variant. A name can be empty.
-pub(super) struct Parts<T> {
-    names: [&'static str; 2],
-    parts: Vec<T>,
+/// The first byte of a token. The bytes of a number have the width of its type.
+pub(super) mod tag {
+    pub(super) const BOOL: u8 = 0;
+    pub(super) const CHAR: u8 = 1;
+    pub(super) const UNSIGNED: u8 = 2;
+    pub(super) const SIGNED: u8 = 3;
+    /// A unit or `None`, with the name of its type.
+    pub(super) const UNIT: u8 = 4;
+    /// The bytes of an `f64`.
+    pub(in crate::payload) const FLOAT: u8 = 5;
+    pub(in crate::payload) const TEXT: u8 = 6;
+    /// The name of a type or of a variant. Its content follows.
+    pub(in crate::payload) const NAME: u8 = 7;
+    /// Items follow, up to an `END`.
+    pub(in crate::payload) const LIST: u8 = 8;
+    /// The names and values of a struct's fields follow in turn, up to an `END`.
+    pub(in crate::payload) const FIELDS: u8 = 9;
+    /// Keys and values follow in turn, up to an `END`.
+    pub(in crate::payload) const MAP: u8 = 10;
+    pub(in crate::payload) const END: u8 = 11;
 }
 
-impl<T> Parts<T> {
-    fn new(names: [&'static str; 2], count: usize) -> Self {
-        Self { names, parts: Vec::with_capacity(count) }
+/// Room for the tags, lengths and names of a small struct, which its JSON does not have.
+const OTHER_BYTES: usize = 256;
+
+/// A value as a sequence of tokens. Each has a tag, a length, and so many bytes.
+#[derive(PartialEq, Eq)]
+pub(super) struct Record(Vec<u8>);
+
+impl Record {
+    /// `json_bytes` is the length of the value's JSON.
+    pub(super) fn of(value: &(impl Serialize + ?Sized), json_bytes: usize) -> Result<Self, String> {
+        let mut record = Self(Vec::with_capacity(2 * json_bytes + OTHER_BYTES));
+        let recorded = value.serialize(&mut record);
+        recorded.map(|()| record).map_err(|_| "the value cannot be written as JSON".to_owned())
+    }
+
+    /// The tag and the bytes of each token.
+    pub(super) fn tokens(&self) -> impl Iterator<Item = (u8, &[u8])> {
+        let mut rest = self.0.as_slice();
+        std::iter::from_fn(move || {
+            let (tag, after_tag) = rest.split_first()?;
+            let (length, content) = after_tag.split_first_chunk()?;
+            let (bytes, after) = content.split_at_checked(usize::from_le_bytes(*length))?;
+            rest = after;
+            Some((*tag, bytes))
+        })
+    }
+
+    #[inline]
+    fn add(&mut self, tag: u8, bytes: &[u8]) -> &mut Self {
+        self.0.push(tag);
+        self.0.extend_from_slice(&bytes.len().to_le_bytes());
+        self.0.extend_from_slice(bytes);
+        self
+    }
+
+    #[inline]
+    fn name(&mut self, name: &str) -> &mut Self {
+        self.add(tag::NAME, name.as_bytes())
     }
 }
 
-fn named(names: [&'static str; 2], content: Shape) -> Shape {
-    let names = names.into_iter().rev().filter(|name| !name.is_empty());
-    names.fold(content, |content, name| Shape::Named(name, Box::new(content)))
-}
-
 macro_rules! scalars {
-    ($($method:ident($type:ty) $bits:expr;)*) => {$(
+    ($($method:ident($type:ty) as $wide:ty: $tag:ident;)*) => {$(
+        #[inline]
         fn $method(self, value: $type) -> Recorded {
-            Ok(Shape::Scalar(stringify!($type), $bits(value)))
+            self.add(tag::$tag, &<$wide>::from(value).to_le_bytes());
+            Ok(())
         }
     )*};
 }
 
-fn signed(value: impl Into<i128>) -> u128 {
-    value.into().cast_unsigned()
-}
-
-impl Serializer for Recorder {
-    type Ok = Shape;
+impl Serializer for &mut Record {
+    type Ok = ();
     type Error = Error;
-    type SerializeSeq = Parts<Shape>;
-    type SerializeTuple = Parts<Shape>;
-    type SerializeTupleStruct = Parts<Shape>;
-    type SerializeTupleVariant = Parts<Shape>;
-    type SerializeMap = Parts<(Shape, Shape)>;
-    type SerializeStruct = Parts<(&'static str, Shape)>;
-    type SerializeStructVariant = Parts<(&'static str, Shape)>;
+    type SerializeSeq = Self;
+    type SerializeTuple = Self;
+    type SerializeTupleStruct = Self;
+    type SerializeTupleVariant = Self;
+    type SerializeMap = Self;
+    type SerializeStruct = Self;
+    type SerializeStructVariant = Self;
 
     scalars! {
-        serialize_bool(bool) u128::from;
-        serialize_char(char) u128::from;
-        serialize_u8(u8) u128::from;
-        serialize_u16(u16) u128::from;
-        serialize_u32(u32) u128::from;
-        serialize_u64(u64) u128::from;
-        serialize_u128(u128) u128::from;
-        serialize_i8(i8) signed;
-        serialize_i16(i16) signed;
-        serialize_i32(i32) signed;
-        serialize_i64(i64) signed;
-        serialize_i128(i128) signed;
+        serialize_bool(bool) as u8: BOOL;
+        serialize_char(char) as u32: CHAR;
+        serialize_u8(u8) as u8: UNSIGNED;
+        serialize_u16(u16) as u16: UNSIGNED;
+        serialize_u32(u32) as u32: UNSIGNED;
+        serialize_u64(u64) as u64: UNSIGNED;
+        serialize_u128(u128) as u128: UNSIGNED;
+        serialize_i8(i8) as i8: SIGNED;
+        serialize_i16(i16) as i16: SIGNED;
+        serialize_i32(i32) as i32: SIGNED;
+        serialize_i64(i64) as i64: SIGNED;
+        serialize_i128(i128) as i128: SIGNED;
+        serialize_f32(f32) as f64: FLOAT;
+        serialize_f64(f64) as f64: FLOAT;
     }
 
-    fn serialize_f32(self, value: f32) -> Recorded {
-        self.serialize_f64(value.into())
-    }
-
-    fn serialize_f64(self, value: f64) -> Recorded {
-        Ok(Shape::Float(value.to_bits()))
-    }
-
+    #[inline]
     fn serialize_str(self, value: &str) -> Recorded {
         self.serialize_bytes(value.as_bytes())
     }
 
+    #[inline]
     fn serialize_bytes(self, value: &[u8]) -> Recorded {
-        Ok(Shape::Text(value.to_vec()))
+        self.add(tag::TEXT, value);
+        Ok(())
     }
 
     fn serialize_none(self) -> Recorded {
-        Ok(Shape::Scalar("None", 0))
+        self.serialize_unit_struct("None")
     }
 
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Recorded {
@@ -93,18 +132,19 @@ impl Serializer for Recorder {
     }
 
     fn serialize_unit_struct(self, name: &'static str) -> Recorded {
-        Ok(Shape::Scalar(name, 0))
+        self.add(tag::UNIT, name.as_bytes());
+        Ok(())
     }
 
     fn serialize_unit_variant(self, name: &'static str, index: u32, _: &'static str) -> Recorded {
-        Ok(Shape::Scalar(name, index.into()))
+        self.name(name).serialize_u32(index)
     }
 
     fn serialize_newtype_struct<T>(self, name: &'static str, value: &T) -> Recorded
     where
         T: Serialize + ?Sized,
     {
-        Ok(named([name, ""], value.serialize(self)?))
+        value.serialize(self.name(name))
     }
 
     fn serialize_newtype_variant<T: Serialize + ?Sized>(
@@ -114,23 +154,19 @@ impl Serializer for Recorder {
         variant: &'static str,
         value: &T,
     ) -> Recorded {
-        Ok(named([name, variant], value.serialize(self)?))
+        value.serialize(self.name(name).name(variant))
     }
 
-    fn serialize_seq(self, count: Option<usize>) -> Result<Parts<Shape>, Error> {
-        self.serialize_tuple(count.unwrap_or(0))
+    fn serialize_seq(self, _: Option<usize>) -> Result<Self, Error> {
+        Ok(self.add(tag::LIST, &[]))
     }
 
-    fn serialize_tuple(self, count: usize) -> Result<Parts<Shape>, Error> {
-        self.serialize_tuple_struct("", count)
+    fn serialize_tuple(self, _: usize) -> Result<Self, Error> {
+        self.serialize_seq(None)
     }
 
-    fn serialize_tuple_struct(
-        self,
-        name: &'static str,
-        count: usize,
-    ) -> Result<Parts<Shape>, Error> {
-        Ok(Parts::new([name, ""], count))
+    fn serialize_tuple_struct(self, name: &'static str, _: usize) -> Result<Self, Error> {
+        self.name(name).serialize_seq(None)
     }
 
     fn serialize_tuple_variant(
@@ -139,20 +175,17 @@ impl Serializer for Recorder {
         _: u32,
         variant: &'static str,
         count: usize,
-    ) -> Result<Parts<Shape>, Error> {
-        Ok(Parts::new([name, variant], count))
+    ) -> Result<Self, Error> {
+        self.name(name).serialize_tuple_struct(variant, count)
     }
 
-    fn serialize_map(self, count: Option<usize>) -> Result<Self::SerializeMap, Error> {
-        Ok(Parts::new(["", ""], count.unwrap_or(0)))
+    fn serialize_map(self, _: Option<usize>) -> Result<Self, Error> {
+        Ok(self.add(tag::MAP, &[]))
     }
 
-    fn serialize_struct(
-        self,
-        name: &'static str,
-        count: usize,
-    ) -> Result<Self::SerializeStruct, Error> {
-        Ok(Parts::new([name, ""], count))
+    #[inline]
+    fn serialize_struct(self, name: &'static str, _: usize) -> Result<Self, Error> {
+        Ok(self.name(name).add(tag::FIELDS, &[]))
     }
 
     fn serialize_struct_variant(
@@ -161,80 +194,41 @@ impl Serializer for Recorder {
         _: u32,
         variant: &'static str,
         count: usize,
-    ) -> Result<Self::SerializeStruct, Error> {
-        Ok(Parts::new([name, variant], count))
+    ) -> Result<Self, Error> {
+        self.name(name).serialize_struct(variant, count)
     }
 }
 
-macro_rules! lists {
-    ($($trait:ident::$method:ident),*) => {$(
-        impl ser::$trait for Parts<Shape> {
-            type Ok = Shape;
+/// Implements a trait whose methods each record one part. `$name` is that of a struct's field.
+macro_rules! compounds {
+    ($($trait:ident { $($method:ident($($name:ident)?)),* })*) => {$(
+        impl ser::$trait for &mut Record {
+            type Ok = ();
             type Error = Error;
 
-            fn $method<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {
-                self.parts.push(value.serialize(Recorder)?);
-                Ok(())
-            }
-
-            fn end(self) -> Recorded {
-                Ok(named(self.names, Shape::List(self.parts)))
-            }
-        }
-    )*};
-}
-
-lists!(
-    SerializeSeq::serialize_element,
-    SerializeTuple::serialize_element,
-    SerializeTupleStruct::serialize_field,
-    SerializeTupleVariant::serialize_field
-);
-
-macro_rules! structs {
-    ($($trait:ident),*) => {$(
-        impl ser::$trait for Parts<(&'static str, Shape)> {
-            type Ok = Shape;
-            type Error = Error;
-
-            fn serialize_field<T>(&mut self, name: &'static str, value: &T) -> Result<(), Error>
+            $(fn $method<T>(&mut self, $($name: &'static str,)? value: &T) -> Recorded
             where
                 T: Serialize + ?Sized,
             {
-                self.parts.push((name, value.serialize(Recorder)?));
-                Ok(())
-            }
+                $(self.add(tag::TEXT, $name.as_bytes());)?
+                value.serialize(&mut **self)
+            })*
 
+            #[inline]
             fn end(self) -> Recorded {
-                Ok(named(self.names, Shape::Fields(self.parts)))
+                self.add(tag::END, &[]);
+                Ok(())
             }
         }
     )*};
 }
 
-structs!(SerializeStruct, SerializeStructVariant);
-
-impl ser::SerializeMap for Parts<(Shape, Shape)> {
-    type Ok = Shape;
-    type Error = Error;
-
-    fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), Error> {
-        self.parts.push((key.serialize(Recorder)?, Recorder.serialize_unit()?));
-        Ok(())
-    }
-
-    fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {
-        let (_, place) = self
-            .parts
-            .last_mut()
-            .ok_or_else(|| <Error as ser::Error>::custom("a value has no key"))?;
-        *place = value.serialize(Recorder)?;
-        Ok(())
-    }
-
-    fn end(mut self) -> Recorded {
-        // A hash map and its copy differ in their order.
-        self.parts.sort_unstable();
-        Ok(Shape::Map(self.parts))
-    }
+compounds! {
+    SerializeSeq { serialize_element() }
+    SerializeTuple { serialize_element() }
+    SerializeTupleStruct { serialize_field() }
+    SerializeTupleVariant { serialize_field() }
+    SerializeMap { serialize_key(), serialize_value() }
+    SerializeStruct { serialize_field(name) }
+    SerializeStructVariant { serialize_field(name) }
 }

@@ -34,9 +34,9 @@ pub(super) struct ItemResult {
 }
 
 impl ItemResult {
-    /// The queue and the partition of the item that was sent under `key`.
-    pub(super) fn place(&self, key: &Key) -> Key {
-        let chosen = self.partition.clone().map(|partition| Arc::new((key.0.clone(), partition)));
+    /// Takes the queue and the partition of the item that was sent under `key`.
+    pub(super) fn take_place(&mut self, key: &Key) -> Key {
+        let chosen = self.partition.take().map(|partition| Arc::new((key.0.clone(), partition)));
         chosen.unwrap_or_else(|| Arc::clone(key))
     }
 }
@@ -253,12 +253,12 @@ fn body(start: &str, items: &[Item]) -> String {
 /// Passes on the results. Returns the items that were refused together with others, and those that a cap has refused.
 fn resolve(part: Vec<Item>, results: Vec<ItemResult>) -> (Vec<Item>, BTreeMap<Key, Capped>) {
     let (is_alone, mut refused, mut capped) = (part.len() == 1, Vec::new(), BTreeMap::new());
-    for (item, result) in part.into_iter().zip(results) {
+    for (item, mut result) in part.into_iter().zip(results) {
         if result.status != "error" && (result.offset.is_some() || result.partition.is_some()) {
             item.succeed(result);
             continue;
         }
-        let place = result.place(&item.key);
+        let place = result.take_place(&item.key);
         let ItemResult { code, error, room, .. } = result;
         let error = Error::refusal(ErrorKind::Invalid, code, error);
         if error.kind == ErrorKind::Full {

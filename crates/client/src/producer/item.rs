@@ -80,9 +80,9 @@ impl Item {
         self.is_withdrawable && !self.may_be_stored && self.reply.is_closed()
     }
 
-    pub(super) fn succeed(self, result: ItemResult) {
+    pub(super) fn succeed(self, mut result: ItemResult) {
         let pushed = Pushed {
-            place: result.place(&self.key),
+            place: result.take_place(&self.key),
             transaction_id: self.id,
             offset: result.offset.unwrap_or(0),
             has_offset: result.offset.is_some(),
