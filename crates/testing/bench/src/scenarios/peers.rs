@@ -4,7 +4,8 @@ pub(crate) mod works;
 
 use anyhow::Context;
 
-use super::{Bed, WARM_UP, client, consume, lanes, push, transactions};
+use super::client::{self, Calls};
+use super::{Bed, WARM_UP, consume, lanes, push, transactions};
 use crate::load::Shape;
 use crate::measure::Line;
 use crate::node::Program;
@@ -76,9 +77,14 @@ fn judge(work: &str, goal: &Goal, ours: &[&Line], other: &[&Line]) -> Line {
         line.number(cost, median(&sorted(ours, &field)));
         line.number(&format!("baseline_{cost}"), median(&sorted(other, &field)));
     }
-    if ours.iter().any(|run| run.get(client::SLEEPS).is_some()) {
-        for count in [client::SLEEPS, "syncs_per_request", "driver_cores"] {
-            line.number(count, median(&sorted(ours, count)));
+    for (prefix, runs) in [("", ours), ("baseline_", other)] {
+        if runs.iter().any(|run| run.get(client::SLEEPS).is_some()) {
+            let requests = client::REQUESTS.map(|(field, _)| field);
+            for count in
+                [client::SLEEPS, "syncs_per_request", "driver_cores"].iter().chain(&requests)
+            {
+                line.number(&format!("{prefix}{count}"), median(&sorted(runs, count)));
+            }
         }
     }
     line.is_wrong = ours.iter().chain(other).any(|run| run.is_wrong);
@@ -103,7 +109,14 @@ async fn measure(options: &Options, kind: Kind, side: Side) -> anyhow::Result<Li
         }
         Kind::Wide(count) if side == Side::Tenth => lanes::lanes(&bed, count / 10).await,
         Kind::Wide(count) => lanes::lanes(&bed, count).await,
-        Kind::Client => client::tasks(&bed, side == Side::Pipelined).await,
+        Kind::Client(tasks) => {
+            let calls = match side {
+                Side::Plain => Calls::Plain,
+                Side::Pipelined => Calls::Pipelined,
+                _ => Calls::Kinds,
+            };
+            client::tasks(&bed, tasks, calls).await
+        }
         Kind::Transactions => transactions::three_queues(&bed, 50_000, 64, false).await,
         Kind::Paced => consume::paced(&bed).await,
     }
@@ -116,7 +129,7 @@ async fn on_redis(bed: &Bed<'_>, kind: Kind) -> anyhow::Result<Line> {
         Kind::Wide(count) => return redis::wide::measure(place, count, &pad).await,
         Kind::Push(connections, batch) => (connections, batch, false, None),
         Kind::Through(connections, batch) => (connections, batch, true, None),
-        Kind::Client => (1, client::TASKS, true, Some(client::TASKS)),
+        Kind::Client(tasks) => (1, tasks.into(), true, Some(tasks.into())),
         Kind::Transactions | Kind::Paced => anyhow::bail!("Redis has no such load"),
     };
     let load = StreamLoad { connections, batch, is_consumed, tasks, pad };

@@ -1,14 +1,16 @@
 //! The loads of `peers`, and their goals.
 
 use Bound::{AtLeast, AtMost};
-use Side::{AckAndPop, Baseline, Current, Floor, Pipelined, Redis, Tenth};
+use Side::{AckAndPop, Baseline, Current, Floor, Pipelined, Plain, Redis, Tenth};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Side {
     Current,
     /// This build, with consumers that ack and pop in one request.
     AckAndPop,
-    /// This build, with a worker that pipelines its acks.
+    /// This build, with plain messages instead of jobs of a kind.
+    Plain,
+    /// This build, with plain messages and a worker that pipelines its acks.
     Pipelined,
     /// This build, with a tenth of the partitions.
     Tenth,
@@ -22,7 +24,8 @@ impl Side {
         match self {
             Current => "this build",
             AckAndPop => "this build with ack-and-pop",
-            Pipelined => "this build with pipelined acks",
+            Plain => "this build with plain messages",
+            Pipelined => "this build with plain messages and pipelined acks",
             Tenth => "this build with a tenth of the partitions",
             Baseline => "the baseline",
             Floor => "the floor",
@@ -39,7 +42,8 @@ pub(super) enum Kind {
     Through(u32, u32),
     /// Partitions that get one message at a time.
     Wide(u32),
-    Client,
+    /// Tasks that each make one call of the Rust library at a time.
+    Client(u16),
     Transactions,
     Paced,
 }
@@ -78,8 +82,9 @@ const fn combined(ratio: f64) -> Goal {
 
 const RATE: &str = "msg_s";
 const PUSH_RATE: &str = "push_msg_s";
+const NEAR_PLAIN: Goal = goal(RATE, AtLeast(0.85), Plain);
 
-pub(crate) const WORKS: [Work; 9] = [
+pub(crate) const WORKS: [Work; 11] = [
     Work {
         name: "wide",
         kind: Kind::Wide(100_000),
@@ -109,12 +114,14 @@ pub(crate) const WORKS: [Work; 9] = [
     },
     Work {
         name: "client",
-        kind: Kind::Client,
+        kind: Kind::Client(256),
         goals: &[
             goal(RATE, AtLeast(2.0), Redis),
             Goal { ours: Pipelined, ..goal(RATE, AtLeast(2.0), Redis) },
         ],
     },
+    Work { name: "client-16", kind: Kind::Client(16), goals: &[NEAR_PLAIN] },
+    Work { name: "client-256", kind: Kind::Client(256), goals: &[NEAR_PLAIN] },
     Work {
         name: "push-1",
         kind: Kind::Push(64, 1),
