@@ -78,42 +78,45 @@ struct Case {
     systems: &'static [System],
 }
 
-const NODE: [System; 5] = [
-    System::Queen("plain"),
+/// Unordered kinds of job of 100 customers.
+const KINDS: System = System::Queen("kinds");
+/// Plain messages in ordered partitions.
+const PLAIN: System = System::Queen("plain");
+const NODE: [System; 6] = [
+    KINDS,
     System::Redis("bullmq", "always"),
+    PLAIN,
     System::Redis("groupmq", "always"),
     System::Redis("bullmq", "everysec"),
     System::Queen("forward"),
 ];
 const ONE_PARTITION: [System; 5] = [
-    System::Queen("plain"),
+    System::Queen("ordered"),
     System::Queen("pipelined"),
     System::Queen("batch"),
     System::Redis("groupmq", "always"),
     System::Redis("groupmq", "everysec"),
 ];
-const PYTHON: [System; 3] = [
-    System::Queen("plain"),
-    System::Redis("dramatiq", "always"),
-    System::Redis("dramatiq", "everysec"),
-];
-const SYNCING: &[System] = NODE.split_at(2).0;
-const LAYOUTS: [System; 3] =
-    [System::Queen("plain"), System::SharedLog, System::Redis("bullmq", "always")];
+const PYTHON: [System; 4] =
+    [KINDS, System::Redis("dramatiq", "always"), PLAIN, System::Redis("dramatiq", "everysec")];
+const SYNCING: &[System] = NODE.split_at(3).0;
+const LAYOUTS: [System; 3] = [KINDS, System::SharedLog, System::Redis("bullmq", "always")];
 const CELERY: [System; 2] = [System::Queen("celery"), System::Redis("celery", "always")];
-const CASES: [Case; 16] = [
-    Case::new("node-1", 1, NODE.split_at(4).0),
+const CASES: [Case; 18] = [
+    Case::new("node-1", 1, NODE.split_at(5).0),
     Case::new("node-16", 16, &NODE),
-    Case::new("node-256", 256, NODE.split_at(4).0),
+    Case::new("node-256", 256, NODE.split_at(5).0),
     Case { partitions: 1, ..Case::new("node-one-partition", 16, &ONE_PARTITION) },
-    Case { partitions: 200, backlog: 500, ..Case::new("node-backlog", 16, NODE.split_at(4).0) },
+    Case { partitions: 200, backlog: 500, ..Case::new("node-backlog", 16, NODE.split_at(5).0) },
     Case::new("python-1", 1, &PYTHON),
     Case::new("python-16", 16, &PYTHON),
-    Case::new("go-16", 16, &[System::Queen("plain")]),
+    Case::new("python-256", 256, &[KINDS, PLAIN]),
+    Case::new("go-16", 16, &[KINDS, PLAIN]),
+    Case::new("go-256", 256, &[KINDS, PLAIN]),
     Case { is_slow: true, ..Case::new("slow-1", 1, SYNCING) },
     Case { is_slow: true, ..Case::new("slow-16", 16, SYNCING) },
     Case { is_slow: true, queues: 20, ..Case::new("slow-20-queues", 20, &LAYOUTS) },
-    Case::new("three-nodes", 16, &[System::Queen("plain"), System::Cluster]),
+    Case::new("three-nodes", 16, &[KINDS, System::Cluster]),
     Case::new("celery-1", 1, &CELERY),
     Case::new("celery-16", 16, &CELERY),
     Case::new("celery-threads", 16, &CELERY),
@@ -211,13 +214,13 @@ impl Bench {
         };
         let (result, counts) = match system {
             System::Queen(style) => alone(style, &[])?,
-            System::SharedLog => alone("plain", &[("QUEEN_QLOG_SHARDS", "1")])?,
+            System::SharedLog => alone("kinds", &[("QUEEN_QLOG_SHARDS", "1")])?,
             System::Cluster => {
                 let mut cluster = Cluster::new(scratch.path(), &self.broker)?;
                 cluster.set_all(preload.as_slice());
                 cluster.start_all()?;
                 let leader = cluster.leader()?;
-                through(cluster.options(leader)?, "plain")?
+                through(cluster.options(leader)?, "kinds")?
             }
             System::Redis(library, sync) => {
                 let ports = Ports::reserve()?;

@@ -4,6 +4,8 @@
 //! a busy host than a rate does.
 
 use std::fs;
+use std::io::ErrorKind;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -19,7 +21,11 @@ use crate::shell::Scratch;
 
 /// The calls, and the handlers, that run at once.
 const CALLERS: usize = 64;
+/// The spread partitions of so many customers are as many as the plain ones.
+const CUSTOMERS: usize = 10;
 const PARTITIONS: usize = 640;
+/// The group of a driver.
+const GROUP: &str = "workers";
 const LIMIT: Duration = Duration::from_mins(2);
 
 /// Measure the node's CPU time for each feature, over that of a plain job or push
@@ -47,47 +53,92 @@ struct Args {
 type Command = fn(usize) -> Value;
 
 fn partition(n: usize) -> String {
-    format!("customer-{}/spread-0", n % PARTITIONS)
+    format!("customer-{}/p", n % PARTITIONS)
+}
+
+fn customer(n: usize) -> String {
+    format!("customer-{}", n % CUSTOMERS)
+}
+
+fn enqueue(n: usize) -> Value {
+    json!({"op": "enqueue", "kind": "k", "alone": true, "key": customer(n)})
 }
 
 /// The first is the one that the others are compared with.
-const CALLS: [(&str, Command); 6] = [
-    ("a push", |n| json!({"op": "push", "partition": partition(n)})),
-    ("a delayed push", |n| json!({"op": "later", "partition": partition(n)})),
-    ("a debounced push", |n| json!({"op": "later", "partition": partition(n), "debounce": "d"})),
+const CALLS: [(&str, Command); 7] = [
+    ("a plain push", |n| json!({"op": "push", "partition": partition(n)})),
+    ("an enqueue", enqueue),
+    ("a delayed enqueue", |n| with(enqueue(n), "delayMs", 3_600_000)),
+    ("a debounced enqueue", |n| with(enqueue(n), "debounce", partition(n))),
+    ("a unique enqueue", |n| with(enqueue(n), "unique", partition(n))),
+    ("an enqueue with a priority", |n| with(enqueue(n), "priority", "high")),
     ("a KV increment", |n| json!({"op": "incr", "key": partition(n)})),
-    (
-        "an enqueue",
-        |n| json!({"op": "enqueue", "kind": "k", "alone": true, "key": (n % PARTITIONS).to_string()}),
-    ),
-    (
-        "a delayed enqueue",
-        |_| json!({"op": "enqueue", "kind": "k", "alone": true, "delayMs": 3_600_000}),
-    ),
 ];
 
-/// A way to handle jobs.
-struct Job {
-    name: &'static str,
-    /// Options of the queue and of the driver, and the payload, each as JSON.
-    queue: &'static str,
-    worker: &'static str,
-    data: &'static str,
-    /// How often the handler runs for each job.
-    runs: usize,
+/// How jobs are stored.
+#[derive(Clone, Copy)]
+enum Store {
+    Push,
+    /// With these further fields for a number.
+    Enqueue(Command),
+    Parts,
 }
 
-const PLAIN: Job = Job { name: "a plain job", queue: "{}", worker: "{}", data: "{}", runs: 1 };
+/// A way to store and handle jobs.
+struct Job {
+    name: &'static str,
+    store: Store,
+    /// Options of the driver, and the payload, each as JSON.
+    worker: &'static str,
+    data: &'static str,
+    /// How often a handler runs for each job.
+    runs: usize,
+    /// Whether a caller waits for each result.
+    is_awaited: bool,
+}
 
-const JOBS: [Job; 8] = [
-    PLAIN,
-    Job { name: "an unordered job", queue: r#"{"preset": "jobs"}"#, ..PLAIN },
-    Job { name: "a job of a kind", worker: r#"{"kinds": ["k"]}"#, ..PLAIN },
-    Job { name: "a job that is retried once", data: r#"{"do": "fail"}"#, runs: 2, ..PLAIN },
-    Job { name: "a job with a result", worker: r#"{"resultTtlSeconds": 600}"#, ..PLAIN },
-    Job { name: "a job with a push", data: r#"{"do": "commit"}"#, ..PLAIN },
-    Job { name: "a job with progress", data: r#"{"progress": 1, "sleepMs": 5}"#, ..PLAIN },
-    Job { name: "a job with a checkpoint", data: r#"{"steps": 1}"#, ..PLAIN },
+const KIND: Job = Job {
+    name: "a job of a kind",
+    store: Store::Enqueue(|_| json!({})),
+    worker: r#"{"kinds": ["k", "failed"]}"#,
+    data: "{}",
+    runs: 1,
+    is_awaited: false,
+};
+const WITH_RESULT: Job = Job {
+    name: "a job with a result",
+    worker: r#"{"kinds": ["k"], "resultTtlSeconds": 600}"#,
+    ..KIND
+};
+
+/// The first is the one that the others are compared with.
+const JOBS: [Job; 12] = [
+    Job { name: "a plain job", store: Store::Push, worker: "{}", ..KIND },
+    KIND,
+    Job {
+        name: "a unique job",
+        store: Store::Enqueue(|n| json!({"unique": n.to_string()})),
+        ..KIND
+    },
+    Job {
+        name: "a job with one of three priorities",
+        store: Store::Enqueue(|n| json!({"priority": (["high", "normal", "low"].get(n % 3))})),
+        ..KIND
+    },
+    Job { name: "a part of a batch", store: Store::Parts, ..KIND },
+    Job { name: "a job that is retried once", data: r#"{"do": "fail"}"#, runs: 2, ..KIND },
+    Job {
+        name: "a dead letter, and its failure job",
+        store: Store::Enqueue(|_| json!({"onFailure": "failed", "consumerGroup": GROUP})),
+        data: r#"{"do": "dead"}"#,
+        runs: 2,
+        ..KIND
+    },
+    WITH_RESULT,
+    Job { name: "a job whose result is awaited", is_awaited: true, ..WITH_RESULT },
+    Job { name: "a job with a push", data: r#"{"do": "commit"}"#, ..KIND },
+    Job { name: "a job with progress", data: r#"{"progress": 1, "sleepMs": 5}"#, ..KIND },
+    Job { name: "a job with a checkpoint", data: r#"{"steps": 1}"#, ..KIND },
 ];
 
 pub(super) fn run(words: &[String]) -> Result<()> {
@@ -110,8 +161,7 @@ pub(super) fn run(words: &[String]) -> Result<()> {
                 row(name, cost_us, *push_us.get_or_insert(cost_us));
             }
             for (_, job) in (0..).zip(&JOBS).filter(|(at, it)| is_wanted(*at, it.name)) {
-                // A job's cost includes its push.
-                let cost_us = bench.jobs(job).context(job.name)? + push_us.unwrap_or_default();
+                let cost_us = bench.jobs(job).context(job.name)?;
                 row(job.name, cost_us, *job_us.get_or_insert(cost_us));
             }
         }
@@ -136,7 +186,7 @@ impl Bench<'_> {
     fn calls(&self, command: Command) -> Result<f64> {
         let site = Site::start(self.binary, json!({"preset": "jobs"}))?;
         let mut driver = site.driver(self.library, json!({"concurrency": 0}))?;
-        let mut call = |numbers: std::ops::Range<usize>| {
+        let mut call = |numbers: Range<usize>| {
             numbers.step_by(CALLERS).try_for_each(|first| {
                 (first..first + CALLERS).try_for_each(|n| driver.ask(command(n)).map(drop))?;
                 await_events(&mut driver, "done", CALLERS)
@@ -148,23 +198,24 @@ impl Bench<'_> {
         site.finish(driver, before, count)
     }
 
-    /// The microseconds for handling each job of a backlog.
+    /// The microseconds for storing each job of a backlog, as the callers of one client would, and for handling it.
     fn jobs(&self, job: &Job) -> Result<f64> {
-        let options = with(serde_json::from_str(job.queue)?, "retryDelay", 0);
-        let site = Site::start(self.binary, options)?;
+        let preset = if matches!(job.store, Store::Push) { "recommended" } else { "jobs" };
+        let site = Site::start(self.binary, json!({"preset": preset, "retryDelay": 0}))?;
         let data: Value = serde_json::from_str(job.data)?;
-        let item = |n: usize| {
-            json!({"queue": "q", "partition": partition(n), "payload": with(data.clone(), "n", n),
-                "headers": {"kind": "k"}})
-        };
-        for first in (0..self.size).step_by(PARTITIONS) {
-            let items: Vec<_> = (first..self.size.min(first + PARTITIONS)).map(item).collect();
-            site.post("push", &json!({"items": items}))?;
+        let before = site.cpu_us()?;
+        for first in (0..self.size).step_by(CALLERS) {
+            site.store(job.store, &data, first..self.size.min(first + CALLERS))?;
         }
         let options = with(serde_json::from_str(job.worker)?, "concurrency", CALLERS);
-        let before = site.cpu_us()?;
         let mut driver = site.driver(self.library, options)?;
-        await_events(&mut driver, "end", job.runs * self.size)?;
+        if job.is_awaited {
+            let wait = |n: usize| json!({"op": "jobResult", "kind": "k", "key": customer(n), "id": n.to_string()});
+            (0..self.size).try_for_each(|n| driver.ask(wait(n)).map(drop))?;
+            await_events(&mut driver, "done", self.size)?;
+        } else {
+            await_events(&mut driver, "end", job.runs * self.size)?;
+        }
         site.finish(driver, before, self.size)
     }
 }
@@ -184,6 +235,32 @@ impl Site {
         Ok(())
     }
 
+    /// Stores the jobs with these numbers in one request.
+    fn store(&self, store: Store, data: &Value, numbers: Range<usize>) -> Result<()> {
+        let item = |n: usize, fields: Value| {
+            let fields = with(with(fields, "queue", "q"), "transactionId", n.to_string());
+            with(fields, "payload", with(data.clone(), "n", n))
+        };
+        let job = |n, fields| with(with(item(n, fields), "kind", "k"), "key", customer(n));
+        match store {
+            Store::Push => {
+                let items = numbers.map(|n| item(n, json!({"partition": partition(n)})));
+                self.post("push", &json!({"items": items.collect::<Value>()}))
+            }
+            Store::Enqueue(fields) => {
+                let jobs: Value = numbers.map(|n| job(n, fields(n))).collect();
+                self.post("jobs/enqueue", &json!({"jobs": jobs}))
+            }
+            Store::Parts => {
+                let parts: Value =
+                    numbers.map(|n| job(n, json!({"consumerGroup": GROUP}))).collect();
+                let batch =
+                    json!({"queue": "q", "kind": "done", "transactionId": "all", "payload": {}});
+                self.post("jobs/batch", &with(batch, "batch", json!({"parts": parts})))
+            }
+        }
+    }
+
     fn driver(&self, library: &Library, options: Value) -> Result<Driver> {
         let options = with(with(options, "urls", vec![self.node.options().url()]), "queue", "q");
         Driver::start(library, &options, &self.scratch.path().join("driver"))
@@ -193,7 +270,11 @@ impl Site {
     fn cpu_us(&self) -> Result<f64> {
         let mut nanoseconds = 0.0;
         for thread in fs::read_dir(format!("/proc/{}/task", self.node.id()))? {
-            let text = fs::read_to_string(thread?.path().join("schedstat"))?;
+            let text = match fs::read_to_string(thread?.path().join("schedstat")) {
+                // The thread has just ended.
+                Err(error) if error.kind() == ErrorKind::NotFound => continue,
+                read => read?,
+            };
             nanoseconds += text.split(' ').next().unwrap_or_default().parse::<f64>()?;
         }
         Ok(nanoseconds / 1000.0)

@@ -62,7 +62,7 @@ const LAYERS: [(&str, &[&str]); 6] = [
 
 /// Instructions and allocations per message of the `checked` profile on x86-64, for the HTTP and the core thread. They are about
 /// 10% above the counts with `CARGO_INCREMENTAL=0`; an incremental build, as in CI, has fewer. A change that needs more raises them, and says why.
-const BUDGETS: [(&str, [[u64; 2]; 2]); 7] = [
+const BUDGETS: [(&str, [[u64; 2]; 2]); 9] = [
     ("push of 1", [[175_000, 31], [70_000, 21]]),
     ("pop of 1", [[266_000, 32], [113_000, 37]]),
     ("ack of 1", [[165_000, 22], [88_000, 27]]),
@@ -70,6 +70,8 @@ const BUDGETS: [(&str, [[u64; 2]; 2]); 7] = [
     ("pop of 50", [[23_800, 2], [30_500, 9]]),
     ("ack of 50", [[33_600, 4], [26_000, 7]]),
     ("enqueue of 16", [[68_000, 7], [27_000, 5]]),
+    ("whole job", [[120_000, 18], [131_000, 28]]),
+    ("whole part", [[126_000, 22], [160_000, 32]]),
 ];
 
 /// Prints the counts, and returns whether they are within their budgets.
@@ -129,7 +131,7 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<bool> {
         }
     }
     is_within &= enqueue::measure(&node, &dumps, args.functions, is_checked).await?;
-    parts::measure(&node, &dumps, args.functions).await?;
+    is_within &= parts::measure(&node, &dumps, args.functions, is_checked).await?;
     node.stop()?;
     Ok(is_within & (syncs::run(&broker).await? || !is_checked))
 }

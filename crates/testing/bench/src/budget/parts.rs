@@ -1,10 +1,10 @@
-//! What a part of a batch costs from its enqueue to its ack, beside the same job alone.
+//! What a job of a kind costs from its enqueue to its ack, alone and as a part of a batch.
 
 use std::path::Path;
 
 use anyhow::ensure;
 
-use super::{Lowest, PASSES, THREADS, instructions, pop_path, show, take_counts};
+use super::{Lowest, PASSES, THREADS, check, instructions, pop_path, show, take_counts};
 use crate::batches::store;
 use crate::node::Node;
 use crate::wire::{Popped, ack_body};
@@ -13,9 +13,14 @@ use crate::wire::{Popped, ack_body};
 const STORED: u32 = 128;
 const TAKEN: u32 = 16;
 
-/// Prints the counts and their ratio.
-pub(super) async fn measure(node: &Node, dumps: &Path, functions: usize) -> anyhow::Result<()> {
-    let (mut client, mut totals) = (node.connect().await?, Vec::new());
+/// Prints the counts and their ratio. With `is_checked`, returns whether they are within their budgets.
+pub(super) async fn measure(
+    node: &Node,
+    dumps: &Path,
+    functions: usize,
+    is_checked: bool,
+) -> anyhow::Result<bool> {
+    let (mut client, mut totals, mut is_within) = (node.connect().await?, Vec::new(), true);
     for queue in ["job", "part"] {
         let (pop, mut passes) = (pop_path(queue, TAKEN), Vec::new());
         for pass in (0..).take(PASSES + 1) {
@@ -32,17 +37,18 @@ pub(super) async fn measure(node: &Node, dumps: &Path, functions: usize) -> anyh
             }
             passes.push(take_counts(node, dumps)?);
         }
-        let mut total = 0;
-        for (at, (thread, _)) in THREADS.iter().enumerate() {
-            let lowest = Lowest::of(passes.iter().map(|threads| &threads[at]));
-            show((&format!("whole {queue}"), thread), &lowest, STORED.into(), functions);
-            total += instructions(&lowest.counted);
+        let threads: [Lowest; THREADS.len()] =
+            std::array::from_fn(|thread| Lowest::of(passes.iter().map(|threads| &threads[thread])));
+        let name = format!("whole {queue}");
+        for ((thread, _), lowest) in THREADS.iter().zip(&threads) {
+            show((&name, thread), lowest, STORED.into(), functions);
         }
-        totals.push(total);
+        is_within &= !is_checked || check(&name, &threads, STORED.into());
+        totals.push(threads.iter().map(|lowest| instructions(&lowest.counted)).sum::<u64>());
     }
     println!(
         "\nA part takes {}% of the instructions of the same job alone.",
         totals[1] * 100 / totals[0]
     );
-    Ok(())
+    Ok(is_within)
 }
