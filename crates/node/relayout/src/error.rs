@@ -20,8 +20,8 @@ pub enum RelayoutError {
     },
     /// The old directory is a member's: what its log holds above the checkpoint the other members decide.
     #[error(
-        "{} belongs to a cluster member: remove the node from the cluster, start it empty with the new \
-         QUEEN_QLOG_SHARDS, and add it again",
+        "{} belongs to a cluster member: a cluster changes its layout through a backup, as \
+         docs/data-directory.md describes",
         dir.display()
     )]
     Member {

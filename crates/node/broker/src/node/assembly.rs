@@ -406,8 +406,8 @@ fn tell_layout(options: &NodeOptions, found: Shards) {
     if options.cluster.is_some() {
         // `queen relayout` refuses a member, and the shipped files have the setting for every cluster.
         tracing::info!(
-            "this member keeps its layout of {found} shared logs: QUEEN_QLOG_SHARDS={wanted} applies \
-             only to a new directory"
+            "this member keeps its layout, QUEEN_QLOG_SHARDS={found}: the value {wanted} applies only \
+             to a new cluster"
         );
     } else {
         tracing::warn!(
