@@ -56,6 +56,13 @@ async def test_a_cancelled_job_loses_its_lock_without_releasing_it(connect, admi
         may_end.set()
 
 
+async def test_closing_the_client_ends_the_renewals_of_its_locks_at_once(connect, queue):
+    client = connect()
+    lock = await client.locks.acquire(queue, ttl=3600, renew=True)
+    await client.close()
+    await until(lambda: lock.is_lost)
+
+
 async def test_a_lock_outlives_a_job_that_is_not_cancelled(client, queue):
     async def take(job):
         locks.append(await asyncio.wait_for(client.locks.acquire(queue, ttl=600, renew=True), PATIENCE))

@@ -64,12 +64,15 @@ class Permit:
 
     def keep(self, transport: Transport) -> None:
         def ended(error: BaseException | None) -> None:
+            transport.wakeups.discard(wakeup)
             self._is_lost |= not self._is_released
             if isinstance(error, Exception):
                 warn(transport.runtime, "cannot renew the lock %r", self.name, error=error)
 
-        self.is_kept, self._wakeup, self._tasks = True, transport.runtime.signal(), transport.runtime.tasks(ended)
-        self._tasks.spawn(self._keep(transport, self._wakeup))
+        wakeup = transport.runtime.signal()
+        transport.wakeups.add(wakeup)
+        self.is_kept, self._wakeup, self._tasks = True, wakeup, transport.runtime.tasks(ended)
+        self._tasks.spawn(self._keep(transport, wakeup))
 
     async def keep_if_held(self, transport: Transport) -> bool:
         """Starts the renewals, unless they run already. Returns whether the lock is held."""
@@ -121,7 +124,7 @@ class Permit:
 
     async def _keep(self, transport: Transport, wakeup: Signal) -> None:
         due = self._confirmed_at + self._ttl * _RENEW_AFTER
-        while not (self._is_released or self.is_lost()):
+        while not (self._is_released or self.is_lost() or transport.is_closed):
             if monotonic() < due:
                 await wakeup.wait(due - monotonic())
                 continue

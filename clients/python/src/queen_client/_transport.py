@@ -17,7 +17,7 @@ from ._errors import FULL_CODES, Closed, Full, QueenError, Unavailable, refusal
 from ._http import ConnectError, Endpoint, HttpResponse, consumer_header
 from ._nodes import Channel, Node, Status
 from ._probe import Probe
-from ._runtime import Attempt, Connection, Runtime, warn
+from ._runtime import Attempt, Connection, Runtime, Signal, warn
 from ._tokens import Token, Tokens
 from ._turns import Turns
 from ._version import VersionCheck, passed_check, too_old
@@ -137,10 +137,14 @@ class Transport:
         self._warnings: dict[str, None] = {}
         self._searches = runtime.tasks(self._search_ended)
         self._search_at = 0.0 if len(endpoints) > 1 else math.inf
-        self._is_closed = False
+        self.is_closed = False
+        # Each is set when the client is closed.
+        self.wakeups: set[Signal] = set()
 
     def close(self) -> None:
-        self._is_closed = True
+        self.is_closed = True
+        for wakeup in self.wakeups:
+            wakeup.set()
         self._searches.close()
         self._probe.close()
         if self.tokens:
@@ -251,7 +255,7 @@ class Transport:
         self, deadline: float, backoff: Backoff, progress: Progress, passed: list[Node], turns: Turns
     ) -> Node | None:
         while (now := monotonic()) < deadline and progress.is_wanted():
-            if self._is_closed:
+            if self.is_closed:
                 return self._nodes[0]
             node = self._nodes[self._current]
             if node in passed:
@@ -276,7 +280,7 @@ class Transport:
         return self._nodes[self._current]
 
     def _report(self, node: Node, reason: object) -> None:
-        if (now := monotonic()) >= node.report_at and not self._is_closed:
+        if (now := monotonic()) >= node.report_at and not self.is_closed:
             node.report_at = now + _REPORT_INTERVAL
             warn(self.runtime, "request failed: %s", reason)
 
@@ -302,7 +306,7 @@ class Transport:
     async def _attempt(
         self, node: Node, request: Request[T], timeout: float, progress: Progress, attempt: Attempt
     ) -> T:
-        if self._is_closed:
+        if self.is_closed:
             raise Closed("the client is closed")
         fetch = await self.tokens.get(self.timeout) if self.tokens else None
         headers = f"{self._consumer}authorization: Bearer {fetch.token}\r\n" if fetch else self._consumer
@@ -424,7 +428,7 @@ class Transport:
 
     async def _health(self, node: Node) -> HttpResponse:
         data = node.endpoint.request("GET", "/health", self._consumer, None)
-        return await self._exchange(node, data, _SEARCH_TIMEOUT, Progress(lambda: not self._is_closed), Attempt())
+        return await self._exchange(node, data, _SEARCH_TIMEOUT, Progress(lambda: not self.is_closed), Attempt())
 
     def _search_ended(self, error: BaseException | None) -> None:
         if isinstance(error, Exception):
@@ -450,7 +454,7 @@ class Transport:
             self._probe.note_socket(attempt, channel.descriptor)
             response = await channel.connection.exchange(data, timeout)
             node.contact.hear()
-            is_kept = response.keeps_alive and len(node.idle) < _IDLE_CONNECTIONS_MAX and not self._is_closed
+            is_kept = response.keeps_alive and len(node.idle) < _IDLE_CONNECTIONS_MAX and not self.is_closed
             return response
         except OSError as error:
             message = f"no response from {node.endpoint.url}: {error!r}"
