@@ -3,8 +3,12 @@ package queen
 import (
 	"encoding/json"
 	"net/http"
+	"regexp"
 	"slices"
 )
+
+// rollbackPrefix is what the broker puts before the text of a rollback, for Queen MQ's clients.
+var rollbackPrefix = regexp.MustCompile(`^Q(DUP|KV|TXN) `)
 
 // decision is the response to a transaction.
 type decision struct {
@@ -53,7 +57,7 @@ func (d *decision) hasResult() bool { return d.isComplete() && (!*d.Success || l
 // result returns those of the operations, or the reason for a rollback.
 func (d *decision) result() (operationResults, *Error) {
 	if !*d.Success {
-		return nil, rejection(d.Reason, d.Error)
+		return nil, rejection(d.Reason, rollbackPrefix.ReplaceAllString(d.Error, ""))
 	}
 	return d.Results, nil
 }

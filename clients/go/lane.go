@@ -5,8 +5,10 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"path"
 	"runtime"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -346,7 +348,13 @@ func (l *lane) withResult(added writes, job *Delivery) (writes, error) {
 }
 
 func (l *lane) note(text string, job *Delivery, err error) {
-	attributes := []any{"partition", job.Partition, "id", job.ID, "attempt", job.Attempt}
+	var attributes []any
+	if key, last := path.Split(job.Partition); job.Kind() == "" || !strings.HasPrefix(last, "spread-") {
+		attributes = []any{"partition", job.Partition}
+	} else if key != "" {
+		attributes = []any{"customer", strings.TrimSuffix(key, "/")}
+	}
+	attributes = append(attributes, "id", job.ID, "attempt", job.Attempt)
 	if kind := job.Kind(); kind != "" {
 		attributes = append(attributes, "kind", kind)
 	}

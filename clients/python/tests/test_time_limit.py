@@ -46,7 +46,7 @@ async def test_the_limit_of_a_kind_replaces_that_of_the_worker(connect, kind, qu
     async with working(client.worker_for([it.handle(hang) for it in kinds], time_limit=0.3, concurrency=3)):
         letters = await dead_letters(client, queue, 3)
     assert {it.kind: it.error.split()[-2] for it in letters} == {"shorter": "0.1", "usual": "0.3", "longer": "0.6"}
-    assert any(it.startswith("<Job shorter 'a' of") for it in logged(caplog))
+    assert any(it.startswith(f"<Job shorter 'a' of {queue!r}, attempt 1>") for it in logged(caplog))
 
 
 @pytest.mark.parametrize("limit", [0, -1, "5", float("nan")])

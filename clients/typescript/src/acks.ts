@@ -18,7 +18,7 @@ import { requestsMax } from "./producer.js";
 import { byTopic, pauseSlot, Repeats } from "./repeats.js";
 import { resultKey, RESULTS } from "./results.js";
 import { now } from "./time.js";
-import { batchCall, bodyOf, commitAlone, type Decision, loneCall, type TransactionResult, TRANSACTIONS_MAX } from "./transaction.js";
+import { batchCall, bodyOf, commitAlone, type Decision, loneCall, rollbackText, type TransactionResult, TRANSACTIONS_MAX } from "./transaction.js";
 import { type Call, failureOf, isObject, listOf, Paused, type Transport, unavailable, type Yielding } from "./transport.js";
 import { encodeWrites, type Writes } from "./writes.js";
 
@@ -229,7 +229,8 @@ export class Acks {
     this.#owner.receive(answer.next);
   }
 
-  #decided(ack: Ack, { success, reason: code, error = "the transaction was rolled back" }: TransactionResult, isRepeated: boolean): void {
+  #decided(ack: Ack, { success, reason: code, error: text }: TransactionResult, isRepeated: boolean): void {
+    const error = text === undefined ? "the transaction was rolled back" : rollbackText(text);
     if (!success && code !== "rejected_ack") this.#owner.rolledBack(ack, rejection(error, code));
     else this.#owner.settled(ack, { success, error, leaseReleased: success && ack.freesSlot }, isRepeated, success);
   }

@@ -54,6 +54,11 @@ export async function commitAlone<T>(transport: Transport, body: string, attempt
 
 /** It throws after a rollback. */
 export function resultsOf<T>({ success, results, reason: code = "", error = code }: TransactionResult<T>): T[] {
-  if (!success) throw ROLLBACKS[code] ? new ROLLBACKS[code](error, { code }) : rejection(error, code);
-  return results;
+  if (success) return results;
+  throw ROLLBACKS[code] ? new ROLLBACKS[code](rollbackText(error), { code }) : rejection(rollbackText(error), code);
+}
+
+/** Removes the prefix that the broker adds for Queen MQ's clients. */
+export function rollbackText(error: string): string {
+  return error.replace(/^Q(DUP|KV|TXN) /, "");
 }

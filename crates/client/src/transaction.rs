@@ -97,7 +97,12 @@ impl<T> Response<T> {
             Some("queue_not_found") => ErrorKind::NotFound,
             _ => ErrorKind::Conflict,
         };
-        Err(Error::refusal(kind, self.reason, self.error))
+        // The broker adds these prefixes for Queen MQ's clients.
+        let text = self.error.map(|text| match text.split_once(' ') {
+            Some(("QDUP" | "QKV" | "QTXN", rest)) => rest.to_owned(),
+            _ => text,
+        });
+        Err(Error::refusal(kind, self.reason, text))
     }
 }
 

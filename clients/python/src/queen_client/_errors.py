@@ -1,5 +1,7 @@
 """Error types. The status and the code of a response choose the type; its text never does."""
 
+import re
+
 
 class QueenError(Exception):
     """A call failed.
@@ -80,4 +82,5 @@ def refusal(status: int, code: str | None, message: str) -> QueenError:
 
 
 def rollback(reason: str, message: str) -> QueenError:
-    return _BY_ROLLBACK.get(reason, Invalid)(message, code=reason)
+    """The message loses the prefix that the broker adds for Queen MQ's clients."""
+    return _BY_ROLLBACK.get(reason, Invalid)(re.sub(r"^Q(DUP|KV|TXN) ", "", message), code=reason)

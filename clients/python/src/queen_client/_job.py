@@ -289,4 +289,8 @@ class Job(Transaction):
 
     def __repr__(self) -> str:
         job = f"{self.kind} {self.transaction_id!r}" if self.kind else repr(self.transaction_id)
-        return f"<Job {job} of {self.queue!r}, partition {self.partition!r}, attempt {self.attempt}>"
+        key, _, last = self.partition.rpartition("/")
+        place = f" partition {self.partition!r},"
+        if self.kind and last.startswith("spread-"):
+            place = f" customer {key!r}," if key else ""
+        return f"<Job {job} of {self.queue!r},{place} attempt {self.attempt}>"

@@ -1,4 +1,6 @@
-//! The names of the partitions over which the client libraries spread jobs.
+//! The names of the partitions over which jobs are spread.
+
+use std::fmt::Display;
 
 use crate::Priority;
 
@@ -20,9 +22,61 @@ pub fn spread_prefix(partition: &str) -> Option<&str> {
     (prefix.is_empty() || prefix.ends_with('/')).then_some(prefix)
 }
 
+/// What a person calls the place of a job.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Whereabouts<'a> {
+    /// The application has chosen this partition.
+    Partition(&'a str),
+    /// The broker has chosen one of this customer's partitions.
+    Customer(&'a str),
+    /// The broker has chosen the partition, and the job has no customer.
+    Anywhere,
+}
+
+impl<'a> Whereabouts<'a> {
+    /// Reads the name of a partition.
+    pub fn of(partition: &'a str) -> Self {
+        let (key, last) = partition.rsplit_once('/').unwrap_or(("", partition));
+        let is_of_name = |stem| {
+            last.strip_prefix(stem).is_some_and(|it: &str| {
+                it.len() == 32 && it.bytes().all(|it| it.is_ascii_hexdigit())
+            })
+        };
+        if spread_prefix(last).is_none()
+            && !is_of_name("spread-one-")
+            && !is_of_name("spread-schedule-")
+        {
+            Self::Partition(partition)
+        } else if key.is_empty() {
+            Self::Anywhere
+        } else {
+            Self::Customer(key)
+        }
+    }
+
+    /// Such as `customer acme` or `partition orders`, with the name in the form that `show` gives it.
+    pub fn phrase<T: Display>(self, show: impl FnOnce(&'a str) -> T) -> Option<String> {
+        match self {
+            Self::Partition(name) => Some(format!("partition {}", show(name))),
+            Self::Customer(key) => Some(format!("customer {}", show(key))),
+            Self::Anywhere => None,
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_partition_that_the_broker_has_chosen_is_called_by_its_customer() {
+        let phrase = |name: &str| Whereabouts::of(name).phrase(|it| it);
+        let unique = format!("a/b/spread-one-{:032x}", 7);
+        assert_eq!(phrase("acme/spread-62").as_deref(), Some("customer acme"));
+        assert_eq!(phrase(&unique).as_deref(), Some("customer a/b"));
+        assert_eq!(phrase("spread-62"), None);
+        assert_eq!(phrase("acme/spread-one-x").as_deref(), Some("partition acme/spread-one-x"));
+    }
 
     #[test]
     fn only_a_whole_last_segment_counts() {

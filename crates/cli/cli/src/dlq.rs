@@ -5,7 +5,7 @@ mod redrive;
 
 use clap::Subcommand;
 use clap::builder::NonEmptyStringValueParser;
-use queen_model::error_summary;
+use queen_model::{Whereabouts, error_summary};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use serde_json::value::RawValue;
@@ -285,7 +285,13 @@ fn replay(args: &Replay, node: &Node) -> Result<(), Failure> {
     })?;
     let Answer { result, queue, partition, replayed_as } = reply.read()?;
     let Copy { transaction_id, offset } = replayed_as;
-    let place = format!("queue {queue}, partition {partition}, offset {offset}");
+    let place = match Whereabouts::of(&partition) {
+        Whereabouts::Partition(_) => {
+            format!("queue {queue}, partition {partition}, offset {offset}")
+        }
+        Whereabouts::Customer(key) => format!("queue {queue}, customer {key}"),
+        Whereabouts::Anywhere => format!("queue {queue}"),
+    };
     if result != "moved" {
         return Err(Failure::said(format!(
             "a copy already exists ({place}): nothing was replayed, and the dead letter was kept"

@@ -4,6 +4,7 @@ use std::process::ExitCode;
 
 use clap::builder::NonEmptyStringValueParser;
 use indicatif::{ProgressBar, ProgressFinish};
+use queen_model::Whereabouts;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
@@ -188,11 +189,17 @@ impl Job {
             "not_stored" => "no longer stored".to_owned(),
             status => status.replace('_', " "),
         };
+        // The commands for a job of a kind take its ID, so only --json has what the broker has chosen.
+        let whereabouts = match self.kind {
+            Some(_) => Whereabouts::of(&self.partition),
+            None => Whereabouts::Partition(&self.partition),
+        };
+        let is_named = matches!(whereabouts, Whereabouts::Partition(_));
         let place = [
             self.kind.as_ref().map(|kind| format!("kind {kind}")),
-            Some(format!("partition {}", self.partition)),
-            self.offset.map(|offset| format!("offset {offset}")),
-            self.timer_key.as_ref().map(|key| format!("timer {key}")),
+            whereabouts.phrase(|name| name),
+            self.offset.filter(|_| is_named).map(|offset| format!("offset {offset}")),
+            self.timer_key.as_ref().filter(|_| is_named).map(|key| format!("timer {key}")),
             self.created_at.as_ref().map(|at| format!("created {at}")),
         ];
         let place = place.into_iter().flatten().collect::<Vec<_>>().join(", ");

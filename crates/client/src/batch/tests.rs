@@ -261,7 +261,8 @@ async fn a_kind_sends_its_options_or_is_refused() -> Result<(), Error> {
     let job = testing::failure_job_after_expiry(parse.job(&json!(1)).id("7"))?;
     let failure = job.failure().unwrap();
     assert_eq!((&*failure.kind, &*failure.error, failure.is_expired), ("parse", "expired", true));
-    assert!(job.message().to_string().starts_with("message 7 (kind failed, partition "));
+    assert!(!job.message().to_string().contains("spread-"));
+    assert!(job.message().to_string().starts_with("message 7 (kind failed"));
     assert_invalid(testing::failure_job(part(1), "boom"), "has no `on_failure`");
     Ok(())
 }

@@ -85,7 +85,14 @@ impl fmt::Display for Message {
         let Self { transaction_id, partition, offset, .. } = self;
         write!(f, "message {transaction_id} (")?;
         if let Some(kind) = self.headers.get(KIND_HEADER) {
-            write!(f, "kind {kind}, ")?;
+            write!(f, "kind {kind}")?;
+            match partition.rsplit_once('/').unwrap_or(("", partition)) {
+                ("", last) if last.starts_with("spread-") => return f.write_str(")"),
+                (key, last) if last.starts_with("spread-") => {
+                    return write!(f, ", customer {key})");
+                }
+                _ => f.write_str(", ")?,
+            }
         }
         write!(f, "partition {partition}, offset {offset})")
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use queen_api::{GroupWorkers, QUEUE_MODE};
-use queen_model::Failure;
+use queen_model::{Failure, Whereabouts};
 pub(crate) use queen_shell::abridged as quoted;
 
 /// The keys that a sentence names.
@@ -27,6 +27,23 @@ pub(crate) fn group_of(queue: &str, group: &str) -> String {
         return format!("queue {}", quoted(queue));
     }
     format!("group {} of queue {}", quoted(group), quoted(queue))
+}
+
+/// Such as ` in partition "orders"` or ` of customer "acme"`. It is empty for a spread job without a customer.
+pub(crate) fn located(partition: &str) -> String {
+    match Whereabouts::of(partition) {
+        Whereabouts::Partition(name) => format!(" in partition {}", quoted(name)),
+        Whereabouts::Customer(key) => format!(" of customer {}", quoted(key)),
+        Whereabouts::Anywhere => String::new(),
+    }
+}
+
+/// The subject of a sentence about a partition that makes no progress. In a spread one, only a job is affected.
+pub(crate) fn stalled(partition: &str) -> String {
+    match Whereabouts::of(partition) {
+        Whereabouts::Partition(name) => format!("Partition {}", quoted(name)),
+        _ => format!("A job{}", located(partition)),
+    }
 }
 
 pub(crate) fn capitalized(text: &str) -> String {

@@ -2,9 +2,9 @@
 
 use crate::TABLE;
 
-/// Variables of the same form that the command line reads and a node does not.
-const OF_CLIENT: [&str; 5] =
-    ["QUEEN_URL", "QUEEN_TOKEN", "QUEEN_CA_FILE", "QUEEN_CERT_FILE", "QUEEN_KEY_FILE"];
+/// Variables of the same form that the command line or a library reads, and a node does not.
+const OF_CLIENT: [&str; 6] =
+    ["QUEEN_URL", "QUEEN_TOKEN", "QUEEN_CA_FILE", "QUEEN_CERT_FILE", "QUEEN_KEY_FILE", "QUEEN_BIN"];
 
 /// Letters of a name without our prefix that may be a misspelt setting: short ones are like many.
 const MEANT_LEN_MIN: usize = 8;

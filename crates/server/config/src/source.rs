@@ -323,6 +323,7 @@ mod tests {
             "QUEEN_TYPO",
             "QUEEN_URL",
             "QUEEN_TOKEN",
+            "QUEEN_BIN",
         ];
         let pairs = pairs.map(|name| (name.to_owned(), "1".to_owned()));
         let environment = Environment::new(pairs).unwrap();

@@ -285,3 +285,18 @@ fn a_replay_keeps_its_checkpoint_unless_it_is_fresh() {
         assert_eq!(read["entries"][0]["checkpoint"], expected, "{line}");
     }
 }
+
+#[test]
+fn an_unordered_job_is_named_by_its_customer() {
+    let rig = Fresh::new(&[]);
+    for (id, delay_ms) in [("now", 0), ("later", 3_600_000)] {
+        let job = json!({"queue": "q", "kind": "mail.send", "key": "acme", "transactionId": id,
+            "payload": 1, "delayMs": delay_ms});
+        rig.node.post("/api/v1/jobs/enqueue", &json!({"jobs": [job]}));
+        let shown = rig.cli(&format!("job q {id}")).warned("").to_owned();
+        assert!(shown.contains("(kind mail.send, customer acme"), "{shown}");
+        assert!(!shown.contains("spread-"), "{shown}");
+        let cancelled = rig.cli(&format!("cancel q --id {id} --key acme -y"));
+        assert!(cancelled.printed().ends_with(" of customer acme\n"));
+    }
+}

@@ -1,6 +1,7 @@
 //! `queen cancel`: cancels one job or one batch by its ID.
 
 use clap::builder::NonEmptyStringValueParser;
+use queen_model::Whereabouts;
 use serde::Deserialize;
 use serde_json::json;
 
@@ -117,7 +118,11 @@ impl Cancelled {
             (timers, true) => counted(timers, "timer"),
             (timers, false) => format!("{messages} and {}", counted(timers, "timer")),
         };
-        let place = self.partition.as_ref().map(|name| format!(" in partition {name}"));
+        let place = self.partition.as_deref().and_then(|name| match Whereabouts::of(name) {
+            Whereabouts::Partition(name) => Some(format!(" in partition {name}")),
+            Whereabouts::Customer(key) => Some(format!(" of customer {key}")),
+            Whereabouts::Anywhere => None,
+        });
         let groups =
             [("already completed by", &self.completed_by), ("being handled by", &self.held_by)];
         let groups = groups.iter().filter(|(_, names)| !names.is_empty());

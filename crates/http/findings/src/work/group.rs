@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use queen_api::{
     GroupResults, GroupWork, PostponedJob, QueueWork, RunningJob, TroubledKey, Worker,
 };
+use queen_model::Whereabouts;
 use queen_shell::command_line;
 use queen_time::span;
 
@@ -12,7 +13,8 @@ use super::{Evidence, at, key_noun, key_of, named, seconds_between};
 use crate::finding::Severity::{Info, Warning};
 use crate::finding::{Code, FIRING_S, Finding, WARNING_S};
 use crate::words::{
-    busy_keys, capitalized, counted, error_sentence, group_of, last_error, quoted, waiting,
+    busy_keys, capitalized, counted, error_sentence, group_of, last_error, located, quoted,
+    stalled, waiting,
 };
 
 /// A shorter silence of the workers, or a shorter wait or job, is not mentioned.
@@ -118,11 +120,14 @@ impl<'a> Judge<'a> {
             return Vec::new();
         };
         let finding = |(partition, failure): &(String, _)| {
-            let cause = format!("Partition {} of {} is held.", quoted(partition), self.subject());
-            let effect = format!(
-                "Its job has run out of retries, and the later ones wait behind it.{}",
-                last_error(Some(failure))
-            );
+            let cause = format!("{} of {} is held.", stalled(partition), self.subject());
+            let effect = match Whereabouts::of(partition) {
+                Whereabouts::Partition(_) => {
+                    "Its job has run out of retries, and the later ones wait behind it."
+                }
+                _ => "It has run out of retries.",
+            };
+            let effect = format!("{effect}{}", last_error(Some(failure)));
             let next = "Fix the cause of the error, and then retry the job.";
             let command = self.command("unblock", Some(("partition", partition))) + " retry";
             let finding = Finding::new(Code::HeldPartition, Warning, [&cause, &effect, next]);
@@ -144,7 +149,7 @@ impl<'a> Judge<'a> {
         });
         let findings = own.collect::<Vec<_>>().into_iter().map(|stuck| {
             let partition = &*stuck.partition;
-            let cause = format!("Partition {} of {} is stuck.", quoted(partition), self.subject());
+            let cause = format!("{} of {} is stuck.", stalled(partition), self.subject());
             let leases = counted(stuck.expired_leases.into(), "lease");
             let effect = format!("{leases} expired at offset {} without an ack.", stuck.offset.0);
             let next = "Check whether this job crashes or hangs its worker, or set a delivery limit (maxDeliveries).";
@@ -205,9 +210,9 @@ impl<'a> Judge<'a> {
             Some(seconds_between(*since, self.evidence.now)).filter(|it| *it >= UNKNOWN_KIND_S)?;
         let cause = format!("The workers of {} return a job that they cannot run.", self.subject());
         let effect = format!(
-            "It has been tried for {} in partition {}. After 15 minutes it becomes a dead letter, unless the queue holds or drops failed jobs.{}",
+            "The job{} has been tried for {}. After 15 minutes it becomes a dead letter, unless the queue holds or drops failed jobs.{}",
+            located(partition),
             span(seconds),
-            quoted(partition),
             error_sentence(Some(error))
         );
         let next =
@@ -222,8 +227,8 @@ impl<'a> Judge<'a> {
         let seconds =
             Some(seconds_between(*since, self.evidence.now)).filter(|it| *it >= POSTPONED_S)?;
         let cause = format!(
-            "The job at offset {offset} in partition {} of {} has been postponed for {}.",
-            quoted(partition),
+            "The job at offset {offset}{} of {} has been postponed for {}.",
+            located(partition),
             self.subject(),
             span(seconds)
         );

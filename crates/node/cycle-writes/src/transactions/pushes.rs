@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use queen_api::Rollback;
 use queen_cycle_core::Round;
 use queen_lookup::{Known, Lookup};
-use queen_model::{Refusal, RefusalKind};
+use queen_model::{Refusal, RefusalKind, Whereabouts};
 use queen_planner::consume::Passes;
 use queen_planner_ingest::caps::Earlier;
 use queen_planner_ingest::overlay::Original;
@@ -211,9 +211,12 @@ fn check_new_partitions(
 }
 
 fn duplicate(part: &PushPart, original: Original) -> TransactionOutcome {
+    let place = Whereabouts::of(&part.partition).phrase(|name| format!("{name:?}, "));
     let error = format!(
-        "transaction rolled back: a pushed transactionId is already in queue {:?}, partition {:?}, at offset {}",
-        part.queue, part.partition, original.offset
+        "transaction rolled back: a push is a duplicate: its transactionId is already in queue {:?}, {}at offset {}",
+        part.queue,
+        place.unwrap_or_default(),
+        original.offset
     );
     TransactionOutcome::Duplicate(Rollback { reason: RefusalKind::Duplicate, error }, original)
 }

@@ -219,6 +219,8 @@ fn lost_lock(case: &mut Case<'_>) -> Result<()> {
     driver.read()?;
     same(driver.of("lockLost").count(), 1)?;
     let refused = driver.call(json!({"op": "incr", "key": case.key("k"), "guarded": true}))?;
+    // The broker's prefix is for Queen MQ's clients.
+    same(refused["message"].to_string().contains("QKV"), false)?;
     has(&refused, &json!({"type": "conflict", "code": "kv_precondition"}))
 }
 
