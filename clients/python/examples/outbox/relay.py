@@ -160,7 +160,7 @@ def relay(database: psycopg.Connection[Any], queen: Client) -> None:
 
 def main() -> None:
     logging.basicConfig(level=logging.INFO, format="%(message)s")
-    url = make_conninfo(**TIMEOUTS | conninfo_to_dict(os.environ["DATABASE_URL"]))
+    url = make_conninfo("", **TIMEOUTS | conninfo_to_dict(os.environ["DATABASE_URL"]))
     with Client.from_env() as queen:
         while True:
             try:

@@ -15,7 +15,7 @@ import { dryRun, replayMatching } from "./replay.js";
 
 /**
  * The number of dead letters, and the node's time. A token that manages only some groups gets neither for the others.
- * @param {Scope} scope
+ * @param {Scope & { consumerGroup?: string }} scope
  */
 const counted = (scope) => dryRun(scope).catch((failure) => (failure.status === 403 ? undefined : Promise.reject(failure)));
 
@@ -46,7 +46,8 @@ export function retryAll(scope, groups, changed) {
     const retry = async (/** @type {string} */ consumerGroup) => {
       if (!firstAttempts.has(consumerGroup)) firstAttempts.set(consumerGroup, (await counted({ ...scope, consumerGroup }))?.to);
       const body = { ...scope, consumerGroup, action: "retry", failedBy: firstAttempts.get(consumerGroup) };
-      return call("POST", "api/v1/unblock", { body, exact: false });
+      const options = { body, exact: false };
+      return call("POST", "api/v1/unblock", options);
     };
     const draw = (/** @type {Findings} */ { pauses, hasBacklog, deadLetters }) => {
       const send = async () => {
