@@ -93,7 +93,7 @@ struct Job {
     data: &'static str,
     /// How often a handler runs for each job.
     runs: usize,
-    /// Whether a caller waits for each result.
+    /// Whether the driver enqueues the jobs itself, and waits for each result through its handle.
     is_awaited: bool,
 }
 
@@ -204,18 +204,23 @@ impl Bench<'_> {
         let site = Site::start(self.binary, json!({"preset": preset, "retryDelay": 0}))?;
         let data: Value = serde_json::from_str(job.data)?;
         let before = site.cpu_us()?;
-        for first in (0..self.size).step_by(CALLERS) {
-            site.store(job.store, &data, first..self.size.min(first + CALLERS))?;
-        }
         let options = with(serde_json::from_str(job.worker)?, "concurrency", CALLERS);
-        let mut driver = site.driver(self.library, options)?;
+        let waves = (0..self.size).step_by(CALLERS).map(|it| it..self.size.min(it + CALLERS));
         if job.is_awaited {
-            let wait = |n: usize| json!({"op": "jobResult", "kind": "k", "key": customer(n), "id": n.to_string()});
-            (0..self.size).try_for_each(|n| driver.ask(wait(n)).map(drop))?;
-            await_events(&mut driver, "done", self.size)?;
-        } else {
-            await_events(&mut driver, "end", job.runs * self.size)?;
+            let mut driver = site.driver(self.library, options)?;
+            for wave in waves {
+                let asked = wave.map(|n| driver.ask(enqueue(n))).collect::<Result<Vec<_>>>()?;
+                await_events(&mut driver, "done", asked.len())?;
+                for enqueue in &asked {
+                    driver.ask(json!({"op": "jobResult", "of": enqueue}))?;
+                }
+                await_events(&mut driver, "done", asked.len())?;
+            }
+            return site.finish(driver, before, self.size);
         }
+        waves.into_iter().try_for_each(|wave| site.store(job.store, &data, wave))?;
+        let mut driver = site.driver(self.library, options)?;
+        await_events(&mut driver, "end", job.runs * self.size)?;
         site.finish(driver, before, self.size)
     }
 }
