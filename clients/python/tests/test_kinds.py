@@ -128,6 +128,17 @@ async def test_invalid_workers(url, mail):
                 client.worker_for("g", handlers, **options)
 
 
+async def test_one_worker_serves_kinds_of_one_name_in_two_queues(connect, queue):
+    client, seen = connect(), {}
+    first, second = [JobKind("step", int, queue=f"{queue}-{n}", group="g") for n in (1, 2)]
+    await client.enqueue(first, 1)
+    await client.enqueue(second, 2)
+    handlers = [first.handle(lambda n, _: seen.update(first=n)), second.handle(lambda n, _: seen.update(second=n))]
+    async with working(client.worker_for(handlers)):
+        await until(lambda: len(seen) == 2)
+    assert seen == {"first": 1, "second": 2}
+
+
 async def test_a_kind_names_its_group(connect, queue, mail):
     client, sent, other = connect(), replace(mail, group="g"), JobKind("n", int, queue=f"{queue}-2", group="h")
     jobs = [await client.enqueue(sent, Mail("acme", 1)), await client.enqueue(other, 1)]

@@ -29,10 +29,11 @@ class Dispatch:
             group, handlers = None, group
         if not handlers or not all(isinstance(it, KindHandler) for it in handlers) or isinstance(skip, str):
             raise Invalid("expected a list of handlers, such as [kind.handle(function)], and a list of names to skip")
-        names = [it.kind.name for it in handlers] + list(set(skip))
-        if repeated := next((it for it in names if names.count(it) > 1), None):
-            raise Invalid(f"the kind {repeated} has two handlers, or is also skipped")
-        self._handlers = {(it.kind.queue, it.kind.name): it for it in handlers}
+        self._handlers: dict[tuple[str, str], KindHandler] = {}
+        for it in handlers:
+            if (it.kind.queue, it.kind.name) in self._handlers or it.kind.name in skip:
+                raise Invalid(f"the kind {it.kind.name} has two handlers, or is also skipped")
+            self._handlers[it.kind.queue, it.kind.name] = it
         self._skip, self._without_kind = frozenset(skip), other
         self._groups = _groups(handlers) if group is None else {it.kind.queue: cast(str, group) for it in handlers}
         self._logged: dict[tuple[str, str | None], object] = {}
