@@ -15,6 +15,8 @@ type txCall struct {
 	body      []byte
 	targets   []target
 	hasPushes bool
+	// isComplete tests the response.
+	isComplete func(*decision) bool
 
 	// The committer's mutex guards the rest. done is closed when the broker has decided.
 	done   chan struct{}
@@ -62,7 +64,7 @@ func newCommitter(t *transport) *committer {
 
 func (c *committer) commit(ctx context.Context, w writes) (operationResults, *Error) {
 	call := &txCall{ctx: ctx, body: w.body(nil), targets: w.targets(), hasPushes: len(w.pushes) > 0, done: make(chan struct{})}
-	call.deadline = time.Now().Add(c.transport.Deadline)
+	call.isComplete, call.deadline = w.completeness(), time.Now().Add(c.transport.Deadline)
 	var expired <-chan time.Time
 	if own, ok := ctx.Deadline(); ok && own.Before(call.deadline) {
 		call.deadline = own
@@ -202,7 +204,7 @@ func (c *committer) post(calls []*txCall, yields yielding) (outcomes []txOutcome
 	if r.yields = yields; len(calls) == 1 {
 		outcomes = make([]txOutcome, 1)
 		ctx, r.path, r.body = context.WithoutCancel(calls[0].ctx), transactionPath, calls[0].body
-		r.accept = into(&outcomes[0].decision, outcomes[0].decision.hasResult)
+		r.accept = into(&outcomes[0].decision, func() bool { return calls[0].isComplete(&outcomes[0].decision) })
 	} else {
 		bodies := make([][]byte, len(calls))
 		for index, call := range calls {
@@ -212,8 +214,8 @@ func (c *committer) post(calls []*txCall, yields yielding) (outcomes []txOutcome
 		r.accept = func(text []byte) bool {
 			var elements []element
 			if outcomes = nil; into(&elements, func() bool { return len(elements) == len(calls) })(text) {
-				for _, it := range elements {
-					outcomes = append(outcomes, it.outcome((*decision).hasResult))
+				for index, it := range elements {
+					outcomes = append(outcomes, it.outcome(calls[index].isComplete))
 				}
 			}
 			return outcomes != nil

@@ -54,6 +54,14 @@ func (d *decision) isComplete() bool { return d.Success != nil && d.Results != n
 // hasResult is isComplete for a transaction whose caller reads a result.
 func (d *decision) hasResult() bool { return d.isComplete() && (!*d.Success || len(d.Results) > 0) }
 
+// completeness returns the test for the response to these writes. A checkpoint can lack operations, and so results.
+func (w writes) completeness() func(*decision) bool {
+	if w.step != nil {
+		return (*decision).isComplete
+	}
+	return (*decision).hasResult
+}
+
 // result returns those of the operations, or the reason for a rollback.
 func (d *decision) result() (operationResults, *Error) {
 	if !*d.Success {

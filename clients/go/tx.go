@@ -198,7 +198,7 @@ func (c *Client) commitWrites(ctx context.Context, w writes) (operationResults, 
 	if w.err != nil || (w.count() == 0 && w.step == nil) {
 		return nil, w.err
 	}
-	if len(w.guards) > 0 || w.step != nil {
+	if len(w.guards) > 0 {
 		return c.commitAlone(ctx, w)
 	}
 	results, err := c.committer.commit(ctx, w)
@@ -208,7 +208,7 @@ func (c *Client) commitWrites(ctx context.Context, w writes) (operationResults, 
 	return results, nil
 }
 
-// commitAlone is for a transaction that races a lock or a lease, and so must not wait for others.
+// commitAlone is for a transaction that races a lock, and so must not wait for others.
 func (c *Client) commitAlone(ctx context.Context, w writes) (operationResults, error) {
 	giveBack, err := takeTurns(ctx, w.guards)
 	if err != nil {
@@ -216,10 +216,7 @@ func (c *Client) commitAlone(ctx context.Context, w writes) (operationResults, e
 	}
 	defer giveBack()
 	var response decision
-	isComplete := response.hasResult
-	if w.step != nil {
-		isComplete = response.isComplete
-	}
+	isComplete := func() bool { return w.completeness()(&response) }
 	call := request{path: transactionPath, body: w.body(nil), accept: into(&response, isComplete), timeout: guardedTimeout(w.guards)}
 	call.check, call.needsPermit = checkStrict, true
 	if _, err := c.transport.send(ctx, call); err != nil {

@@ -9,6 +9,10 @@ type target struct {
 }
 
 func (w writes) targets() []target {
+	if w.step != nil {
+		// The checkpoints of different jobs have no order.
+		return nil
+	}
 	targets := make([]target, 0, len(w.keys)+len(w.timers))
 	for _, write := range w.keys {
 		targets = append(targets, target{scope: write.Namespace, key: write.Key})

@@ -104,7 +104,7 @@ export class Client {
     this.#results = new Results(this.#transport);
     this.#jobReads = new JobReads(this.#transport);
     const transport = this.#transport;
-    this.#shared = { transport, cancelWatch: new CancelWatch(transport), ackPool: new AckPool(transport), progress: new ProgressWriter(transport) };
+    this.#shared = { transport, cancelWatch: new CancelWatch(transport), ackPool: new AckPool(transport), progress: new ProgressWriter(transport), commits: this.#commits };
     this.kv = new Kv(this.#transport, this.#commits);
     this.locks = new Locks(this.#transport);
     this.timers = new Timers(this.#transport, this.#commits);

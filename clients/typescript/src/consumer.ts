@@ -5,9 +5,10 @@ import { isDeepStrictEqual } from "node:util";
 import type { AckPool } from "./ack-pool.js";
 import { type Ack, type AckResult, Acks, isPopped, type Next, type Owner, type Popped } from "./acks.js";
 import type { CancelWatch } from "./cancel-watch.js";
+import type { Commits } from "./commits.js";
 import { ConflictError, describe, ForbiddenError, FullError, type QueenError, UnavailableError } from "./errors.js";
 import { type BatchHandler, COMPLETED, failure, type Handler, invoke, type Outcome, UNSTORABLE } from "./handler.js";
-import { jobName } from "./input.js";
+import { jobName, placeNote } from "./input.js";
 import { Delivery, type Message, Payloads, type Workplace } from "./job.js";
 import { Lane, Lease } from "./lease.js";
 import { POP_PARTITIONS_MAX } from "./line.js";
@@ -51,7 +52,7 @@ export interface Router {
 }
 
 /** What the workers of one client share. */
-export type Shared = { transport: Transport; cancelWatch: CancelWatch; ackPool: AckPool; progress: ProgressWriter };
+export type Shared = { transport: Transport; cancelWatch: CancelWatch; ackPool: AckPool; progress: ProgressWriter; commits: Commits };
 
 export interface Plan {
   queue: string;
@@ -82,6 +83,7 @@ export class Consumer<T> implements Owner {
   readonly #cancelWatch: CancelWatch;
   readonly #ackPool: AckPool;
   readonly #progress: ProgressWriter;
+  readonly #commits: Commits;
   readonly #workplace: Workplace;
   readonly #plan: Plan;
   readonly #handler: Handler<T> | BatchHandler<T>;
@@ -114,11 +116,12 @@ export class Consumer<T> implements Owner {
   #error: Error | undefined;
   #outageLoggedAt = -Infinity;
 
-  constructor({ transport, cancelWatch, ackPool, progress }: Shared, plan: Plan, handler: Handler<T> | BatchHandler<T>) {
+  constructor({ transport, cancelWatch, ackPool, progress, commits }: Shared, plan: Plan, handler: Handler<T> | BatchHandler<T>) {
     this.#transport = transport;
     this.#cancelWatch = cancelWatch;
     this.#ackPool = ackPool;
     this.#progress = progress;
+    this.#commits = commits;
     this.#workplace = { queue: plan.queue, group: plan.group, settings: transport.settings, transport };
     this.#plan = plan;
     this.#handler = handler;
@@ -394,7 +397,7 @@ export class Consumer<T> implements Owner {
     } else {
       const [{ router, isBatch }, message] = [this.#plan, lane.messages[lane.next]!];
       const followers = isBatch ? this.#followers(lane, message) : undefined;
-      const delivery = (lane.running = new Delivery(message, this.#workplace, (own) => leasedSteps(this.#transport, this.#progress, lane, own), time, followers));
+      const delivery = (lane.running = new Delivery(message, this.#workplace, (own) => leasedSteps(this.#transport, this.#progress, this.#commits, lane, own), time, followers));
       this.#countRunning(message, 1);
       const bypass = router.bypass(message);
       if (bypass) return queueMicrotask(() => this.#handled(lane, delivery, bypass));
@@ -617,7 +620,6 @@ export class Consumer<T> implements Owner {
   }
 
   #report(message: Message, event: string): void {
-    const [queue, name] = [this.#plan.queue, message.partition].map((name) => JSON.stringify(name));
-    this.#transport.log(`${jobName(message)} of queue ${queue}, partition ${name}, ${event}`);
+    this.#transport.log(`${jobName(message)} of queue ${JSON.stringify(this.#plan.queue)},${placeNote(message)} ${event}`);
   }
 }

@@ -47,6 +47,13 @@ export function jobName({ transactionId, headers }: { transactionId: string; hea
   return `message ${JSON.stringify(transactionId)}${kindNote(headers)}`;
 }
 
+/** Names the customer instead of a partition that the broker has chosen. */
+export function placeNote({ partition, headers }: { partition: string; headers?: MessageHeaders }): string {
+  const at = partition.lastIndexOf("/");
+  if (headers?.kind === undefined || !partition.startsWith("spread-", at + 1)) return ` partition ${JSON.stringify(partition)},`;
+  return at < 0 ? "" : ` customer ${JSON.stringify(partition.slice(0, at))},`;
+}
+
 export function kindNote(headers: MessageHeaders | undefined): string {
   return headers?.kind === undefined ? "" : ` (kind ${JSON.stringify(headers.kind)})`;
 }

@@ -1,6 +1,7 @@
 // Writes the progress and the checkpoints of a running job, under its lease.
 
 import { randomUUID } from "node:crypto";
+import type { Commits } from "./commits.js";
 import { describe, FullError, type QueenError } from "./errors.js";
 import { requireVersion } from "./features.js";
 import { kindNote } from "./input.js";
@@ -25,7 +26,7 @@ export function runningCall(entries: JobPlace[], checkpoints?: true): Call {
   return { path: "/api/v1/jobs/running", body: JSON.stringify({ entries, checkpoints }), accepts };
 }
 
-export function leasedSteps(transport: Transport, writer: ProgressWriter, lane: Lane, delivery: Delivery): Steps {
+export function leasedSteps(transport: Transport, writer: ProgressWriter, commits: Commits, lane: Lane, delivery: Delivery): Steps {
   const { workplace, message, writes: open } = delivery;
   const place = placeOf(workplace, message);
   const field = (name: string, value: string): string => `"job":${JSON.stringify({ ...place, leaseId: lane.lease.id }).slice(0, -1)},"${name}":${value}}`;
@@ -58,8 +59,11 @@ export function leasedSteps(transport: Transport, writer: ProgressWriter, lane: 
     async checkpoint(value, writes) {
       await requireVersion(transport, 14, "a checkpoint");
       const fields = `"idempotencyKey":"${randomUUID()}",${field("checkpoint", value)}`;
-      const send = (conditions: string[], limit?: number): Promise<unknown> => commitAlone(transport, `{${fields},${encodeWrites(writes, [], conditions)}}`, limit);
-      await (writes.guards ? Lock.unchanging(writes.guards, send) : send([])).catch((error: QueenError) => {
+      const bodyWith = (conditions: string[]): string => `{${fields},${encodeWrites(writes, [], conditions)}}`;
+      const send = (conditions: string[], limit?: number): Promise<unknown> => commitAlone(transport, bodyWith(conditions), limit);
+      // It names no keys, because the checkpoints of different jobs have no order.
+      const share = () => commits.commit([], { body: bodyWith([]), names: [], hasPushes: writes.messages.length > 0 });
+      await (writes.guards ? Lock.unchanging(writes.guards, send) : writes.isGuarded ? send([]) : share()).catch((error: QueenError) => {
         if (error.code === "job_cancelled") lane.withdraw(place.offset);
         if (error.code === "rejected_ack") lane.cancel("its lease has ended");
         if (error instanceof FullError) delivery.noRoom = error;

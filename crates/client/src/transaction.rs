@@ -246,6 +246,10 @@ impl Transaction {
 
     /// Its keys and timers, and the names of its jobs that replace others.
     fn names(&self) -> Vec<Name> {
+        // The checkpoints of different jobs have no order.
+        if self.job.is_some() {
+            return Vec::new();
+        }
         let timers = self.timers.iter().filter_map(|timer| match timer {
             Timer::Schedule { key, message, .. } => Some(Name::timer(&message.queue, key)),
             Timer::Encoded(operation) => Name::of(operation),

@@ -60,6 +60,7 @@ use crate::clock::{self, Moment};
 use crate::connection::Connection;
 use crate::error::{Error, ErrorKind};
 use crate::lock;
+use crate::transaction::commits::Commits;
 use crate::transport::{self, Request};
 use control::Control;
 use event::{Event, Outages};
@@ -131,6 +132,7 @@ type OnEvent = Arc<dyn Fn(&Event<'_>) + Send + Sync>;
 pub struct Worker {
     options: Options,
     connection: Arc<Connection>,
+    commits: Arc<Commits>,
     handler: Arc<dyn Handler>,
     control: Control,
     on_event: OnEvent,
@@ -168,6 +170,7 @@ impl Client {
                 has_plain_handler: true,
             },
             connection: Arc::clone(&self.connection),
+            commits: Arc::clone(&self.commits),
             handler: Arc::new(handler),
             control: Control::default(),
             on_event: Arc::new(event::log),
@@ -404,9 +407,10 @@ struct Running {
 
 impl Running {
     fn new(worker: &Worker, queue: &str, group: &str) -> Self {
-        let Worker { options, connection, handler, control, on_event } = worker;
+        let Worker { options, connection, commits, handler, control, on_event } = worker;
         let source = notes::Source {
             connection: Arc::clone(connection),
+            commits: Arc::clone(commits),
             queue: queue.to_owned(),
             is_batch: options.style == Style::Batch,
         };

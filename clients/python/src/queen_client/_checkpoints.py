@@ -5,13 +5,11 @@ from typing import Any
 
 from . import _running
 from ._blocking import BlockingRuntime
-from ._commits import commit_alone
 from ._core import Core
 from ._errors import Full, Invalid, QueenError
 from ._job import ENDED_CODES, Job
 from ._lease import Lease
 from ._transaction import Transaction, move_writes
-from ._transport import Progress
 from ._version import VersionCheck
 
 
@@ -30,14 +28,17 @@ class Checkpoints:
         lease = next((lease for lease in self._leases for it in lease.claims if it.running is job), None)
         if lease is None or job._doubt:
             raise job._doubt or Invalid("the job's handler has returned: wait for the work that saves checkpoints")
-        writes, progress = move_writes(job, Transaction()), Progress(lambda: not job._is_cancelled)
+        writes = move_writes(job, Transaction())
+        writes._has_guard = job._has_guard
+        # The checkpoints of different jobs have no order.
+        writes._names.clear()
         writes._job, writes._version_check = job._note(lease.id, b'"checkpoint":%s' % value), VersionCheck.JOBS
         # Until the outcome is known, neither the ack nor another checkpoint may commit later writes without these.
         job._doubt = QueenError("the outcome of an earlier checkpoint is unknown", may_have_taken_effect=True)
         try:
-            await commit_alone(self._core.transport, writes, progress=progress)
+            await self._core.commits.commit(writes, is_wanted=lambda: not job._is_cancelled)
         except QueenError as error:
-            if not (progress.is_uncertain and error.may_have_taken_effect):
+            if not error.may_have_taken_effect:
                 move_writes(writes, job)
                 job._doubt = None
             if isinstance(error, Full):

@@ -7,7 +7,7 @@ and are repeated together in a further one (rule R14).
 
 import copy
 import math
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import partial
 from operator import attrgetter
 from time import monotonic
@@ -28,6 +28,7 @@ Results = list[dict[str, Any]]
 
 _REQUESTS_MAX = 2
 _CLOSE_INTERVAL = 0.005
+_WANTED_INTERVAL = 0.25
 
 
 async def commit_alone(
@@ -49,6 +50,8 @@ class _Call(Place):
     version_check: VersionCheck
     deadline = math.inf
     outcome: Results | QueenError | None = None
+    # Once it returns false, the caller leaves.
+    is_wanted: Callable[[], bool] | None = None
     has_left = False
     is_asleep = False
     # The batch whose next request its caller must send.
@@ -74,6 +77,9 @@ class _Call(Place):
         else:
             error.may_have_taken_effect = self.is_uncertain
             self.finish(error)
+
+    def is_leaving(self) -> bool:
+        return self.is_wanted is not None and not self.is_wanted()
 
     def may_have_taken_effect(self) -> bool:
         return self.is_uncertain or (self.progress is not None and self.progress.is_uncertain)
@@ -110,11 +116,14 @@ class Commits:
         self._resume_at = {False: 0.0, True: 0.0}
         self._tasks = self._runtime.tasks(report_failure(self._runtime, "a request of transactions failed"))
 
-    async def commit(self, writes: Transaction, idempotency_key: str | None = None) -> Results:
+    async def commit(
+        self, writes: Transaction, idempotency_key: str | None = None, is_wanted: Callable[[], bool] | None = None
+    ) -> Results:
+        """Raises `Unavailable` once `is_wanted` has returned false."""
         if writes._has_guard:
-            return await commit_alone(self._transport, writes, idempotency_key)
+            return await commit_alone(self._transport, writes, idempotency_key, is_wanted and Progress(is_wanted))
         call = _Call()
-        call.wakeup = self._runtime.signal()
+        call.wakeup, call.is_wanted = self._runtime.signal(), is_wanted
         try:
             self._callers.add(call)
             await self._enter(call, writes, idempotency_key)
@@ -153,7 +162,7 @@ class Commits:
         self._dispatch()
 
     async def _wait(self, call: _Call) -> None:
-        while call.outcome is None and (left := call.deadline - monotonic()) > 0:
+        while call.outcome is None and not call.is_leaving() and (left := call.deadline - monotonic()) > 0:
             if call.batch and not self._needs_task(call.batch):
                 await self._send_next(call)
                 continue
@@ -162,7 +171,7 @@ class Commits:
             elif call.deferred:
                 self._dispatch()
             call.is_asleep = True
-            await call.wakeup.wait(left)
+            await call.wakeup.wait(min(left, _WANTED_INTERVAL) if call.is_wanted else left)
             call.is_asleep = False
 
     def _needs_task(self, batch: _Batch) -> bool:
@@ -276,7 +285,9 @@ class Commits:
 
     async def _send(self, batch: _Batch, calls: list[_Call], deadline: float) -> None:
         def is_wanted() -> bool:
-            gone = [call for call in calls if call.has_left]
+            # A caller that is sending cannot leave until this request has ended.
+            sender = None if self._needs_task(batch) else batch.sender
+            gone = [call for call in calls if call.has_left or (call is sender and call.is_leaving())]
             return not gone or (len(gone) < len(calls) and all(call.may_have_taken_effect() for call in gone))
 
         bodies, check = [call.body for call in calls], max(call.version_check for call in calls)

@@ -1,9 +1,10 @@
 //! The progress and the checkpoints of a running job (rules D5 and D6).
 
+use std::fmt;
 use std::sync::{Arc, Mutex, OnceLock};
 
 use serde::Serialize;
-use serde::de::{DeserializeOwned, IgnoredAny};
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::job::Job;
@@ -11,6 +12,7 @@ use super::progress::{self, Latest};
 use crate::connection::Connection;
 use crate::error::{Error, ErrorKind};
 use crate::push::not_json;
+use crate::transaction::commits::Commits;
 use crate::transaction::set;
 use crate::transport::Request;
 use crate::{lock, payload};
@@ -19,11 +21,17 @@ const PROGRESS: (&str, usize) = ("progress", 4096);
 const CHECKPOINT: (&str, usize) = ("checkpoint", 65_536);
 
 /// Where a worker's jobs come from.
-#[derive(Debug)]
 pub(crate) struct Source {
     pub(super) connection: Arc<Connection>,
+    pub(super) commits: Arc<Commits>,
     pub(super) queue: String,
     pub(super) is_batch: bool,
+}
+
+impl fmt::Debug for Source {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Source").field("queue", &self.queue).finish_non_exhaustive()
+    }
 }
 
 impl Source {
@@ -91,7 +99,7 @@ impl Job {
         let mut writes = self.take_writes();
         self.restore_writes(writes.guards_only());
         writes.job = Some(self.noted(source, CHECKPOINT.0, value));
-        let Err(error) = source.connection.commit_alone::<IgnoredAny>(writes).await else {
+        let Err(error) = source.commits.commit(writes).await else {
             *has_lost_writes = false;
             return Ok(());
         };

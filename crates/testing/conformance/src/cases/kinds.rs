@@ -22,6 +22,7 @@ pub(super) const CASES: &[(&str, Check)] = &[
     ("cancelled prefetched job", cancelled_prefetched_job),
     ("job progress", progress),
     ("shared progress", shared_progress),
+    ("shared checkpoints", shared_checkpoints),
     ("checkpoint without room", checkpoint_without_room),
     ("checkpoint in a crash", checkpoint_in_a_crash),
     ("checkpoint of a cancelled job", checkpoint_of_a_cancelled_job),
@@ -248,6 +249,22 @@ fn shared_progress(case: &mut Case<'_>) -> Result<()> {
     case.drained()?;
     worker.stop()?;
     same(worker.of("start").count(), JOBS)
+}
+
+/// The jobs start together, and their first checkpoints are held until all have read their last ones.
+fn shared_checkpoints(case: &mut Case<'_>) -> Result<()> {
+    const JOBS: usize = 100;
+    let gate = Gate::default();
+    case.relay.on("/transaction", EVERY, Action::Hold(gate.clone()));
+    (1..=JOBS as u64).try_for_each(|n| case.store(&format!("p{n}"), n, json!({"steps": 1})))?;
+    let mut worker = case.worker(json!({"concurrency": JOBS}))?;
+    case.relay.wait_for("/jobs/running", JOBS)?;
+    gate.open();
+    case.drained()?;
+    worker.stop()?;
+    let requests = case.relay.seen("/transaction").len();
+    ensure!(requests <= JOBS / 2, "the checkpoints of {JOBS} jobs took {requests} requests");
+    (1..=JOBS).try_for_each(|n| same(steps(&mut case.broker, &case.queue, &format!("p{n}"))?, [0]))
 }
 
 /// The cap admits the pushes of two steps. A failure or a counted delivery would end the job.
