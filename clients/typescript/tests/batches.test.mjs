@@ -163,7 +163,7 @@ describe("a kind", limits, () => {
     serve(kinds.map((definition) => definition.handle(({ signal }) => once(signal, "abort"))), { timeLimitMs: 200 });
     for (const [name, limitMs] of [["short", 50], ["usual", 200], ["long", 600]]) {
       await until(() => logs.some((line) => line.includes(`(kind "${name}")`)));
-      assert.match(logs.find((line) => line.includes(name)), new RegExp(`^queen: message "j" \\(kind "${name}"\\) of queue .* more than ${limitMs} ms`));
+      assert.match(logs.find((line) => line.includes(name)), new RegExp(`^queen: message "j" \\(kind "${name}"\\) of queue "[^"]*", (?!partition).* more than ${limitMs} ms`));
     }
   });
 

@@ -92,7 +92,8 @@ impl Connection {
     pub fn in_command(&self, command: &str) -> String {
         let flags = self.flags().into_iter();
         let flags = flags.map(|(flag, value)| format!("{flag}={}", queen_shell::quoted(&value)));
-        let is_nested = matches!(command.split(' ').nth(1), Some("limits" | "cluster" | "standby"));
+        let is_nested =
+            matches!(command.split(' ').nth(1), Some("limits" | "cluster" | "standby" | "timer"));
         let verbs = 2 + usize::from(is_nested);
         let mut words = command.splitn(verbs + 1, ' ').map(str::to_owned);
         let start: Vec<_> = words.by_ref().take(verbs).collect();

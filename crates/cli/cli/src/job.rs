@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use clap::builder::NonEmptyStringValueParser;
 use indicatif::{ProgressBar, ProgressFinish};
 use queen_model::Whereabouts;
+use queen_shell::quoted;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
@@ -125,7 +126,7 @@ fn run(args: &Args) -> Result<(), Failure> {
             output.json(row)?;
         } else {
             let separator = is_found.then(String::new);
-            for line in separator.into_iter().chain(job.lines(&args.connection)) {
+            for line in separator.into_iter().chain(job.lines(args)) {
                 output.line(&escape::text(&line))?;
             }
             lacks_timeline |= !job.timeline_enabled && job.offset.is_some();
@@ -184,7 +185,13 @@ fn group_name(name: &str) -> &str {
 }
 
 impl Job {
-    fn lines(&self, connection: &Connection) -> Vec<String> {
+    /// The key of its timer, if that is recurring. The ID of a run has that key and the run's time.
+    fn schedule_key(&self) -> Option<&str> {
+        let (name, _) = self.transaction_id.rsplit_once('@')?;
+        self.timer_key.as_deref().filter(|key| *key == name)
+    }
+
+    fn lines(&self, Args { queue, connection, .. }: &Args) -> Vec<String> {
         let status = match self.status.as_str() {
             "not_stored" => "no longer stored".to_owned(),
             status => status.replace('_', " "),
@@ -206,6 +213,13 @@ impl Job {
         let mut lines = vec![format!("{}: {status} ({place})", self.transaction_id)];
         if !self.explanation.is_empty() {
             lines.push(format!("  {}", self.explanation));
+        }
+        if let Some(key) = self.schedule_key() {
+            let end = if queue.starts_with('-') || key.starts_with('-') { " --" } else { "" };
+            for (purpose, verb) in [("Run it now", "run"), ("End the schedule", "cancel")] {
+                let command = format!("queen timer {verb}{end} {} {}", quoted(queue), quoted(key));
+                lines.push(format!("  {purpose}: {}", connection.in_command(&command)));
+            }
         }
         lines.extend(self.warning.as_ref().map(|warning| format!("  Warning: {warning}")));
         let batch = self.batch.iter().flat_map(|batch| batch.lines(connection));

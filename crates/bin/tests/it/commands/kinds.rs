@@ -297,6 +297,22 @@ fn an_unordered_job_is_named_by_its_customer() {
         assert!(shown.contains("(kind mail.send, customer acme"), "{shown}");
         assert!(!shown.contains("spread-"), "{shown}");
         let cancelled = rig.cli(&format!("cancel q --id {id} --key acme -y"));
-        assert!(cancelled.printed().ends_with(" of customer acme\n"));
+        assert!(cancelled.printed().ends_with(" job of customer acme\n"));
     }
+}
+
+#[test]
+fn a_schedule_shows_the_commands_that_run_and_end_it() {
+    let rig = Fresh::new(&[]);
+    let job = json!({"queue": "q", "kind": "report", "key": "acme", "schedule": "nightly",
+        "cron": "0 0 1 1 *", "payload": 1});
+    rig.node.post("/api/v1/jobs/enqueue", &json!({"jobs": [job]}));
+    let shown = rig.cli("job q nightly").warned("").to_owned();
+    for purpose in ["Run it now", "End the schedule"] {
+        let line = shown.lines().find(|line| line.contains(purpose)).expect(&shown);
+        let verb = line.split(' ').skip_while(|word| *word != "timer").nth(1).unwrap();
+        let key = line.rsplit(' ').next().unwrap();
+        rig.cli(&format!("timer {verb} q {key}")).printed();
+    }
+    assert!(rig.cli("job q nightly").failed().contains("no job nightly"));
 }

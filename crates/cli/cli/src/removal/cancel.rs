@@ -112,13 +112,18 @@ fn cancel_batch(args: &Cancel, node: &Node) -> Result<(), Failure> {
 
 impl Cancelled {
     fn line(&self) -> String {
-        let messages = counted(self.offsets.len() as u64, "message");
+        let whereabouts = self.partition.as_deref().map(Whereabouts::of);
+        let (message, timer) = match whereabouts {
+            None | Some(Whereabouts::Partition(_)) => ("message", "timer"),
+            Some(_) => ("job", "delayed job"),
+        };
+        let messages = counted(self.offsets.len() as u64, message);
         let what = match (self.timers, self.offsets.is_empty()) {
             (0, _) => messages,
-            (timers, true) => counted(timers, "timer"),
-            (timers, false) => format!("{messages} and {}", counted(timers, "timer")),
+            (timers, true) => counted(timers, timer),
+            (timers, false) => format!("{messages} and {}", counted(timers, timer)),
         };
-        let place = self.partition.as_deref().and_then(|name| match Whereabouts::of(name) {
+        let place = whereabouts.and_then(|it| match it {
             Whereabouts::Partition(name) => Some(format!(" in partition {name}")),
             Whereabouts::Customer(key) => Some(format!(" of customer {key}")),
             Whereabouts::Anywhere => None,

@@ -12,6 +12,7 @@ use queen_http_core::routes;
 use queen_http_core::shared::{self, wide};
 use queen_http_core::warning::quoted;
 use queen_http_core::wire::{self, ErrorResponse, Id, Payload};
+use queen_model::Whereabouts;
 use queen_record::ids::Offset;
 use queen_record::ids::Uuid;
 use serde::{Deserialize, Serialize};
@@ -234,10 +235,16 @@ pub(super) fn one<T>(found: Resolution<T>) -> Result<T, ApiError> {
             "no delayed or stored job has this ID",
         )),
         Resolution::Ambiguous([first, second]) => {
-            let (first, second) = (quoted(&first), quoted(&second));
-            let text = format!(
-                "the partitions {first} and {second} both have a job with this ID: give its key or partition"
-            );
+            let places = match [&first, &second].map(|name| Whereabouts::of(name)) {
+                [Whereabouts::Customer(first), Whereabouts::Customer(second)]
+                    if first != second =>
+                {
+                    format!("customers {} and {}", quoted(first), quoted(second))
+                }
+                _ => format!("partitions {} and {}", quoted(&first), quoted(&second)),
+            };
+            let text =
+                format!("the {places} both have a job with this ID: give its key or partition");
             Err(ApiError::coded(StatusCode::CONFLICT, "ambiguous_job", text))
         }
     }
