@@ -308,11 +308,11 @@ fn a_schedule_shows_the_commands_that_run_and_end_it() {
         "cron": "0 0 1 1 *", "payload": 1});
     rig.node.post("/api/v1/jobs/enqueue", &json!({"jobs": [job]}));
     let shown = rig.cli("job q nightly").warned("").to_owned();
-    for purpose in ["Run it now", "End the schedule"] {
+    for (purpose, flags) in [("Run it now", ""), ("End the schedule", " --yes")] {
         let line = shown.lines().find(|line| line.contains(purpose)).expect(&shown);
         let verb = line.split(' ').skip_while(|word| *word != "timer").nth(1).unwrap();
         let key = line.rsplit(' ').next().unwrap();
-        rig.cli(&format!("timer {verb} q {key}")).printed();
+        rig.cli(&format!("timer {verb} q {key}{flags}")).printed();
     }
     assert!(rig.cli("job q nightly").failed().contains("no job nightly"));
 }
