@@ -139,7 +139,7 @@ impl JobTerms {
 pub struct JobTimer {
     /// Never [`JobStart::Now`].
     pub start: JobStart,
-    /// See [`NewJob::max_wait_us`].
+    /// The longest time from the first job of a debounced burst. It is never shorter than the delay.
     pub max_wait_us: Option<i64>,
     /// Its timer key.
     pub key: String,
