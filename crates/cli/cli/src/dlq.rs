@@ -175,6 +175,42 @@ impl Letter {
     fn kind(&self) -> Option<&str> {
         self.headers.get("kind")?.as_str()
     }
+
+    /// The customer key, or a dash, if this is a job of a kind whose partition the broker has chosen.
+    fn customer(&self) -> Option<String> {
+        match self.kind().map(|_| Whereabouts::of(&self.partition))? {
+            Whereabouts::Partition(_) => None,
+            Whereabouts::Customer(key) => Some(key.to_owned()),
+            Whereabouts::Anywhere => Some(or_dash::<&str>(None)),
+        }
+    }
+}
+
+/// Shows partitions and offsets only if the application has chosen the partition of some row.
+fn table_of(rows: &[Letter]) -> Table {
+    let mut table = Table::of(rows, |row| {
+        [
+            Text("ID").with(&row.id),
+            Text("FAILED").with(&row.failed_at),
+            Text("QUEUE").with(&row.queue),
+        ]
+    });
+    let groups = rows.iter().map(|row| row.consumer_group.clone());
+    if let Some(customers) = rows.iter().map(Letter::customer).collect::<Option<Vec<_>>>() {
+        table.add_column(Text("CUSTOMER"), customers.into_iter());
+        table.add_column(Text("GROUP"), groups);
+    } else {
+        table.add_column(Text("PARTITION"), rows.iter().map(|row| row.partition.clone()));
+        table.add_column(Text("GROUP"), groups);
+        table.add_column(Number("OFFSET"), rows.iter().map(|row| row.offset.to_string()));
+    }
+    table.add_column(Number("RETRIES"), rows.iter().map(|row| row.retry_count.to_string()));
+    table.add_column(Text("TRANSACTION"), rows.iter().map(|row| row.transaction_id.clone()));
+    if rows.iter().any(|row| row.kind().is_some()) {
+        table.add_column(Text("KIND"), rows.iter().map(|row| or_dash(row.kind())));
+    }
+    table.add_column(Text("ERROR"), rows.iter().map(|row| error_summary(&row.error_message)));
+    table
 }
 
 fn page_of(filter: &Filter<'_>, limit: u32) -> Call {
@@ -201,23 +237,7 @@ fn list(args: &List, node: &Node) -> Result<(), Failure> {
     if args.json {
         output.json(page.messages)?;
     } else if unknown.is_none() {
-        let mut table = Table::of(&rows, |row| {
-            [
-                Text("ID").with(&row.id),
-                Text("FAILED").with(&row.failed_at),
-                Text("QUEUE").with(&row.queue),
-                Text("PARTITION").with(&row.partition),
-                Text("GROUP").with(&row.consumer_group),
-                Number("OFFSET").with(row.offset),
-                Number("RETRIES").with(row.retry_count),
-                Text("TRANSACTION").with(&row.transaction_id),
-            ]
-        });
-        if rows.iter().any(|row| row.kind().is_some()) {
-            table.add_column(Text("KIND"), rows.iter().map(|row| or_dash(row.kind())));
-        }
-        table.add_column(Text("ERROR"), rows.iter().map(|row| error_summary(&row.error_message)));
-        output.table(&table, "no dead letters")?;
+        output.table(&table_of(&rows), "no dead letters")?;
     }
     output.flush()?;
     let (shown, total) = (rows.len(), page.total);

@@ -20,7 +20,11 @@ impl Fresh {
     /// Makes a dead letter in a partition that has its ID as its name.
     fn fail_job(&self, id: &str, payload: &Value, error: &str) {
         self.enqueue("q", id, id, payload);
-        let message = &self.pop_from(id, 1)["messages"][0];
+        self.give_up(id, id, error);
+    }
+
+    fn give_up(&self, partition: &str, id: &str, error: &str) {
+        let message = &self.pop_from(partition, 1)["messages"][0];
         let ack = json!({"transactionId": id, "partitionId": message["partitionId"],
             "leaseId": message["leaseId"], "consumerGroup": "g", "status": "dlq", "error": error});
         assert_eq!(self.node.post("/api/v1/ack", &ack)[0]["dlq"], true);
@@ -299,6 +303,24 @@ fn an_unordered_job_is_named_by_its_customer() {
         let cancelled = rig.cli(&format!("cancel q --id {id} --key acme -y"));
         assert!(cancelled.printed().ends_with(" job of customer acme\n"));
     }
+}
+
+#[test]
+fn the_dead_letters_of_unordered_jobs_are_listed_by_their_customer() {
+    let rig = Fresh::new(&[]);
+    let job = json!({"queue": "q", "kind": "mail.send", "key": "acme", "transactionId": "a",
+        "payload": 1});
+    rig.node.post("/api/v1/jobs/enqueue", &json!({"jobs": [job]}));
+    let partition = rig.cli("job q a --json").json()["partition"].as_str().unwrap().to_owned();
+    rig.give_up(&partition.replace('/', "%2F"), "a", "Timeout");
+    let table = rig.cli("dlq q");
+    let lines: Vec<_> = table.printed().lines().map(cells).collect();
+    assert_eq!(lines[0][3..], ["CUSTOMER", "GROUP", "RETRIES", "TRANSACTION", "KIND", "ERROR"]);
+    assert_eq!(lines[1][3..], ["acme", "g", "0", "a", "mail.send", "Timeout"]);
+
+    rig.fail_job("ordered", &json!(1), "Timeout");
+    let mixed = rig.cli("dlq q");
+    assert!(mixed.printed().contains("PARTITION") && mixed.printed().contains(&partition));
 }
 
 #[test]
