@@ -1,7 +1,7 @@
 // How late jobs start while a cluster fails, for `cargo xtask bench isolation`. Its argument and
 // its output are JSON objects. Jobs arrive at a fixed rate until its input ends.
 import { setTimeout as sleep } from "node:timers/promises";
-import { Client, UnavailableError } from "queen-client";
+import { Client, defineJob, UnavailableError } from "queen-client";
 import { report } from "./waits.mjs";
 
 const RATE = 200;
@@ -13,6 +13,7 @@ const { urls, options, deadlineMs } = JSON.parse(process.argv[2]);
 const limits = deadlineMs ? { timeoutMs: deadlineMs } : {};
 const [producer, consumer] = [new Client(urls, limits), new Client(urls, limits)];
 await producer.configure("jobs", options);
+const kind = defineJob({ name: "job", queue: "jobs", group: "g", partition: (n) => `customer-${n % CUSTOMERS}` });
 
 const pushedAt = [];
 const waits = new Map();
@@ -22,16 +23,16 @@ async function handler({ data: n, attempt }) {
   if (!waits.has(n)) waits.set(n, performance.now() - pushedAt[n]);
   await sleep(30);
 }
-consumer.worker("jobs", "g", handler, { concurrency: 64 }).run();
+consumer.workerFor([kind.handle(handler)], { concurrency: 64 }).run();
 
 // From the start of the first call that failed to the end of the last one.
 let firstFailedAt = Infinity;
 let outage = 0;
-async function pushUntilStored(n, partition) {
+async function pushUntilStored(n) {
   for (;;) {
     const calledAt = performance.now();
     try {
-      return await producer.push("jobs", n, { partition, transactionId: `job-${n}` });
+      return await producer.enqueue(kind, n, { id: `job-${n}` });
     } catch (error) {
       if (!(error instanceof UnavailableError)) throw error;
       firstFailedAt = Math.min(firstFailedAt, calledAt);
@@ -47,9 +48,8 @@ const start = performance.now();
 for (let n = 0; !isOver; n++) {
   pushedAt.push(start + (n * 1000) / RATE);
   if (pushedAt[n] > performance.now()) await sleep(pushedAt[n] - performance.now());
-  const partition = `customer-${n % CUSTOMERS}`;
-  if (deadlineMs) pushUntilStored(n, partition);
-  else producer.push("jobs", n, { partition });
+  if (deadlineMs) pushUntilStored(n);
+  else producer.enqueue(kind, n);
 }
 const end = performance.now();
 while (waits.size < pushedAt.length && performance.now() - end < DRAIN_MS) await sleep(100);

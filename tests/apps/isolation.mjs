@@ -29,15 +29,14 @@ async function handler({ data }) {
 
 const libraries = {
   async queen() {
-    const { Client } = await import("queen-client");
+    const { Client, defineJob } = await import("queen-client");
     const client = new Client(servers.map(({ host, port }) => `http://${host}:${port}`));
     await client.configure("jobs", options);
-    // Without the default, so that brokers before 0.6 can be measured too.
-    const isDefault = share === "messages" && options.preset !== "jobs";
-    if (share) await client.configureKeys("jobs", { separator: "/", ...(!isDefault && { share }) });
+    if (share) await client.configureKeys("jobs", { separator: "/", share });
+    const kind = defineJob({ name: "job", queue: "jobs", group: "g", key: (job) => job.customer, ...(isOrdered && { partition: () => "main" }) });
     return {
-      push: (job) => client.push("jobs", job, isOrdered ? { partition: `${job.customer}/main` } : { key: job.customer, spread: true }),
-      work: () => client.worker("jobs", "g", handler, { concurrency: slots }).run(),
+      push: (job) => client.enqueue(kind, job),
+      work: () => client.workerFor([kind.handle(handler)], { concurrency: slots }).run(),
     };
   },
   async bullmq() {
