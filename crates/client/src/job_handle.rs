@@ -44,11 +44,12 @@ pub enum JobState {
     /// It was cancelled.
     Cancelled,
     /// A newer job with its unique or debounce name has taken its place.
-    Replaced,
+    Replaced = 9,
     /// It is not stored, or the group does not read its partition.
+    // Serde needs this variant last, and programs may have stored its number.
     #[default]
     #[serde(other)]
-    Unknown,
+    Unknown = 8,
 }
 
 /// What [`JobHandle::status`] returns.
