@@ -3,19 +3,24 @@
 //!
 //! Left to itself, that tool skips unpublished crates, and allows any change between two 0.x
 //! versions. It is therefore given the rustdoc output, and told that this is a minor release.
+//! It does not follow a re-export into another crate, so those items are compared separately.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use serde_json::Value;
 
 use crate::baseline::{self, LAST};
 use crate::shell::{self, Scratch};
 use crate::test::Tally;
 
 const CRATE: &str = "queen-client";
+/// The crate whose items [`CRATE`] re-exports.
+const CONNECTION: &str = "queen-client-connection";
 const TOOL: &str = "cargo-semver-checks";
 const TOOL_VERSION: &str = "0.51.0";
 const LIMIT: Duration = Duration::from_hours(1);
@@ -33,11 +38,86 @@ pub(crate) fn api() -> Result<()> {
 pub(crate) fn run() -> Result<Tally> {
     let tool = install()?;
     check_tool(&tool)?;
-    let released = released_items()?;
-    let current = document(&shell::root(), &shell::target()?)?;
-    let breaks = compare(&tool, CRATE, &released, &current)?;
-    println!("{CRATE}: {}", breaks.as_deref().unwrap_or("ok"));
-    Ok(Tally::one(breaks.is_none()))
+    let current = |name: &str| document(&shell::root(), &shell::target()?, name);
+    let moved = reexports(&read(&current(CRATE)?)?)?;
+    let pairs = parts(released_items, &moved)?.into_iter().zip(parts(current, &moved)?);
+    let scratch = Scratch::new("api")?;
+    let [old, new] = ["old.json", "new.json"].map(|name| scratch.path().join(name));
+    let mut tally = Tally::default();
+    for ((released, current), name) in pairs.zip([CRATE, CONNECTION]) {
+        fs::write(&old, released.to_string())?;
+        fs::write(&new, current.to_string())?;
+        let breaks = compare(&tool, CRATE, &old, &new)?;
+        println!("{name}: {}", breaks.as_deref().unwrap_or("ok"));
+        tally.add(Tally::one(breaks.is_none()));
+    }
+    Ok(tally)
+}
+
+/// The names in the root of [`CRATE`] that are defined in [`CONNECTION`], with their paths there.
+type Reexports = BTreeMap<String, Value>;
+
+fn reexports(client: &Value) -> Result<Reexports> {
+    let home = CONNECTION.replace('-', "_");
+    let found = root_items(client)?.iter().filter_map(|id| {
+        let import = import_of(client, id)?;
+        let path = client.pointer(&format!("/paths/{}/path", import.get("id")?))?;
+        let name = import.get("name")?.as_str()?;
+        (*path.get(0)? == home).then(|| (name.to_owned(), path.clone()))
+    });
+    Ok(found.collect())
+}
+
+/// One version of the library as two crates: one without the names in `moved`, and one with only those.
+fn parts(items_of: impl Fn(&str) -> Result<PathBuf>, moved: &Reexports) -> Result<[Value; 2]> {
+    let client = read(&items_of(CRATE)?)?;
+    let (moved_ids, own_ids) = root_items(&client)?.iter().cloned().partition(|id| {
+        let name = import_of(&client, id).and_then(|import| import.get("name")?.as_str());
+        name.is_some_and(|name| moved.contains_key(name))
+    });
+    let reexports = reexports(&client)?;
+    let second = if reexports.is_empty() {
+        with_root(client.clone(), moved_ids)?
+    } else {
+        let connection = read(&items_of(CONNECTION)?)?;
+        let paths = connection.get("paths").and_then(Value::as_object).context("no paths")?;
+        let wanted = paths
+            .iter()
+            .filter(|(_, it)| reexports.values().any(|path| it.get("path") == Some(path)));
+        let ids = wanted.map(|(id, _)| id.parse()).collect::<Result<_, _>>()?;
+        with_root(connection, ids)?
+    };
+    Ok([with_root(client, own_ids)?, second])
+}
+
+fn read(path: &Path) -> Result<Value> {
+    Ok(serde_json::from_slice(&fs::read(path)?)?)
+}
+
+fn root_pointer(document: &Value) -> Result<String> {
+    Ok(format!("/index/{}", document.get("root").context("the rustdoc output has no root")?))
+}
+
+fn root_items(document: &Value) -> Result<&Vec<Value>> {
+    let items = document.pointer(&(root_pointer(document)? + "/inner/module/items"));
+    items.and_then(Value::as_array).context("the rustdoc output has no root module")
+}
+
+/// The fields of the item, if it is a `use`.
+fn import_of<'a>(document: &'a Value, id: &Value) -> Option<&'a Value> {
+    document.pointer(&format!("/index/{id}/inner/use"))
+}
+
+/// Makes the document that of a crate named [`CRATE`], whose root has only these items.
+fn with_root(mut document: Value, ids: Vec<Value>) -> Result<Value> {
+    let root = root_pointer(&document)?;
+    for (field, value) in
+        [("name", Value::from(CRATE.replace('-', "_"))), ("inner/module/items", ids.into())]
+    {
+        let pointer = format!("{root}/{field}");
+        *document.pointer_mut(&pointer).context("the rustdoc output has no root module")? = value;
+    }
+    Ok(document)
 }
 
 /// The tool's report, if anything is broken.
@@ -70,17 +150,17 @@ fn check_tool(tool: &Path) -> Result<()> {
 }
 
 /// The release's rustdoc output, which is made once.
-fn released_items() -> Result<PathBuf> {
-    let cache = shell::target()?.join(format!("baseline/api-{}.json", LAST.commit));
+fn released_items(name: &str) -> Result<PathBuf> {
+    let cache = shell::target()?.join(format!("baseline/{name}-{}.json", LAST.commit));
     if !cache.is_file() {
         let source = baseline::source(LAST)?;
-        fs::rename(document(source.path(), &baseline::build_directory()?)?, &cache)?;
+        fs::rename(document(source.path(), &baseline::build_directory()?, name)?, &cache)?;
     }
     Ok(cache)
 }
 
-/// Writes the library's items to a JSON file, and returns its path.
-fn document(workspace: &Path, target: &Path) -> Result<PathBuf> {
+/// Writes a crate's items to a JSON file, and returns its path.
+fn document(workspace: &Path, target: &Path, name: &str) -> Result<PathBuf> {
     let out = target.join("doc");
     if out.is_dir() {
         fs::remove_dir_all(&out)?;
@@ -89,10 +169,10 @@ fn document(workspace: &Path, target: &Path) -> Result<PathBuf> {
     cargo.current_dir(workspace).env("RUSTDOCFLAGS", RUSTDOC_FLAGS);
     cargo.env("RUSTDOC", shell::root().join("xtask/rustdoc-unstable.sh"));
     cargo
-        .args(["doc", "--locked", "-p", CRATE, "--all-features", "--no-deps", "--target-dir"])
+        .args(["doc", "--locked", "-p", name, "--all-features", "--no-deps", "--target-dir"])
         .arg(target);
     ensure!(cargo.status().context("cannot run cargo")?.success(), "rustdoc failed");
-    Ok(out.join(CRATE.replace('-', "_")).with_extension("json"))
+    Ok(out.join(name.replace('-', "_")).with_extension("json"))
 }
 
 fn install() -> Result<PathBuf> {
