@@ -48,7 +48,7 @@ spec:
             seccompProfile: { type: RuntimeDefault }
           containers:
             - name: backup
-              image: queen:0.9.0
+              image: queen:0.10.0
               args: [backup, --to, /backups, --keep, "7"]
               env:
                 - { name: QUEEN_URL, value: "http://queen:6632" }

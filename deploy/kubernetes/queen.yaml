@@ -1,6 +1,6 @@
 # A three-node cluster on Kubernetes. Build the image, make it available to the cluster, and create the secret first:
 #
-#   docker build -f deploy/Dockerfile --build-arg PGO=false -t queen:0.9.0 .
+#   docker build -f deploy/Dockerfile --build-arg PGO=false -t queen:0.10.0 .
 #   kubectl create secret generic queen --from-literal=token=$(openssl rand -hex 32) \
 #     --from-literal=JWT_ENABLED=true --from-literal=JWT_SECRET=$(openssl rand -hex 32)
 #   kubectl apply -f deploy/kubernetes/queen.yaml
@@ -109,7 +109,7 @@ spec:
       enableServiceLinks: false
       containers:
         - name: queen
-          image: queen:0.9.0
+          image: queen:0.10.0
           # The node sizes its caches from the memory limit; see docs/production.md for sizing. There is no CPU limit,
           # because throttling delays heartbeats.
           resources:

@@ -1,4 +1,4 @@
-# The operator's image. Build it from the repository root: docker build -f deploy/operator/Dockerfile -t queen-operator:0.9.0 .
+# The operator's image. Build it from the repository root: docker build -f deploy/operator/Dockerfile -t queen-operator:0.10.0 .
 FROM rust:1.95-bookworm AS build
 COPY . /src
 WORKDIR /src/operator

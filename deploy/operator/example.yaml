@@ -5,7 +5,7 @@ metadata:
   name: queen
   namespace: queen
 spec:
-  version: 0.9.0
+  version: 0.10.0
   secretName: queen
   replicas: 3
   storage:

@@ -623,7 +623,7 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: metadata.namespace
-        image: queen-operator:0.9.0
+        image: queen-operator:0.10.0
         livenessProbe:
           httpGet:
             path: /health

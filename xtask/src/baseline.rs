@@ -34,11 +34,11 @@ pub(crate) struct Release {
 }
 
 /// The only release that the current one can run beside.
-pub(crate) const LAST: Release = Release { commit: "5c63a8f8", version: 14 };
+pub(crate) const LAST: Release = Release { commit: "3acea3ec", version: 15 };
 /// The newest release from which an upgrade takes a full stop.
-pub(crate) const BEFORE_LAST: Release = Release { commit: "c87b7ede", version: 13 };
+pub(crate) const BEFORE_LAST: Release = Release { commit: "5c63a8f8", version: 14 };
 /// Oldest first.
-pub(crate) const RELEASES: [Release; 9] = [
+pub(crate) const RELEASES: [Release; 10] = [
     Release { commit: "a530ce5", version: 6 },
     Release { commit: "931a046", version: 7 },
     Release { commit: "1a8b42e", version: 8 },
@@ -46,6 +46,7 @@ pub(crate) const RELEASES: [Release; 9] = [
     Release { commit: "0d7ee4e2", version: 10 },
     Release { commit: "cf84d292", version: 11 },
     Release { commit: "a7c11b46", version: 12 },
+    Release { commit: "c87b7ede", version: 13 },
     BEFORE_LAST,
     LAST,
 ];

@@ -89,7 +89,7 @@ pub(crate) fn need_cluster_tools() -> Result<()> {
 /// Test an upgrade under load: a rolling one from the last release, and a full stop from each older one
 #[derive(clap::Args)]
 pub(crate) struct UpgradeArgs {
-    /// Released commit: a530ce5, 931a046, 1a8b42e, 22effbb3, 0d7ee4e2, cf84d292, a7c11b46, c87b7ede or 5c63a8f8
+    /// Released commit: a530ce5, 931a046, 1a8b42e, 22effbb3, 0d7ee4e2, cf84d292, a7c11b46, c87b7ede, 5c63a8f8 or 3acea3ec
     #[arg(long, value_name = "COMMIT")]
     release: Option<baseline::Release>,
     /// Use this binary of the release instead of building it
