@@ -357,7 +357,7 @@ mod tests {
     #[tokio::test]
     async fn an_unhealthy_old_node_is_below_the_floor() {
         let mut addresses = BTreeMap::new();
-        for (node, kinds) in [(1, 14), (2, 13)] {
+        for (node, kinds) in [(1, 15), (2, 14)] {
             let health = json!({"status": "unhealthy", "raft": {"kinds": kinds}}).to_string();
             let respond = async move || (StatusCode::SERVICE_UNAVAILABLE, health.clone());
             let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();

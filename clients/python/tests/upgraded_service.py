@@ -1,4 +1,4 @@
-"""A service that follows the documentation of 0.8.0, for `xtask/src/libraries/upgrade.rs`.
+"""A service that follows the documentation of 0.9.0, for `xtask/src/libraries/upgrade.rs`.
 
 It runs on the library of that release and on this one, and speaks the line protocol of a driver.
 """

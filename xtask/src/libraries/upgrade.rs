@@ -85,15 +85,14 @@ fn upgrade(base: &Path, released: &Path, old: &Path, new: &Path) -> Result<()> {
         find_result(&mut first, (job, "acme"))?;
     }
     let mut broker = leader(&mut cluster)?;
-    until("the new cluster version on every node", || {
+    until("the new build's cluster version on every node", || {
         let is_new = |at| {
             let health = cluster
                 .options(at)?
                 .ask("GET", "/health", &Value::Null, queen_testkit::wait::LIMIT)?
                 .json();
-            anyhow::Ok(
-                health.pointer("/raft/clusterVersion").and_then(Value::as_u64) > Some(LAST.version),
-            )
+            let newest = health.pointer("/raft/kinds").context("no highest version")?;
+            anyhow::Ok(health.pointer("/raft/clusterVersion") == Some(newest))
         };
         cluster.all().try_fold(true, |all, at| Ok(all && is_new(at)?))
     })?;

@@ -25,9 +25,9 @@ const FORMAT: u16 = 1;
 pub const KINDS_VERSION: u32 = 15;
 /// The cluster version of the previous release. A leader raises an older cluster to it before it
 /// plans anything else, and every member must support it.
-pub const FLOOR_VERSION: u32 = 14;
+pub const FLOOR_VERSION: u32 = 15;
 /// The first release that supports [`FLOOR_VERSION`].
-pub const FLOOR_RELEASE: &str = "0.8.0";
+pub const FLOOR_RELEASE: &str = "0.9.0";
 /// The lowest catalogue that may hold every effect of this build's entries.
 const KINDS_WRITTEN: u32 = 3;
 /// Bytes of an entry at most: also the largest record body.

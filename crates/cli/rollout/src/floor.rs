@@ -3,9 +3,9 @@
 use serde_json::Value;
 
 /// The cluster version from which a rolling upgrade to this release works.
-const FLOOR_VERSION: u64 = 14;
+const FLOOR_VERSION: u64 = 15;
 /// The first release with that version.
-pub const FLOOR_RELEASE: &str = "0.8.0";
+pub const FLOOR_RELEASE: &str = "0.9.0";
 
 /// Whether a node with this response of `/health` rules out a rolling upgrade to this release.
 pub fn is_below_floor(health: &Value) -> bool {
@@ -46,12 +46,12 @@ mod tests {
     #[test]
     fn an_old_program_or_a_serving_primary_of_an_old_version_is_below_the_floor() {
         for (status, role, cluster_version, kinds, expected) in [
-            ("healthy", "primary", 14, 14, false),
-            ("healthy", "primary", 13, 13, true),
-            ("unhealthy", "standby", 13, 13, true),
-            ("healthy", "primary", 13, 14, true),
-            ("healthy", "standby", 13, 14, false),
-            ("unhealthy", "primary", 6, 14, false),
+            ("healthy", "primary", 15, 15, false),
+            ("healthy", "primary", 14, 14, true),
+            ("unhealthy", "standby", 14, 14, true),
+            ("healthy", "primary", 14, 15, true),
+            ("healthy", "standby", 14, 15, false),
+            ("unhealthy", "primary", 6, 15, false),
         ] {
             let raft =
                 json!({"clusterVersion": cluster_version, "kinds": kinds, "link": {"role": role}});
@@ -63,10 +63,10 @@ mod tests {
 
     #[test]
     fn only_releases_up_to_the_floor_run_beside_old_nodes() {
-        for release in ["0.8.0", "0.8.3", "v0.7.0", "0.8.0-arm64"] {
+        for release in ["0.9.0", "0.9.3", "v0.8.0", "0.9.0-arm64"] {
             assert!(runs_beside_old_nodes(release), "{release}");
         }
-        for release in ["0.9.0", "0.10.0", "1.0.0", "latest", "7", ""] {
+        for release in ["0.10.0", "0.11.0", "1.0.0", "latest", "7", ""] {
             assert!(!runs_beside_old_nodes(release), "{release}");
         }
     }

@@ -14,7 +14,6 @@ use queen_cycle_pops::filters;
 use queen_model::{
     DlqInsert, Effect, Evaluated, ExtensionEffect, MessageMetadata, PassReason, Refusal,
 };
-use queen_model::{Feature, PartitionTraits};
 use queen_planner_ingest::caps::Earlier;
 use queen_planner_ingest::draft::Route;
 use queen_planner_ingest::limits::check_names;
@@ -105,14 +104,6 @@ pub(super) fn import(
     mut step: ImportStep,
     reply: Reply<Imported>,
 ) {
-    let has_traits = step.parts.iter().any(|part| part.traits != PartitionTraits::default());
-    let has_batches = !(step.batches.parts.is_empty() && step.batches.batches.is_empty());
-    let has_jobs =
-        has_traits || has_batches || step.timers.iter().any(|timer| timer.options.job.is_some());
-    if has_jobs && let Err(refusal) = round.features().require(Feature::Jobs, "an export with jobs")
-    {
-        return round.respond(reply, Err(refusal.into()));
-    }
     let result = flags::check_timers(round, &step.timers)
         .and_then(|()| participants.timers.resolve(round, step.tenant, &mut step.timers))
         .and_then(|()| Ok(plan(round, participants, step)?));

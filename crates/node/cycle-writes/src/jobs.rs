@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 
 use queen_api::CallError;
 use queen_cycle_core::{Round, Table};
-use queen_model::{Feature, Flag, Refusal};
+use queen_model::{Flag, Refusal};
 use queen_ops::enqueue::JobStart;
 use queen_ops::enqueue::{JobTerms, TimerVerdict};
 use queen_planner::consume::Passes;
@@ -76,11 +76,7 @@ pub(super) fn check<'p>(
     round: &Round<'_>,
     parts: impl Iterator<Item = &'p PushPart>,
 ) -> Result<(), CallError> {
-    let mut jobs = parts.flat_map(|part| &part.jobs).flatten().peekable();
-    if jobs.peek().is_none() {
-        return Ok(());
-    }
-    round.features().require(Feature::Jobs, "enqueue")?;
+    let jobs = parts.flat_map(|part| &part.jobs).flatten();
     for timer in jobs.filter_map(|job| job.timer.as_deref()) {
         flags::check_flag(round, Flag::TimersSchedule, false)?;
         if let JobStart::Recurring(schedule) = &timer.start {

@@ -31,7 +31,7 @@ impl Scoped<'_> {
                     Produce,
                     Resource { partition: Names::Irrelevant, ..Resource::queue(job.queue) },
                 )?;
-                queues.insert(job.queue, self.api.jobs.job_queue(tenant, job.queue)?);
+                queues.insert(job.queue, self.api.jobs.job_queue(tenant, job.queue));
             }
         }
         // No queue is created unless all jobs are valid and allowed.

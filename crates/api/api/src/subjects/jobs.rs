@@ -14,10 +14,7 @@ use crate::{
 #[async_trait]
 pub trait Jobs: Send + Sync {
     /// What an enqueue needs to know about a queue, from memory only.
-    ///
-    /// # Errors
-    /// The cluster cannot store jobs yet.
-    fn job_queue(&self, tenant: Tenant, queue: &str) -> Result<JobQueue, CallError>;
+    fn job_queue(&self, tenant: Tenant, queue: &str) -> JobQueue;
 
     /// Stores messages that each have [`NewMessage::job`]. Returns one answer for each, in order.
     /// Only the leader takes them.

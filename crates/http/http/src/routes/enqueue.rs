@@ -35,7 +35,7 @@ routes! {
 /// Enqueue jobs.
 ///
 /// Stores [jobs of a kind](job-kinds.md), and returns a result for each. The broker names each job's partition and timer. A queue that is
-/// new or has no messages first gets the [preset `jobs`](presets.md#jobs). It needs cluster version 15.
+/// new or has no messages first gets the [preset `jobs`](presets.md#jobs).
 ///
 /// - A job is a `duplicate`, and is not stored, if another has its queue, kind, customer key, partition and ID. That one must still be
 ///   delayed, or have been stored within the queue's `dedupWindowSeconds`. The result then describes that job.

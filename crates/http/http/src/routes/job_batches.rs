@@ -34,7 +34,7 @@ routes! {
 ///
 /// The body is the finishing job of a [batch](job-reference.md#batches), with the field `batch`. Its `transactionId` is the batch's ID.
 /// The call opens the batch unless it exists, adds the parts that it does not have yet, and seals it if `seal` is true. It does all of
-/// that or nothing. It needs cluster version 15.
+/// that or nothing.
 ///
 /// - If the batch was sealed before, the `status` is `duplicate`, and nothing is added.
 /// - A call that seals should have an `idempotencyKey`, so that its repetition reports `stored`.

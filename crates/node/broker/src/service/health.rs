@@ -9,7 +9,7 @@ use crate::cluster;
 
 impl Broker {
     /// The cluster version that requests may use.
-    pub(super) fn cluster_version(&self) -> u32 {
+    fn cluster_version(&self) -> u32 {
         let lifecycle = &self.shared.node.lifecycle;
         let is_clustered = lifecycle.cluster.get().is_some();
         // A single node stores its rise with its next entry, and uses the new version for that.

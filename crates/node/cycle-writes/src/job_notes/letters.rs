@@ -2,7 +2,6 @@
 //! that a replay makes.
 
 use queen_cycle_core::Round;
-use queen_model::Feature;
 use queen_record::ids::{Micros, Offset};
 use queen_state::LetterEntry;
 use queen_state::internal::{
@@ -87,7 +86,7 @@ impl Kept {
 
 /// The newest dead letter of the job whose checkpoint this is.
 fn letter_of(round: &Round<'_>, note: NoteKey) -> Option<LetterKey> {
-    if note.kind != NoteKind::Checkpoint || !round.features().has(Feature::Jobs) {
+    if note.kind != NoteKind::Checkpoint {
         return None;
     }
     let queue = round.state.queue_by_number(round.state.partition(note.partition)?.queue)?;

@@ -4,7 +4,7 @@
 //! that its ID may be used again.
 
 use queen_cycle_core::Round;
-use queen_model::{Feature, INTERNAL_TENANT};
+use queen_model::INTERNAL_TENANT;
 use queen_ops::timer::{TimerAction, TimerChange};
 use queen_planner_ingest::timer::TimerOverlay;
 use queen_record::ids::Tenant;
@@ -33,9 +33,7 @@ pub(super) fn record(
     let id = &timer.transaction_id;
     let ends =
         timer.schedule.is_none() && change.only_transaction_id.as_ref().is_none_or(|it| it == id);
-    let Some(job) = timer.job.filter(|_| ends && round.features().has(Feature::Jobs)) else {
-        return;
-    };
+    let Some(job) = timer.job.filter(|_| ends) else { return };
     let (partition, kind) = (&*job.partition, &*job.kind);
     let producer = job.producer.as_deref().unwrap_or_default();
     let ended =

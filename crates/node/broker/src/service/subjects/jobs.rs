@@ -7,7 +7,7 @@ use queen_api::{
     BatchStall, CallError, JobQueue, JobRead, JobStatus, NewMessage, PushAnswer, RequestId,
     async_trait,
 };
-use queen_model::{Batch, Feature, Features};
+use queen_model::Batch;
 use queen_record::ids::{Tenant, Uuid};
 use queen_views::JobReads;
 use tokio::time::{Instant, timeout_at};
@@ -20,10 +20,9 @@ const RECHECK: Duration = Duration::from_secs(1);
 
 #[async_trait]
 impl Jobs for Broker {
-    fn job_queue(&self, tenant: Tenant, queue: &str) -> Result<JobQueue, CallError> {
+    fn job_queue(&self, tenant: Tenant, queue: &str) -> JobQueue {
         let _fatal = queen_api::panic::fatal();
-        Features::of(self.cluster_version()).require(Feature::Jobs, "enqueue")?;
-        Ok(self.shared.service.job_queue(tenant, queue))
+        self.shared.service.job_queue(tenant, queue)
     }
 
     async fn enqueue(

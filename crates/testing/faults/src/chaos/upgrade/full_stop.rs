@@ -10,7 +10,7 @@ use queen_testkit::wait::retry;
 use super::{Shared, check_version, commit_entries, raft_field, restart, set_binary, stage};
 
 /// Both ways out, as a node that refuses to join names them.
-const WAYS: [&str; 2] = ["stop all nodes", "upgrade the cluster to 0.8.0 first"];
+const WAYS: [&str; 2] = ["stop all nodes", "upgrade the cluster to 0.9.0 first"];
 
 pub(super) fn run(cluster: &mut Cluster, load: &Shared, old: &Path, new: &Path) -> Result<()> {
     let last = cluster.leader()?;
