@@ -7,7 +7,10 @@ import (
 	"fmt"
 	"math"
 	"math/big"
+	"net"
 	"net/netip"
+	"regexp"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -112,6 +115,73 @@ func TestAPayloadThatSurvivesJSONIsAccepted(t *testing.T) {
 	accepted(t, cached{7, []string{"x"}})
 	accepted(t, "\uFFFD")
 	accepted(t, []byte{0xff})
+}
+
+type (
+	email     string
+	currency  string
+	tags      []string
+	seconds   struct{ time.Time }
+	card      string
+	mixedUp   int
+	defaulted struct{ Tries int }
+	noted     struct {
+		time.Time
+		Note string
+	}
+)
+
+func (e email) MarshalText() ([]byte, error) {
+	return []byte(strings.ToLower(strings.TrimSpace(string(e)))), nil
+}
+
+func (c *currency) UnmarshalText(text []byte) error {
+	*c = currency(strings.ToUpper(string(text)))
+	return nil
+}
+
+func (t tags) MarshalJSON() ([]byte, error) {
+	return json.Marshal(slices.Compact(slices.Sorted(slices.Values(t))))
+}
+
+func (s seconds) MarshalJSON() ([]byte, error)  { return s.Truncate(time.Second).MarshalJSON() }
+func (c card) MarshalText() ([]byte, error)     { return []byte("****" + c[len(c)-2:]), nil }
+func (defaulted) MarshalJSON() ([]byte, error)  { return []byte("{}"), nil }
+func (d *defaulted) UnmarshalJSON([]byte) error { d.Tries = 3; return nil }
+func (m *mixedUp) UnmarshalJSON([]byte) error   { *m = 1; return nil }
+
+func TestAValueThatItsOwnCodecNormalizesIsAccepted(t *testing.T) {
+	short := net.IP{127, 0, 0, 1}
+	accepted(t, short)
+	accepted(t, &net.TCPAddr{IP: short, Port: 80})
+	accepted(t, map[string][]net.IPNet{"a": {{IP: short, Mask: net.CIDRMask(8, 32)}}})
+	accepted(t, big.NewFloat(0.1))
+	accepted(t, regexp.MustCompile("a+"))
+	accepted(t, email(" Ada@Example.com"))
+	accepted(t, currency("eur"))
+	accepted(t, tags{"b", "a", "b"})
+	accepted(t, seconds{time.Unix(1, 500)})
+}
+
+func TestAValueThatItsOwnCodecLosesIsRefused(t *testing.T) {
+	refused(t, card(secret), "Field")
+	refused(t, mixedUp(2), "Field")
+	refused(t, noted{time.Now(), secret}, "Field.Note")
+	refused(t, map[currency]int{"A": 1, "a": 2}, "Field")
+	refused(t, defaulted{7}, "Field.Tries")
+}
+
+func TestTheAddressOfASocketIsStoredAsAResult(t *testing.T) {
+	client, queue, ctx := connect(t, queen.Options{})
+	listener, err := net.Listen("tcp4", "127.0.0.1:0")
+	ok(t, err)
+	defer listener.Close()
+	address := listener.Addr().(*net.TCPAddr).IP
+	kind := queen.Kind[int, net.IP]{Name: "a", Queue: queue, ResultTTL: time.Hour}
+	runKinds(ctx, t, client, queen.KindWorkerOptions{}, kind.Handle(func(context.Context, *queen.Job[int]) (net.IP, error) { return address, nil }))
+	result, err := enqueue(ctx, t, client, kind, 1, atOnce).Result(ctx, "g")
+	ok(t, err)
+	expect(t, result.Equal(address), true)
 }
 
 func TestAnErrorOfValidateQuotesNoValue(t *testing.T) {

@@ -81,6 +81,14 @@ type visited map[[2]reflect.Value]bool
 
 // compare takes two values of one type.
 func (seen visited) compare(given, decoded reflect.Value) *difference {
+	found := seen.compareExactly(given, decoded)
+	if found != nil && isNormalized(given, decoded) {
+		return nil
+	}
+	return found
+}
+
+func (seen visited) compareExactly(given, decoded reflect.Value) *difference {
 	t := given.Type()
 	switch {
 	case t == rawType:
