@@ -1,13 +1,18 @@
-"""Django, gunicorn and gevent, with PostgreSQL. The slow tier starts the server, and names this file to pytest."""
+"""Django, gunicorn, gevent and asyncpg. The slow tier starts PostgreSQL, and names this file to pytest."""
 
 import asyncio
 import os
 import re
+from uuid import UUID
 
+import asyncpg
 import httpx
 import psycopg
 import pytest
-from conftest import PATIENCE, exit_code, stored, until
+from conftest import PATIENCE, exit_code, stored, until, working
+from psycopg.conninfo import conninfo_to_dict
+
+from queen_client import JobKind
 
 pytestmark = pytest.mark.anyio
 
@@ -184,3 +189,18 @@ async def test_a_job_closes_its_django_connection_as_a_request_does(programs, ad
     await until(table.rows)
     await until(lambda: not table.connections())
     assert not program.has_ended()
+
+
+async def test_a_uuid_of_asyncpg_is_a_payload_and_a_result(client, queue):
+    server = conninfo_to_dict(os.environ["DATABASE_URL"])
+    database = await asyncpg.connect(database=server.pop("dbname"), **server)
+    given = await database.fetchval("SELECT gen_random_uuid()")
+    await database.close()
+    kind = JobKind("pair", UUID, queue=queue, group="g", key=str, result=list[UUID], result_ttl=60)
+
+    async def pair(payload, job):
+        return [payload, given]
+
+    job = await client.enqueue(kind, given)
+    async with working(client.worker_for([kind.handle(pair)])):
+        assert await job.result() == [given, given]

@@ -2,28 +2,34 @@
 
 import json
 import traceback
-from dataclasses import dataclass, field
+import warnings
+from dataclasses import dataclass, field, make_dataclass
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 from enum import StrEnum
-from typing import Annotated, Any, Generic, Literal, TypedDict, TypeVar
+from typing import Annotated, Any, Generic, Literal, NewType, TypedDict, TypeVar
 from uuid import UUID
+from zoneinfo import ZoneInfo
 
 import pytest
 from conftest import consume, dead_letters, working
 from pydantic import (
     AfterValidator,
     BaseModel,
+    Discriminator,
     Field,
     RootModel,
     SecretBytes,
     SecretStr,
+    Tag,
     TypeAdapter,
     create_model,
     field_serializer,
 )
+from typing_extensions import TypeAliasType
 
 from queen_client import DeadLetter, Invalid, JobFailed, JobKind, Json
+from queen_client._decoding import decode
 from queen_client.testing import RecordingClient, make_job
 
 pytestmark = pytest.mark.anyio
@@ -196,6 +202,93 @@ def test_a_validator_that_only_calls_the_model_has_its_faults(value):
 )
 def test_a_type_adapter_has_the_faults_of_its_records(hint, value, text):
     assert text in refusal(delivered, hint, value, TypeAdapter(hint).validate_python)
+
+
+def subclass(cls):
+    return type("Subclass", (cls,), {})
+
+
+@pytest.mark.parametrize(
+    ("hint", "value"),
+    [
+        (UUID, subclass(UUID)(int=1)),
+        (Decimal, subclass(Decimal)("1.10")),
+        (date, subclass(date)(2030, 1, 2)),
+        (datetime, subclass(datetime)(2030, 1, 2, tzinfo=UTC)),
+        (datetime, subclass(datetime)(2030, 10, 27, 2, 30, tzinfo=ZoneInfo("Europe/Rome"), fold=1)),
+    ],
+)
+def test_a_subclass_of_a_scalar_arrives_as_its_declared_type(hint, value):
+    box = make_dataclass("Box", [("it", hint | None)])
+    for got in delivered(hint, value), delivered(box, box(value)).it, delivered(*own(hint, value)).it:
+        assert type(got) is hint and str(got) == str(value)
+
+
+def test_a_datetime_is_not_a_date():
+    assert "payload is not a valid date" in refusal(delivered, date, datetime(2030, 1, 2))
+
+
+class Cat(BaseModel):
+    type: Literal["cat"] = "cat"
+
+
+class Dog(BaseModel):
+    type: Literal["dog"] = "dog"
+    price: Decimal = Decimal(0)
+
+
+Pet = Annotated[Cat | Dog, Field(discriminator="type")]
+Signed = Annotated[
+    Annotated[Paid, Tag("paid")] | Annotated[Repaid, Tag("repaid")],
+    Discriminator(lambda it: "paid" if dict(it)["cents"] > 0 else "repaid"),
+]
+Ids = TypeAliasType("Ids", list[UUID])
+Many = TypeAliasType("Many", list[T], type_params=(T,))
+
+
+@pytest.mark.parametrize(
+    ("hint", "value"),
+    [
+        (Ids, [UUID(int=1)]),
+        (Ids | None, [UUID(int=1)]),
+        (Many[Charge], [Charge(1)]),
+        (Many, [1]),
+        (TypeAliasType("Alias", Paid), Paid(cents=1)),
+        (TypeAliasType("Alias", Pet), Dog()),
+        (NewType("Id", UUID), UUID(int=1)),
+        (NewType("Inner", NewType("Outer", Speed)), Speed.FAST),
+        (Annotated[Charge, "a note"], Charge(1)),
+        (Annotated[int, Field(gt=0)], 1),
+        (Pet, Dog(price=Decimal("1.10"))),
+        (list[Pet], [Dog(), Cat()]),
+        (Signed, Repaid(cents=-1)),
+    ],
+)
+def test_an_alias_or_an_annotation_stands_for_its_type(hint, value):
+    got = delivered(hint, value)
+    assert (type(got), got) == (type(value), value)
+
+
+def test_an_alias_or_an_annotation_keeps_the_checks_of_its_type():
+    assert "payload[0] is not a valid UUID" in refusal(delivered, Ids, [CODE])
+    assert "payload[0] would arrive as Charge" in refusal(delivered, Many[Charge | Refund], [Refund(1, CODE)])
+    assert "greater than 0" in refusal(delivered, Annotated[int, Field(gt=0)], 0)
+    assert "payload would arrive as Paid" in refusal(delivered, Signed, Repaid(cents=1))
+    assert "union_tag_invalid" in refusal(delivered, Pet, {"type": CODE})
+    assert "discriminator" in refusal(delivered, Pet, {})
+    digits = "0.10000000000000000001"
+    data = decode(f'{{"type":"dog","price":{digits}}}', keeps_digits=True)
+    assert JobKind("k", Pet, queue="q")._read(data).price == Decimal(digits)
+
+
+def test_a_deprecated_field_is_compared_without_a_warning():
+    old = model(int, Field(deprecated="use another"))
+    scaled = model(Annotated[int, AfterValidator(lambda it: it * 100)], Field(deprecated=True))
+    with warnings.catch_warnings():
+        warnings.simplefilter("error")
+        assert delivered(old, old(it=1)) == delivered(old, old(it=1), old.model_validate) == old(it=1)
+        assert delivered(list[old], [old(it=1)]) == [old(it=1)]
+        assert "payload.it would arrive with another value" in refusal(delivered, scaled, scaled(it=1))
 
 
 def test_a_validator_may_convert_on_purpose():

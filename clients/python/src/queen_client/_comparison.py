@@ -70,7 +70,7 @@ class Comparison:
 
     def _check_record(self, hints: list[Any], sent: Any, fields: dict[str, Any], got: Any, path: str) -> None:
         if type(sent) is type(got) or _generic_origin(type(sent)) is _generic_origin(type(got)):
-            declared, arrived = field_hints(got.__class__), getattr(got, "__pydantic_extra__", None) or {}
+            declared, arrived = field_hints(got.__class__), _stored(got)
             for name, item in fields.items():
                 if not _is_same_scalar(item, other := arrived[name] if name in arrived else getattr(got, name, ...)):
                     self.check([declared.get(name, Any)], item, other, f"{path}.{name}")
@@ -167,11 +167,20 @@ def _fields(value: Any) -> dict[str, Any] | None:
     """Of a dataclass or a model, without those that it leaves out on purpose."""
     if (declared := _declared_fields(value.__class__)) is None:
         return None
-    fields = {}
+    fields, stored = {}, _stored(value)
     for name, is_excluded in declared:
-        if (item := getattr(value, name, ...)) is not ... and not (is_excluded and is_excluded(item)):
+        item = stored[name] if name in stored else getattr(value, name, ...)
+        if item is not ... and not (is_excluded and is_excluded(item)):
             fields[name] = item
     return fields | extra if (extra := getattr(value, "__pydantic_extra__", None)) else fields
+
+
+def _stored(value: Any) -> dict[str, Any]:
+    """The values that a model holds. Reading them as attributes would warn of each deprecated field."""
+    if (extra := getattr(value, "__pydantic_extra__", ...)) is ...:
+        return {}
+    fields: dict[str, Any] = value.__dict__
+    return fields | extra if extra else fields
 
 
 @functools.lru_cache(1024)
@@ -232,10 +241,10 @@ def _is_same_scalar(sent: Any, got: Any) -> bool:
 def _are_equal(sent: Any, got: Any) -> bool:
     if isinstance(sent, bool) != isinstance(got, bool):
         return False
+    # Neither NaN nor a time in a repeated hour equals its copy.
+    if isinstance(got, Decimal | date | time) and isinstance(sent, type(got)) and json_form(sent) == json_form(got):
+        return True
     if type(sent) is type(got):
-        # Neither NaN nor a time in a repeated hour equals its copy.
-        if isinstance(sent, Decimal | date | time) and str(sent) == str(got):
-            return True
         if isinstance(sent, float) and math.isnan(sent):
             return math.isnan(got)
         if sent.__class__.__eq__ is object.__eq__ and not isinstance(sent, Enum):

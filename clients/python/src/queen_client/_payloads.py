@@ -3,10 +3,10 @@
 import functools
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from datetime import date, time
+from datetime import date, datetime, time
 from decimal import Decimal
 from enum import Enum
-from typing import Any, Literal, get_args, get_origin
+from typing import Annotated, Any, Literal, get_args, get_origin
 from uuid import UUID
 
 from ._decoding import Number
@@ -31,6 +31,8 @@ def read(hint: Any, value: Any, path: str) -> Any:
         return value
     elif is_model(origin):
         return _model(origin, value, path)
+    elif origin is Annotated:
+        return _model(arguments[0], value, path).root
     elif origin in UNIONS:
         for alternative in arguments:
             with suppress(ValueError):
@@ -40,10 +42,14 @@ def read(hint: Any, value: Any, path: str) -> Any:
     elif origin in (dict, Mapping) and isinstance(value, dict):
         return {read(arguments[0], key, path): read(arguments[1], it, f"{path}[{key!r}]") for key, it in value.items()}
     elif isinstance(origin, type) and issubclass(origin, UUID | Decimal | date | time | Enum):
+        # Database drivers return subclasses of these types. A `datetime` is a `date` too, but has another JSON form.
+        if isinstance(value, origin) and isinstance(value, datetime) == issubclass(origin, datetime):
+            return value
         if isinstance(value, float) and issubclass(origin, Decimal):
             value = value.text if isinstance(value, Number) else float.__repr__(value)
+        build: Any = getattr(origin, "fromisoformat", origin)
         with suppress(ValueError, TypeError, AttributeError, ArithmeticError):
-            return value if type(value) is origin else getattr(hint, "fromisoformat", hint)(value)
+            return build(value)
     elif origin not in (Literal, list, Sequence, dict, Mapping):
         raise Unsupported(f"cannot build {path}, of the type {hint!r}, from JSON: use a Pydantic model or a validator")
     raise Mismatch(f"{path} is not a valid {hint.__name__ if isinstance(hint, type) else hint}")

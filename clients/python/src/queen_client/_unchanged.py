@@ -10,7 +10,7 @@ from types import MemberDescriptorType, NoneType
 from typing import Any, Literal
 from uuid import UUID
 
-from ._hints import PLAIN, UNIONS, parts
+from ._hints import PLAIN, UNIONS, aliased, parts
 from ._payloads import read
 
 Test = Callable[[Any], bool]
@@ -27,6 +27,10 @@ def is_unchanged(hint: Any, value: object) -> bool:
 
 @functools.lru_cache(4096)
 def _test(_identity: int, hint: Any) -> Test:
+    if (inner := aliased(hint)) is not None:
+        # Made on first use, because an alias can contain itself.
+        test = functools.cache(lambda: _test(id(inner), inner))
+        return lambda value: test()(value)
     origin, arguments, fields = parts(hint)
     if origin is float:
         return lambda value: type(value) in (float, int)
