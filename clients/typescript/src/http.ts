@@ -1,5 +1,6 @@
 // One HTTP exchange: on undici's connections, on those of `node:http`, or through a `fetch`.
 
+import { getEventListeners } from "node:events";
 import http from "node:http";
 import https from "node:https";
 import type { Socket } from "node:net";
@@ -87,6 +88,10 @@ function socketOf(connection: Client): Socket | undefined {
   return key && (connection as unknown as Record<symbol, Socket | undefined>)[key];
 }
 
+function removeListeners(signal: AbortSignal): void {
+  for (const listener of getEventListeners(signal, "abort")) signal.removeEventListener("abort", listener as () => void);
+}
+
 const withdrawn = () => new Error("the request was withdrawn");
 
 interface Open {
@@ -107,7 +112,9 @@ class Connections implements Connector {
     this.#prefix = pathname === "/" ? "" : pathname;
     this.#open = () => {
       const sockets = new AbortController();
-      return { connection: new Connection(origin, { connect: { ...connect, signal: sockets.signal }, headersTimeout: 0, bodyTimeout: 0 }), sockets };
+      const connection = new Connection(origin, { connect: { ...connect, signal: sockets.signal }, headersTimeout: 0, bodyTimeout: 0 });
+      // A connected socket needs no signal. Node.js would never remove its listener, and each reconnection adds one.
+      return { connection: connection.on("connect", () => removeListeners(sockets.signal)), sockets };
     };
   }
 

@@ -5,7 +5,7 @@ import { ConflictError, describe, UnavailableError } from "./errors.js";
 import { integer, text } from "./input.js";
 import { checkOptions } from "./known-options.js";
 import { noteGrant, noteRefusal } from "./lock-waits.js";
-import { now, sleepUntil, TIMER_MAX_MS } from "./time.js";
+import { now, onAbort, sleepUntil, TIMER_MAX_MS } from "./time.js";
 import { detached } from "./tracing.js";
 import { type Call, isObject, listOf, type Transport } from "./transport.js";
 import type { Writes } from "./writes.js";
@@ -220,16 +220,15 @@ export class Locks {
     }
     if (job) noteGrant(job, name);
     const lock = new Lock(this.#transport, name, owner, ttlSeconds, permit);
-    const lose = () => lock.lose();
-    cancelled?.addEventListener("abort", lose);
+    const unwatch = cancelled && onAbort(cancelled, () => lock.lose());
     if (options.renew) {
       this.#kept.add(lock);
       void detached(() => lock.keep()).then(() => {
         this.#kept.delete(lock);
-        cancelled?.removeEventListener("abort", lose);
+        unwatch?.();
       });
     }
-    if (cancelled?.aborted) lose();
+    if (cancelled?.aborted) lock.lose();
     return lock;
   }
 

@@ -3,7 +3,7 @@
 import { copy, ForbiddenError, FullError, InvalidError, type QueenError, rejection, UnavailableError } from "./errors.js";
 import type { Item } from "./outgoing.js";
 import { byTopic, pauseSlot, Repeats } from "./repeats.js";
-import { coalesced, now } from "./time.js";
+import { coalesced, now, onAbort } from "./time.js";
 import { detached } from "./tracing.js";
 import { listOf, Paused, type Progress, type Transport, unavailable, type Yielding } from "./transport.js";
 import type { VersionCheck } from "./version.js";
@@ -111,9 +111,7 @@ export class Producer<I extends Item, R extends ItemResult, Outcome> {
     });
     if (this.#queue.size === 1) this.#watchExit();
     if (!signal) return pushed;
-    const withdraw = () => this.#withdraw(entry, signal.reason);
-    signal.addEventListener("abort", withdraw);
-    return pushed.finally(() => signal.removeEventListener("abort", withdraw));
+    return pushed.finally(onAbort(signal, () => this.#withdraw(entry, signal.reason)));
   }
 
   /** A message that may have been stored is still repeated, so that later ones cannot overtake it. */

@@ -29,6 +29,25 @@ export function sharedController(): AbortController {
   return controller;
 }
 
+const callbacksOf = new WeakMap<AbortSignal, Set<() => void>>();
+
+/**
+ * Calls `callback` when the signal is aborted, and returns a function that prevents that. All callbacks
+ * share one listener, because Node.js warns if a signal of the application gets more than ten.
+ */
+export function onAbort(signal: AbortSignal, callback: () => void): () => void {
+  let callbacks = callbacksOf.get(signal);
+  if (!callbacks) callbacksOf.set(signal, (callbacks = new Set()));
+  if (callbacks.add(callback).size === 1) signal.addEventListener("abort", runCallbacks);
+  return () => {
+    if (callbacks.delete(callback) && callbacks.size === 0) signal.removeEventListener("abort", runCallbacks);
+  };
+}
+
+function runCallbacks(this: AbortSignal): void {
+  callbacksOf.get(this)?.forEach((callback) => callback());
+}
+
 /** Resolves at the given time of `now`, or as soon as the signal is aborted. */
 export async function sleepUntil(time: number, signal?: AbortSignal): Promise<void> {
   // A timer can fire a fraction of a millisecond early.

@@ -13,7 +13,7 @@ import { pathToFileURL } from "node:url";
 import { Client, InvalidError } from "queen-client";
 import { startBroker } from "queen-client/testing";
 import { direct, fill, listen, start, work } from "./host.mjs";
-import { leaseSeconds, limits, OVER_LEASE_MS, payloads, until, url } from "./support.mjs";
+import { leaseSeconds, limits, OVER_LEASE_MS, payloads, range, until, url } from "./support.mjs";
 
 /** A copy of the package that cannot find undici, like a bundle in ES module format. */
 const copy = mkdtempSync(join(tmpdir(), "queen-copy-"));
@@ -185,4 +185,40 @@ describe("the tls option", limits, () => {
   });
 
   it("cannot be combined with fetch", () => assert.throws(() => new Client(url, { tls, fetch }), InvalidError));
+});
+
+describe("abort listeners", limits, () => {
+  /** The names of the process's warnings during a test. */
+  function warningsOf(t) {
+    const names = [];
+    const note = ({ name }) => names.push(name);
+    process.on("warning", note);
+    t.after(() => process.off("warning", note));
+    return names;
+  }
+
+  it("do not pile up while a connection is opened again and again", async (t) => {
+    const warnings = warningsOf(t);
+    const response = "HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: 2\r\n\r\n{}";
+    const { client } = direct(t, { urls: await listen(t, (socket) => socket.once("data", () => socket.end(response))) });
+    for (let count = 0; count < 30; count++) await client.request("GET", "/api/v1/resources/queues");
+    assert.deepEqual(warnings, []);
+  });
+
+  it("are shared by the pushes and the locks that have one signal", async (t) => {
+    const [warnings, test] = [warningsOf(t), direct(t)];
+    await fill(test, 1);
+    const many = (call) => Promise.all(range(20).map(call));
+    await work(test, 1, async (job) => {
+      await many((n) => test.client.push(`${test.queue}-out`, n, { signal: job.signal }));
+      await many((n) => test.client.locks.acquire(`${test.queue}-${n}`, { ttlSeconds: 60, job }));
+    });
+    assert.deepEqual([warnings, test.logs], [[], []]);
+
+    const controller = new AbortController();
+    const pushes = range(20).map((n) => test.client.push(test.queue, n, { signal: controller.signal }));
+    controller.abort();
+    assert.deepEqual(new Set((await Promise.allSettled(pushes)).map(({ status }) => status)), new Set(["rejected"]));
+    assert.deepEqual(warnings, []);
+  });
 });
