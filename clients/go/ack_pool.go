@@ -18,7 +18,6 @@ const (
 	// The pool is closed for so long after a refusal of its route, and after any other failure.
 	closedAfterRefusal = time.Minute
 	closedAfterFailure = time.Second
-	versionInterval    = time.Minute
 )
 
 // ackPool lets the acks of all workers of a client share requests (rule W30). Each worker's line
@@ -37,8 +36,8 @@ type ackPool struct {
 	// isUrgent tells that a waiting ack keeps its slot. urgentPacer then applies.
 	isUrgent           bool
 	pacer, urgentPacer pacer
-	// openAt ends the pause after a failure, and versionAt is when the version may be read again.
-	openAt, versionAt time.Time
+	// openAt ends the pause after a failure.
+	openAt time.Time
 }
 
 func newAckPool(t *transport) *ackPool {
@@ -54,17 +53,9 @@ func (p *ackPool) addWorkers(count int) {
 	p.workers += count
 }
 
-// isOpen reports whether lines may offer their tickets. It never waits for the version.
+// isOpen reports whether lines may offer their tickets.
 func (p *ackPool) isOpen() bool {
-	if p.workers < 2 || p.transport.BatchSize == 1 {
-		return false
-	}
-	now, hasRoute := time.Now(), p.transport.hasAckParts.Load()
-	if !hasRoute && now.After(p.versionAt) {
-		p.versionAt = now.Add(versionInterval)
-		go p.transport.rereadVersion()
-	}
-	return hasRoute && now.After(p.openAt)
+	return p.workers > 1 && p.transport.BatchSize > 1 && time.Now().After(p.openAt)
 }
 
 func (p *ackPool) offer(l *line) {

@@ -212,22 +212,3 @@ func TestAWorkerThatGivesUpLeavesASharedRequestRunning(t *testing.T) {
 		t.Errorf("there were %d requests, and %d jobs after the stop", len(r.seen("/ack/")), len(leaving.started))
 	}
 }
-
-func TestAnOldClusterGetsNoParts(t *testing.T) {
-	old := func(exchange) (*http.Response, error) {
-		return respond(200, `{"raft":{"kinds":14,"clusterVersion":13}}`)
-	}
-	r := newRelay(t, queen.Options{}, step{"/health", old})
-	// No ack waits for the second reading.
-	r.hold("/health")
-	queen.HoldAcks(r.Client)
-	a, b := r.join("a", queen.WorkerOptions{}), r.join("b", queen.WorkerOptions{})
-	r.blockAcks()
-	a.finished <- nil
-	b.finished <- nil
-	a.expectJob(1)
-	b.expectJob(1)
-	if len(r.seen(ackParts)) > 0 {
-		t.Error("the route was used")
-	}
-}

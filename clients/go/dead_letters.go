@@ -49,19 +49,25 @@ type DeadLetterFilter struct {
 	// Key selects the partitions of one customer. The queue needs a separator.
 	Key string
 	// Error selects those whose error contains this text. Where is a filter such as
-	// "headers.kind = 'mail.send'". Both need cluster version 14.
+	// "headers.kind = 'mail.send'".
 	Error, Where string
-	// Batch selects the parts with this [Delivery.PartOf]. It needs cluster version 15.
+	// Batch selects the parts with this [Delivery.PartOf].
 	Batch string
 }
 
 func (c *Client) checkFilter(ctx context.Context, f DeadLetterFilter) error {
-	if err := checkNames(f.Queue); err != nil || f.Error+f.Where+f.Batch == "" {
+	if err := checkNames(f.Queue); err != nil || f.Batch == "" {
 		return err
-	} else if f.Batch != "" {
-		return c.requireVersion(ctx, kindsVersion, "a filter by Batch")
 	}
-	return c.requireVersion(ctx, jobsVersion, "a filter by Error or Where")
+	return c.requireVersion(ctx, kindsVersion, "a filter by Batch")
+}
+
+// versionCheckOf is strict for the filters that an old node would ignore, and so select every dead letter.
+func versionCheckOf(query url.Values) versionCheck {
+	if query.Has("error") || query.Has("where") {
+		return checkStrict
+	}
+	return checkLenient
 }
 
 func (f DeadLetterFilter) query() url.Values {
@@ -170,7 +176,7 @@ type lettersPage struct {
 func (c *Client) lettersPage(ctx context.Context, query url.Values, offset int) (page lettersPage, err error) {
 	path := "/api/v1/dlq?" + query.Encode() + "&offset=" + strconv.Itoa(offset)
 	accept := into(&page, func() bool { return page.Messages != nil })
-	_, err = c.transport.send(ctx, request{method: http.MethodGet, path: path, accept: accept})
+	_, err = c.transport.send(ctx, request{method: http.MethodGet, path: path, accept: accept, check: versionCheckOf(query)})
 	return page, err
 }
 
@@ -180,7 +186,7 @@ func (c *Client) Replay(ctx context.Context, letterID string) error {
 	return c.replay(ctx, letterID, map[string]any{}, false)
 }
 
-// ReplayFresh is like [Client.Replay], but the copy starts without the checkpoint. It needs cluster version 15.
+// ReplayFresh is like [Client.Replay], but the copy starts without the checkpoint.
 func (c *Client) ReplayFresh(ctx context.Context, letterID string) error {
 	return c.replay(ctx, letterID, map[string]any{}, true)
 }
@@ -190,15 +196,12 @@ func (c *Client) Repair(ctx context.Context, letterID string, payload any) error
 	return c.repair(ctx, letterID, payload, false)
 }
 
-// RepairFresh is like [Client.Repair], but the copy starts without the checkpoint. It needs cluster version 15.
+// RepairFresh is like [Client.Repair], but the copy starts without the checkpoint.
 func (c *Client) RepairFresh(ctx context.Context, letterID string, payload any) error {
 	return c.repair(ctx, letterID, payload, true)
 }
 
 func (c *Client) repair(ctx context.Context, letterID string, payload any, isFresh bool) error {
-	if err := c.requireVersion(ctx, jobsVersion, "Repair"); err != nil {
-		return err
-	}
 	// The payload's own type stands for that of its kind.
 	if err := refusalOf("payload", faithful.CheckOwnType(payload, c.unmarshal)); err != nil {
 		return err
@@ -216,9 +219,17 @@ func (c *Client) replay(ctx context.Context, letterID string, body map[string]an
 		}
 		body["fresh"] = true
 	}
+	encoded, failure := encode(body)
+	if failure != nil {
+		return failure
+	}
 	var response struct{ ReplayedAs json.RawMessage }
-	isComplete := func() bool { return response.ReplayedAs != nil }
-	err := c.transport.post(ctx, "/api/v1/dlq/"+segment(letterID)+"/replay", body, &response, isComplete)
+	call := request{path: "/api/v1/dlq/" + segment(letterID) + "/replay", body: encoded, accept: into(&response, func() bool { return response.ReplayedAs != nil })}
+	if _, isRepair := body["payload"]; isRepair {
+		// An old node would replay the original payload.
+		call.check = checkStrict
+	}
+	_, err := c.transport.send(ctx, call)
 	if errors.Is(err, ErrNotFound) && mayHaveTakenEffect(err) {
 		// The attempt whose response was lost has replayed it.
 		return nil
@@ -232,7 +243,7 @@ func (c *Client) ReplayAll(ctx context.Context, filter DeadLetterFilter) (int, e
 	return c.replayAll(ctx, filter, false)
 }
 
-// ReplayAllFresh is like [Client.ReplayAll], but the copies start without their checkpoints. It needs cluster version 15.
+// ReplayAllFresh is like [Client.ReplayAll], but the copies start without their checkpoints.
 func (c *Client) ReplayAllFresh(ctx context.Context, filter DeadLetterFilter) (int, error) {
 	if err := c.requireVersion(ctx, kindsVersion, "a fresh replay"); err != nil {
 		return 0, err
@@ -256,7 +267,7 @@ func (c *Client) replayAll(ctx context.Context, filter DeadLetterFilter, isFresh
 			query.Set("fresh", "true")
 		}
 		accept := into(&step, func() bool { return step.To != "" })
-		_, err := c.transport.send(ctx, request{path: "/api/v1/dlq/replay?" + query.Encode(), accept: accept})
+		_, err := c.transport.send(ctx, request{path: "/api/v1/dlq/replay?" + query.Encode(), accept: accept, check: versionCheckOf(query)})
 		return err
 	}
 	// With a fixed end, a repetition does not replay a message that has failed again meanwhile.
@@ -279,6 +290,7 @@ func (c *Client) DeleteDeadLetters(ctx context.Context, filter DeadLetterFilter)
 	}
 	var response struct{ Deleted *int }
 	accept := into(&response, func() bool { return response.Deleted != nil })
-	_, err := c.transport.send(ctx, request{method: http.MethodDelete, path: "/api/v1/dlq?" + filter.query().Encode(), accept: accept})
+	query := filter.query()
+	_, err := c.transport.send(ctx, request{method: http.MethodDelete, path: "/api/v1/dlq?" + query.Encode(), accept: accept, check: versionCheckOf(query)})
 	return *cmp.Or(response.Deleted, new(int)), err
 }

@@ -15,12 +15,11 @@ const searchInterval = 5 * time.Second
 type health struct{ Raft *raftStatus }
 
 type raftStatus struct {
-	Role           string
-	Leader         *bool
-	Term           uint64
-	Link           struct{ Role string }
-	ClusterVersion int
-	isHealthy      bool
+	Role      string
+	Leader    *bool
+	Term      uint64
+	Link      struct{ Role string }
+	isHealthy bool
 }
 
 func (s *raftStatus) serves() bool { return s != nil && s.isHealthy }

@@ -13,7 +13,7 @@ const kindHeader = "kind"
 
 // A Kind defines jobs with the payload P and the result R. Producers and handlers share it.
 // A payload that JSON would change is refused at the enqueue, and such a result makes its job a dead letter.
-// Only Name and Queue are required. Its calls need cluster version 15.
+// Only Name and Queue are required.
 type Kind[P, R any] struct {
 	// Name is the header "kind" of each job. Queue is created with the preset "jobs" if it does not exist.
 	Name, Queue string

@@ -284,27 +284,6 @@ func TestARepairForOneGroupLeavesTheStateAndResultOfAnother(t *testing.T) {
 	}
 }
 
-func TestAClusterBeforeVersion14IsRefused(t *testing.T) {
-	requests := &tap{answer: func(request string) (int, string) {
-		if strings.HasPrefix(request, "/health") {
-			return http.StatusOK, `{"raft":{"kinds":14,"clusterVersion":13}}`
-		}
-		return 0, ""
-	}}
-	client, queue, ctx := connect(t, queen.Options{Transport: requests})
-	filter := queen.DeadLetterFilter{Queue: queue, Error: "x"}
-	for index, err := range []error{
-		second(client.Debounce(ctx, "n", queen.After(time.Second).AtMost(time.Hour), queen.Message{Queue: queue})),
-		second(client.RunTimer(ctx, queue, "key")), client.Repair(ctx, "id", 1),
-		second(client.ReplayAll(ctx, filter)), second(client.DeleteDeadLetters(ctx, filter)),
-	} {
-		if failure := new(queen.Error); !errors.As(err, &failure) || failure.Code != "cluster_version" || !errors.Is(err, queen.ErrInvalid) {
-			t.Errorf("call %d returned %v", index, err)
-		}
-	}
-	expect(t, requests.count("/dlq")+requests.count("/transaction"), 0)
-}
-
 func TestAClusterBeforeVersion15IsRefusedForKinds(t *testing.T) {
 	requests := &tap{answer: func(request string) (int, string) {
 		if strings.HasPrefix(request, "/health") {

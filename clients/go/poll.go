@@ -10,9 +10,8 @@ import (
 )
 
 const (
-	// pollShort is the length of a poll that cannot be ended. A stop waits for the response,
-	// which may have a lease to release.
-	pollShort = time.Second
+	// Only the option PollTimeout makes a poll shorter than pollMin.
+	pollMin = time.Second
 	// pollMax is below the usual timeouts of proxies.
 	pollMax = 20 * time.Second
 	// The broker responds within pollOverrun after a poll's timeout, even without a leader.
@@ -63,15 +62,12 @@ func (a *pollAttempt) begin(ctx context.Context) context.Context {
 func (c *consumer) poll(slots int) {
 	var response popped
 	parse := into(&response, func() bool { return response.Messages != nil })
-	id, p := newID(), &longPoll{consumer: c, wait: pollShort}
+	wait := max(min(c.options.Lease/10*3, c.transport.Timeout-pollMin, pollMax), pollMin)
+	id, p := newID(), &longPoll{consumer: c, wait: min(wait, c.options.PollTimeout)}
 	p.ctx, p.cancel = context.WithCancel(c.requests)
-	if c.transport.canEndPolls.Load() {
-		p.wait = max(min(c.options.Lease/10*3, c.transport.Timeout-pollShort, pollMax), pollShort)
-		c.mu.Lock()
-		defer context.AfterFunc(c.popping, func() { c.endPoll(p.ctx, id) })()
-		c.mu.Unlock()
-	}
-	p.wait = min(p.wait, c.options.PollTimeout)
+	c.mu.Lock()
+	defer context.AfterFunc(c.popping, func() { c.endPoll(p.ctx, id) })()
+	c.mu.Unlock()
 	limited := make(chan struct{})
 	disarm := context.AfterFunc(c.stopping, func() { p.limitWait(); close(limited) })
 	sent, err := c.transport.call(p.ctx, request{
@@ -82,8 +78,8 @@ func (c *consumer) poll(slots int) {
 		path:     fmt.Sprintf("%s&wait=true&timeout=%d", c.popPath("pop/queue", slots), roundUp(p.wait, time.Millisecond)),
 		accept:   func(text []byte) bool { response = popped{}; return len(text) == 0 || parse(text) },
 		deadline: time.Now().Add(forever),
-		// A long poll gets no more time than a short one, so that a frozen node is left as soon.
-		timeout: pollShort + c.transport.Timeout,
+		// A long poll gets no more time than the shortest one, so that a frozen node is left as soon.
+		timeout: pollMin + c.transport.Timeout,
 		stop:    c.stopping,
 		begin:   func() bool { p.latest.Store(&pollAttempt{key: newID(), beganAt: time.Now()}); return true },
 		onSend:  func(ctx context.Context) context.Context { return p.latest.Load().begin(ctx) },

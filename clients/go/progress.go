@@ -2,7 +2,6 @@ package queen
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"time"
 )
@@ -55,9 +54,6 @@ func (c *consumer) sendProgress(tickets []*ticket) {
 }
 
 func (c *consumer) postProgress(ctx context.Context, tickets []*ticket) *Error {
-	if failure := new(Error); errors.As(c.client.requireVersion(ctx, jobsVersion, "progress"), &failure) {
-		return failure
-	}
 	if tickets = slices.DeleteFunc(slices.Clone(tickets), func(t *ticket) bool { return !t.isWanted() }); len(tickets) == 0 {
 		return nil
 	}

@@ -72,7 +72,7 @@ func (tx *Tx) commitSoFar(ctx context.Context, step *jobPlace) error {
 		taken.step, taken.err = step, cmp.Or(tx.checkpointErr, taken.err)
 		tx.checkpointErr = errors.New("the handler has returned during a checkpoint")
 	}
-	err := cmp.Or(tx.add(nil, take), tx.client.requireVersion(ctx, jobsVersion, "a checkpoint"))
+	err := tx.add(nil, take)
 	if err == nil {
 		_, err = tx.client.commitWrites(ctx, taken)
 	}

@@ -21,7 +21,7 @@ func After(delay time.Duration) When {
 }
 
 // AtMost limits the wait of a timer from [After] that replaces another, as in a debounce. It fires at
-// most this long after the first of those that it has replaced. This needs cluster version 14.
+// most this long after the first of those that it has replaced.
 func (w When) AtMost(wait time.Duration) When {
 	w.maxWaitMs = After(wait).delayMs
 	return w
@@ -63,7 +63,7 @@ func (tx *Tx) later(ctx context.Context, when When, message Message, debounce st
 	}
 	// A token that is limited to some partitions needs a key of this form, without a further slash.
 	key := it.Partition + "/" + name
-	return key, tx.addTimer(ctx, key, when, it, err)
+	return key, tx.addTimer(key, when, it, err)
 }
 
 // Schedule sets a timer that pushes the message. It replaces the queue's timer with the same key.
@@ -78,17 +78,15 @@ func (tx *Tx) Schedule(ctx context.Context, key string, when When, message Messa
 	if err == nil {
 		it, err = message.item("", id)
 	}
-	return tx.addTimer(ctx, key, when, it, cmp.Or(checkNames(key), err))
+	return tx.addTimer(key, when, it, cmp.Or(checkNames(key), err))
 }
 
-func (tx *Tx) addTimer(ctx context.Context, key string, when When, it item, err error) error {
+func (tx *Tx) addTimer(key string, when When, it item, err error) error {
 	if when == (When{}) {
 		err = invalid("a timer needs a time from After, At or Cron")
 	}
 	if when.maxWaitMs != nil && (when.delayMs == nil || *when.maxWaitMs < *when.delayMs) {
 		err = invalid("AtMost needs a time from After, and must not be below its delay")
-	} else if when.maxWaitMs != nil && err == nil {
-		err = tx.client.requireVersion(ctx, jobsVersion, "AtMost")
 	}
 	timer := struct {
 		item
@@ -157,7 +155,7 @@ func (c *Client) CancelTimer(ctx context.Context, queue, key string) (bool, erro
 // RunTimer fires a timer now, and returns the ID of its message. A recurring one keeps its schedule.
 // The error is [ErrNotFound] if no such timer is pending.
 func (c *Client) RunTimer(ctx context.Context, queue, key string) (string, error) {
-	if err := cmp.Or(checkNames(queue, key), c.requireVersion(ctx, jobsVersion, "RunTimer")); err != nil {
+	if err := checkNames(queue, key); err != nil {
 		return "", err
 	}
 	text := mustEncode(map[string]string{"op": "run", "queue": queue, "timerKey": key, "txn": newID()})

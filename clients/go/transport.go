@@ -45,12 +45,8 @@ type transport struct {
 	consumer string
 	tokens   tokens
 	// alive ends when the client is closed.
-	alive context.Context
-	end   context.CancelFunc
-	// canEndPolls tells whether the response to the latest poll said so.
-	canEndPolls atomic.Bool
-	// hasAckParts tells that a node's /health has shown the cluster version of that route.
-	hasAckParts   atomic.Bool
+	alive         context.Context
+	end           context.CancelFunc
 	ownsTransport bool
 	// failures counts how often a failure has moved the client since its last success.
 	failures atomic.Int64
@@ -447,9 +443,6 @@ func (t *transport) checkedExchange(ctx context.Context, index int, r request, t
 	t.note(index, response)
 	if response.StatusCode/100 == 2 && r.accept(text) {
 		node.served(r.path, response.Header["Queen-Forwarded"] != nil)
-		if r.pollID != "" {
-			t.canEndPolls.Store(response.Header["Queen-Can-End-Polls"] != nil)
-		}
 		if isUnchecked && !node.isSupported.Load() {
 			node.hidesVersion.Store(true)
 		}

@@ -10,17 +10,11 @@ import (
 	"time"
 )
 
-// kindsMin is the raft.kinds of release 0.8.0.
-const kindsMin = 14
-
-// jobsVersion is the cluster version that has progress, checkpoints, repairs and the longest wait of a timer.
-const jobsVersion = 14
+// kindsMin is the raft.kinds of release 0.9.0.
+const kindsMin = 15
 
 // kindsVersion is the cluster version in which the broker enqueues and reads the jobs of a kind.
 const kindsVersion = 15
-
-// ackPartsVersion is the cluster version in which the acks of several workers can share a request.
-const ackPartsVersion = 14
 
 // clusterVersion is the highest version that the cluster has shown. A cluster never returns to a lower one.
 type clusterVersion struct {
@@ -63,20 +57,6 @@ func (c *Client) requireVersion(ctx context.Context, version int64, feature stri
 	return nil
 }
 
-func (t *transport) noteVersion(clusterVersion int) {
-	if clusterVersion >= ackPartsVersion {
-		t.hasAckParts.Store(true)
-	}
-}
-
-// rereadVersion notices an upgrade of the cluster. Its failure does not move the client.
-func (t *transport) rereadVersion() {
-	index, _ := t.choose(new(detour))
-	if status := t.statusOf(index); status != nil {
-		t.noteVersion(status.ClusterVersion)
-	}
-}
-
 // versionCheck is what a request needs to know about its node (rule R12).
 type versionCheck int
 
@@ -94,7 +74,7 @@ func (n *node) needsCheck(r request) bool {
 	return !isPassed && r.check != checkNone && r.path != "/health"
 }
 
-// checkVersion refuses a node that is older than 0.8.0, which would ignore some fields.
+// checkVersion refuses a node that is older than 0.9.0, which would ignore some fields.
 func (t *transport) checkVersion(ctx context.Context, index int, check versionCheck, token *token) *Error {
 	response, text, err := t.exchange(ctx, index, request{method: http.MethodGet, path: "/health"}, token, new(bytes.Buffer))
 	if err != nil {
@@ -107,19 +87,15 @@ func (t *transport) checkVersion(ctx context.Context, index int, check versionCh
 	}
 	var body struct {
 		Version string
-		Raft    struct {
-			Kinds          *int
-			ClusterVersion int
-		}
+		Raft    struct{ Kinds *int }
 	}
 	hasVersion := json.Unmarshal(text, &body) == nil && body.Raft.Kinds != nil
 	switch url := t.urls[index]; {
 	case hasVersion && *body.Raft.Kinds < kindsMin:
-		const text = "%s runs release %s (cluster version %d): upgrade the broker to 0.8.0 or later"
+		const text = "%s runs release %s (cluster version %d): upgrade the broker to 0.9.0 or later"
 		return invalid(text, url, cmp.Or(body.Version, "unknown"), *body.Raft.Kinds).withCode("cluster_version")
 	case hasVersion:
 		t.nodes[index].isSupported.Store(true)
-		t.noteVersion(body.Raft.ClusterVersion)
 	case check == checkStrict && response.StatusCode == http.StatusUnauthorized:
 		err = refusal(url, response.StatusCode, text)
 		err.MayHaveTakenEffect = false

@@ -20,7 +20,7 @@ import (
 func TestAWaitingCallEndsAtItsDeadlineWithTheBrokersReason(t *testing.T) {
 	t.Parallel()
 	refuse := func(r *http.Request) (*http.Response, error) {
-		return respond(http.StatusServiceUnavailable, `{"error":"no key","raft":{"kinds":14}}`)
+		return respond(http.StatusServiceUnavailable, `{"error":"no key","raft":{"kinds":15}}`)
 	}
 	client, err := queen.New([]string{url}, queen.Options{Transport: roundTrip(refuse), Deadline: 2 * time.Second})
 	ok(t, err)

@@ -381,10 +381,10 @@ async def test_a_fresh_replay_starts_without_the_checkpoint(admin, connect, queu
     assert seen == [None, 1, None]
 
 
-async def test_an_older_cluster_is_refused_before_it_ignores_a_field(proxy, queue):
+async def test_an_older_node_is_refused_before_it_ignores_a_field(proxy, queue):
     async def older(seen, forward):
         if seen.path == "/health":
-            return httpx.Response(200, json={"raft": {"kinds": 14, "clusterVersion": 13}})
+            return httpx.Response(200, json={"raft": {"kinds": 14, "clusterVersion": 14}})
         return httpx.Response(404, json={"error": "no such route", "code": "no_such_route"})
 
     usual, proxy.hook = proxy.hook, older

@@ -165,14 +165,3 @@ async def test_hanging_acks_do_not_hold_up_another_worker(team, proxy):
         await last.reach(1)
         for gate in gates:
             gate.open.set()
-
-
-async def test_an_old_cluster_gets_no_parts(team, proxy, monkeypatch):
-    # Any use of the pool fails its worker.
-    monkeypatch.delattr(_ack_pool.AckPool, "turn")
-    old = answer(200, {"raft": {"kinds": 14, "clusterVersion": 13}})
-    proxy.hook = lambda seen, forward: old(seen, forward) if seen.path == "/health" else forward()
-    async with team(2) as members:
-        for member in members:
-            member.finish()
-            await member.reach(1)

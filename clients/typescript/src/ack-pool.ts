@@ -6,8 +6,6 @@ import { now } from "./time.js";
 import { detached } from "./tracing.js";
 import type { Transport } from "./transport.js";
 
-const PARTS_VERSION = 14;
-const VERSION_INTERVAL_MS = 60_000;
 /** A waiting ack keeps its slot, so it waits no longer than this for the requests of other workers. */
 const HOLD_MS = 5;
 /** The pool is closed for so long after a refusal of its route, and after any other failure. */
@@ -34,21 +32,14 @@ export class AckPool {
   #isDue = false;
   #timer: NodeJS.Timeout | undefined;
   #openAt = 0;
-  #versionAt = now() + VERSION_INTERVAL_MS;
 
   constructor(transport: Transport) {
     this.#transport = transport;
   }
 
-  /** Whether workers may offer their acks. It never waits for the version. */
+  /** Whether workers may offer their acks. */
   isOpen(): boolean {
-    if (this.workers < 2 || this.#transport.settings.batchSize === 1) return false;
-    if (this.#transport.clusterVersion >= PARTS_VERSION) return now() >= this.#openAt;
-    if (now() >= this.#versionAt) {
-      this.#versionAt = now() + VERSION_INTERVAL_MS;
-      void detached(() => this.#transport.rereadVersion());
-    }
-    return false;
+    return this.workers > 1 && this.#transport.settings.batchSize > 1 && now() >= this.#openAt;
   }
 
   offer(line: Pooled): void {

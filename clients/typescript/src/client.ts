@@ -11,7 +11,6 @@ import { DeadLetters } from "./dead-letters.js";
 import { type Draft, draftOf, type EnqueueOptions, enqueuing, type JobItem, type RecurringOptions } from "./enqueue.js";
 import { fromEnvironment } from "./environment.js";
 import { InvalidError, NotFoundError } from "./errors.js";
-import { requireVersion } from "./features.js";
 import type { BatchHandler, Handler } from "./handler.js";
 import { checkHandler, integer, json, type PushOptions, type Query, text, withQuery } from "./input.js";
 import { JobHandle, type Origin } from "./job-handle.js";
@@ -185,10 +184,8 @@ export class Client {
    * the key after its last slash.
    */
   async pushLater(queue: string, data: unknown, options: LaterOptions): Promise<string> {
-    const send = (timer: string, key: string, target: string): Promise<string> => {
-      const check = "delayMs" in options && options.maxWaitMs !== undefined ? requireVersion(this.#transport, 14, "maxWaitMs") : undefined;
-      return this.#commits.write("timers", timerName(target, key), timer, check).then(() => key);
-    };
+    const send = (timer: string, key: string, target: string): Promise<string> =>
+      this.#commits.write("timers", timerName(target, key), timer).then(() => key);
     return this.#track(pushingLater(this.#transport.settings, queue, data, options, send));
   }
 

@@ -50,10 +50,10 @@ export class Commits {
     });
   }
 
-  /** Commits one operation on the named key or timer, after `check` has passed, and returns its result. */
-  async write<T>(list: "kv" | "timers", name: string, operation: string, check?: Promise<void>): Promise<T> {
+  /** Commits one operation on the named key or timer, and returns its result. */
+  async write<T>(list: "kv" | "timers", name: string, operation: string): Promise<T> {
     const encoded = { body: bodyOf(list, [operation]), names: [name], hasPushes: false };
-    return (await this.commit<T>(encoded.names, check?.then(() => encoded) ?? encoded)).at(-1)!;
+    return (await this.commit<T>(encoded.names, encoded)).at(-1)!;
   }
 
   /** Returns the results of the operations. The call takes its place for `names` at once, also if it is encoded later. */

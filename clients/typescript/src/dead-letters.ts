@@ -9,6 +9,7 @@ import { checkOptions } from "./known-options.js";
 import { encodePayload } from "./outgoing.js";
 import { payloadTexts } from "./payloads.js";
 import { having, type Transport } from "./transport.js";
+import { VersionCheck } from "./version.js";
 
 const PAGE_MAX = 1000;
 const FILTER_OPTIONS = new Set(["group", "partition", "key", "from", "to", "error", "where"]);
@@ -57,11 +58,14 @@ export interface ReplayOptions {
   fresh?: boolean;
 }
 
-async function queryOf(transport: Transport, queue: string, { group, partition, key, from, to, error, where }: DeadLetterFilter): Promise<Query> {
+function queryOf(queue: string, { group, partition, key, from, to, error, where }: DeadLetterFilter): Query {
   for (const [name, value] of Object.entries({ key, error, where })) if (value !== undefined) text(name, value);
-  const query = { queue: text("queue", queue), consumerGroup: group, partition, key, from, to, error, where };
-  if (error !== undefined || where !== undefined) await requireVersion(transport, 14, "a filter by error or where");
-  return query;
+  return { queue: text("queue", queue), consumerGroup: group, partition, key, from, to, error, where };
+}
+
+/** An old node would ignore these filters, and select every dead letter. */
+function versionCheckOf({ error, where }: Query): VersionCheck {
+  return error === undefined && where === undefined ? VersionCheck.lenient : VersionCheck.strict;
 }
 
 /** The field of a request. A node before version 15 would ignore it. */
@@ -103,13 +107,13 @@ export class DeadLetters {
     options: DeadLetterFilter & { limit?: number; offset?: number } = {},
   ): Promise<DeadLetterEntry<T>[]> {
     checkOptions("list", options, LIST_OPTIONS);
-    return (await this.#page<T>({ ...(await queryOf(this.#transport, queue, options)), limit: options.limit, offset: options.offset })).letters;
+    return (await this.#page<T>({ ...queryOf(queue, options), limit: options.limit, offset: options.offset })).letters;
   }
 
   /** The current matches, with the oldest failure first, so that replaying them one by one keeps the order of each partition (rule J4). */
   async *iterate<T = unknown>(queue: string, filter: DeadLetterFilter = {}): AsyncIterableIterator<DeadLetterEntry<T>> {
     checkOptions("iterate", filter, FILTER_OPTIONS);
-    let range: Query = { ...(await queryOf(this.#transport, queue, filter)), limit: PAGE_MAX };
+    let range: Query = { ...queryOf(queue, filter), limit: PAGE_MAX };
     let page = await this.#page<T>(range);
     if (page.letters.length < page.total) {
       // With a fixed end, a copy that fails again is not visited.
@@ -153,7 +157,7 @@ export class DeadLetters {
 
   async #page<T>(query: Query): Promise<Page<T>> {
     const path = withQuery("/api/v1/dlq", { ...query, batch: this.#batch });
-    const call = { method: "GET", path, accepts: having("messages") };
+    const call = { method: "GET", path, accepts: having("messages"), versionCheck: versionCheckOf(query) };
     const { body, text: response } = await this.#transport.send<{ messages: DeadLetterEntry<T>[]; total: number }>(call);
     const [texts, { decode }] = [payloadTexts(response), this.#transport.settings];
     const letters = body.messages.map((letter, index) => {
@@ -178,10 +182,10 @@ export class DeadLetters {
     let body = JSON.stringify({ failedGroupOnly, fresh });
     if (repair !== undefined) {
       body = `${JSON.stringify({ failedGroupOnly: failedGroupOnly ?? true, fresh }).slice(0, -1)},"payload":${repair}}`;
-      await requireVersion(this.#transport, 14, "a replay with a payload");
     }
+    const versionCheck = repair === undefined ? VersionCheck.lenient : VersionCheck.strict;
     try {
-      await this.#transport.send({ path, body, accepts: having("replayedAs") });
+      await this.#transport.send({ path, body, accepts: having("replayedAs"), versionCheck });
     } catch (error) {
       // The attempt whose response was lost has removed the dead letter.
       if (!(error instanceof NotFoundError && error.mayHaveTakenEffect)) throw error;
@@ -191,11 +195,11 @@ export class DeadLetters {
   /** Replays the current matches, each partition in order, and resolves to their number. */
   async replayAll(queue: string, options: DeadLetterFilter & ReplayOptions = {}): Promise<number> {
     checkOptions("replayAll", options, REPLAY_ALL_OPTIONS);
-    const filter = await queryOf(this.#transport, queue, options);
+    const filter = queryOf(queue, options);
     const fresh = await freshOf(this.#transport, options);
     const send = async (more: Query) => {
       const query = { ...filter, batch: this.#batch, failedGroupOnly: options.failedGroupOnly, fresh, ...more };
-      const call = { path: withQuery("/api/v1/dlq/replay", query), accepts: having("remaining") };
+      const call = { path: withQuery("/api/v1/dlq/replay", query), accepts: having("remaining"), versionCheck: versionCheckOf(query) };
       return (await this.#transport.send<{ matched: number; remaining: number; to: string }>(call)).body;
     };
     // The dry run fixes the end of the range, so that a repetition does not replay a copy that has failed again.
@@ -207,7 +211,8 @@ export class DeadLetters {
   /** Deletes every match, and resolves to their number. After a lost response, that number can be too low. */
   async deleteAll(queue: string, filter: DeadLetterFilter = {}): Promise<number> {
     checkOptions("deleteAll", filter, FILTER_OPTIONS);
-    const path = withQuery("/api/v1/dlq", await queryOf(this.#transport, queue, filter));
-    return (await this.#transport.send<{ deleted: number }>({ method: "DELETE", path, accepts: having("deleted") })).body.deleted;
+    const query = queryOf(queue, filter);
+    const call = { method: "DELETE", path: withQuery("/api/v1/dlq", query), accepts: having("deleted"), versionCheck: versionCheckOf(query) };
+    return (await this.#transport.send<{ deleted: number }>(call)).body.deleted;
   }
 }

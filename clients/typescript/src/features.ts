@@ -4,7 +4,7 @@ import { copy, InvalidError, type QueenError } from "./errors.js";
 import { type Call, having, type Transport } from "./transport.js";
 
 /** The release that brings each cluster version. */
-const RELEASES = { 14: "0.8.0", 15: "0.9.0" };
+const RELEASES = { 15: "0.9.0" };
 
 type Limits = Pick<Call, "deadline" | "signal">;
 type Health = { raft: { clusterVersion?: number } | null };

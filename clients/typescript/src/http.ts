@@ -14,7 +14,7 @@ const IDLE_MAX = 256;
 const IDLE_MS = 4000;
 /** Failures of `fetch` that happen before a request is written. */
 const NOT_SENT = ["ECONNREFUSED", "ENOTFOUND", "EAI_AGAIN", "UND_ERR_CONNECT_TIMEOUT"];
-const HEADER_LENGTHS = ["queen-warning", "retry-after", "queen-forwarded", "queen-can-end-polls"].map((name) => name.length);
+const HEADER_LENGTHS = ["queen-warning", "retry-after", "queen-forwarded"].map((name) => name.length);
 
 export interface HttpResponse {
   status: number;
@@ -22,7 +22,6 @@ export interface HttpResponse {
   warnings?: string[];
   retryAfter?: string;
   isForwarded?: boolean;
-  canEndPolls?: boolean;
 }
 
 export interface Exchange {
@@ -170,7 +169,6 @@ function readHeaders(response: HttpResponse, fields: Buffer[]): void {
     if (name === "queen-warning") (response.warnings ??= []).push(value);
     else if (name === "retry-after") response.retryAfter = value;
     else if (name === "queen-forwarded") response.isForwarded = true;
-    else if (name === "queen-can-end-polls") response.canEndPolls = true;
   }
 }
 
@@ -211,8 +209,7 @@ class BuiltIn implements Connector {
           const [warnings, retryAfter] = [response.headersDistinct["queen-warning"], response.headers["retry-after"]];
           exchange.abort = undefined;
           const isForwarded = "queen-forwarded" in response.headers;
-          const canEndPolls = "queen-can-end-polls" in response.headers;
-          resolve({ status: response.statusCode!, text: Buffer.concat(chunks).toString(), warnings, retryAfter, isForwarded, canEndPolls });
+          resolve({ status: response.statusCode!, text: Buffer.concat(chunks).toString(), warnings, retryAfter, isForwarded });
         });
       });
     });
@@ -245,8 +242,7 @@ class Fetcher implements Connector {
       const warnings = response.headers.get("queen-warning")?.match(/(?:"(?:\\.|[^"\\])*"|\([^)]*\)|[^,]|,(?! ))+/g) ?? undefined;
       const retryAfter = response.headers.get("retry-after") ?? undefined;
       const isForwarded = response.headers.has("queen-forwarded");
-      const canEndPolls = response.headers.has("queen-can-end-polls");
-      return { status: response.status, text: await response.text(), warnings, retryAfter, isForwarded, canEndPolls };
+      return { status: response.status, text: await response.text(), warnings, retryAfter, isForwarded };
     } catch (error) {
       const { name, cause } = Object(error) as Error;
       const reason = name === "TypeError" && cause ? cause : error;

@@ -11,7 +11,6 @@ export interface Status {
   term: number;
   /** Tells a cluster from its standby. */
   link: string;
-  clusterVersion?: number;
 }
 
 /** The index of the first other node that leads the cluster of `nodes[0]`. */
@@ -45,9 +44,9 @@ export async function statusOf(node: Connector, signal: AbortSignal): Promise<St
 
 function parse({ status, text }: HttpResponse): Status | null {
   try {
-    const { raft } = JSON.parse(text) as { raft: { role: string; leader?: boolean; term: number; clusterVersion?: number; link?: { role?: string } } };
+    const { raft } = JSON.parse(text) as { raft: { role: string; leader?: boolean; term: number; link?: { role?: string } } };
     const link = raft.link?.role ?? "primary";
-    return { isHealthy: status === 200, isLeader: raft.role.includes("leader"), knowsLeader: raft.leader !== false, term: raft.term, link, clusterVersion: raft.clusterVersion };
+    return { isHealthy: status === 200, isLeader: raft.role.includes("leader"), knowsLeader: raft.leader !== false, term: raft.term, link };
   } catch {
     return null;
   }

@@ -6,8 +6,7 @@ import type { LostPops } from "./lost-pops.js";
 import { now, sleepUntil } from "./time.js";
 import type { PopKeys, Progress, Transport } from "./transport.js";
 
-/** The length of a poll that cannot be ended. A stop waits for its response. */
-const SHORT_MS = 1000;
+const SHORTEST_MS = 1000;
 /** Below the usual timeouts of proxies. */
 const LONGEST_MS = 20_000;
 /** An end is repeated, because a new leader does not know of it. */
@@ -23,12 +22,11 @@ const STOP_WAIT_MIN_MS = 2000;
 export class Poll implements PopKeys {
   readonly id: string = randomUUID();
   readonly waitMs: number;
-  /** A long poll gets no more time than a short one, so that a frozen node is left as soon. */
+  /** A long poll gets no more time than the shortest one, so that a frozen node is left as soon. */
   readonly timeoutMs: number;
   /** `isUncertain` tells whether the running attempt was sent. */
   readonly progress: Progress = { isWanted: () => true, isUncertain: false };
   readonly #transport: Transport;
-  readonly #canEnd: boolean;
   #ending: AbortController | undefined;
   readonly #lostPops: LostPops;
   readonly #abandoned = new AbortController();
@@ -41,12 +39,11 @@ export class Poll implements PopKeys {
   constructor(transport: Transport, lostPops: LostPops, leaseMs: number, limitMs: number, onAttempt: (key: string) => void) {
     this.#onAttempt = onAttempt;
     const { attemptTimeoutMs } = transport.settings;
-    const longMs = Math.round(Math.min(leaseMs * 0.3, attemptTimeoutMs - SHORT_MS, LONGEST_MS));
+    const longMs = Math.round(Math.min(leaseMs * 0.3, attemptTimeoutMs - SHORTEST_MS, LONGEST_MS));
     this.#transport = transport;
-    this.#canEnd = transport.canEndPolls;
     this.#lostPops = lostPops;
-    this.waitMs = Math.min(this.#canEnd ? Math.max(longMs, SHORT_MS) : SHORT_MS, limitMs);
-    this.timeoutMs = SHORT_MS + attemptTimeoutMs;
+    this.waitMs = Math.min(Math.max(longMs, SHORTEST_MS), limitMs);
+    this.timeoutMs = SHORTEST_MS + attemptTimeoutMs;
   }
 
   get signal(): AbortSignal {
@@ -87,7 +84,7 @@ export class Poll implements PopKeys {
 
   /** Asks the broker to respond, until `close` is called. It never rejects. */
   async end(queue: string, consumerGroup: string, onFailure: (reason: string) => void): Promise<void> {
-    if (!this.#canEnd || this.#ending) return;
+    if (this.#ending) return;
     const { signal } = (this.#ending = new AbortController());
     const body = JSON.stringify({ pollId: this.id, queue, consumerGroup });
     const attemptTimeoutMs = Math.min(this.#transport.settings.attemptTimeoutMs, END_TIMEOUT_MS);

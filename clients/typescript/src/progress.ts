@@ -1,7 +1,6 @@
 // Writes the progress of a client's jobs in shared requests (rule D5).
 
 import { ForbiddenError, InvalidError, NotFoundError, type QueenError, refusal, UnavailableError } from "./errors.js";
-import { requireVersion } from "./features.js";
 import { coalesced } from "./time.js";
 import { detached } from "./tracing.js";
 import { batchCall, type Decision, loneCall, TRANSACTIONS_MAX } from "./transaction.js";
@@ -50,7 +49,6 @@ export class ProgressWriter {
 
   async #send(writes: Write[]): Promise<void> {
     try {
-      await requireVersion(this.#transport, 14, "progress");
       await this.#post(writes.filter((write) => write.isWanted()));
     } catch (error) {
       const isAboutOne = error instanceof InvalidError || error instanceof ForbiddenError || error instanceof NotFoundError;

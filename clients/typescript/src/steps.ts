@@ -3,7 +3,6 @@
 import { randomUUID } from "node:crypto";
 import type { Commits } from "./commits.js";
 import { describe, FullError, type QueenError } from "./errors.js";
-import { requireVersion } from "./features.js";
 import { kindNote } from "./input.js";
 import type { Delivery, Message, Steps, Workplace } from "./job.js";
 import type { Lane } from "./lease.js";
@@ -57,7 +56,6 @@ export function leasedSteps(transport: Transport, writer: ProgressWriter, commit
       writing ??= writeProgress();
     },
     async checkpoint(value, writes) {
-      await requireVersion(transport, 14, "a checkpoint");
       const fields = `"idempotencyKey":"${randomUUID()}",${field("checkpoint", value)}`;
       const bodyWith = (conditions: string[]): string => `{${fields},${encodeWrites(writes, [], conditions)}}`;
       const send = (conditions: string[], limit?: number): Promise<unknown> => commitAlone(transport, bodyWith(conditions), limit);

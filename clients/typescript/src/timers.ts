@@ -3,7 +3,6 @@
 import { randomUUID } from "node:crypto";
 import type { Commits } from "./commits.js";
 import { InvalidError } from "./errors.js";
-import { requireVersion } from "./features.js";
 import { integer, type PushOptions, text, time } from "./input.js";
 import { timerName } from "./key-order.js";
 import { checkOptions } from "./known-options.js";
@@ -120,8 +119,7 @@ export class Timers {
   /** Fires a timer now, and resolves to the ID of its message, or to `null` if no such timer is pending. A recurring one keeps its schedule. */
   async run(queue: string, key: string): Promise<string | null> {
     const operation = JSON.stringify({ op: "run", queue: text("queue", queue), timerKey: text("key", key), txn: randomUUID() });
-    const check = requireVersion(this.#transport, 14, "running a timer");
-    const { status, txn } = await this.#commits.write<{ status: string; txn: string }>("timers", timerName(queue, key), operation, check);
+    const { status, txn } = await this.#commits.write<{ status: string; txn: string }>("timers", timerName(queue, key), operation);
     return status === "due" ? txn : null;
   }
 }

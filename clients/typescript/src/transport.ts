@@ -180,8 +180,6 @@ export class Transport {
   readonly #probe: Probe<Endpoint>;
   readonly #permits = new Permits(PERMITS);
   route: Route | undefined;
-  /** Whether the response to the latest poll said so. */
-  canEndPolls = false;
   /** The highest that a node has shown. */
   clusterVersion = 0;
   #current = 0;
@@ -393,7 +391,6 @@ export class Transport {
       // The node is up, so a /health without a version was not caused by an outage.
       if ("body" in outcome && isUnchecked && endpoint.passedCheck < versionCheck) endpoint.passedCheck = versionCheck;
       if ("body" in outcome) this.#noteRoute(endpoint.url, common);
-      if ("body" in outcome && call.headers?.["queen-poll-id"]) this.canEndPolls = response.canEndPolls ?? false;
       return outcome;
     } catch (cause) {
       const code = isObject(cause) && !exchange.isWritten && typeof cause.code === "string" ? cause.code : undefined;
@@ -426,12 +423,6 @@ export class Transport {
     if (version || !isStrict) return undefined;
     if (response.status === 401) return { ...(this.#read(call, endpoint, response) as Failure), isUnknown: false };
     return { reason: `this call needs the broker's version, but ${endpoint.url}/health (${response.status}) shows none`, isUnknown: false };
-  }
-
-  /** Notices an upgrade of the cluster. It never rejects, and its failure does not move the client. */
-  async rereadVersion(): Promise<void> {
-    const status = await this.#probe.read(this.#endpoints[this.#current]!, new AbortController().signal);
-    this.noteVersion(status?.clusterVersion);
   }
 
   noteVersion(version = 0): void {

@@ -1,7 +1,7 @@
-// Refuses a node that is older than 0.8.0, which would ignore some fields (rule R12).
+// Refuses a node that is older than 0.9.0, which would ignore some fields (rule R12).
 
-/** The `raft.kinds` of release 0.8.0. */
-const KINDS_MIN = 14;
+/** The `raft.kinds` of release 0.9.0. */
+const KINDS_MIN = 15;
 
 /** What a request needs to know about its node. Each level includes the previous one. */
 export const VersionCheck = {
@@ -17,6 +17,6 @@ export type VersionCheck = (typeof VersionCheck)[keyof typeof VersionCheck];
 export function versionOf(url: string, health: unknown): { refusal: string | undefined; clusterVersion: number } | undefined {
   const { version = "unknown", raft } = Object(health) as { version?: string; raft?: { kinds?: unknown; clusterVersion?: number } | null };
   if (typeof raft?.kinds !== "number") return undefined;
-  const refusal = `${url} runs release ${version} (cluster version ${raft.kinds}): upgrade the broker to 0.8.0 or later`;
+  const refusal = `${url} runs release ${version} (cluster version ${raft.kinds}): upgrade the broker to 0.9.0 or later`;
   return { refusal: raft.kinds < KINDS_MIN ? refusal : undefined, clusterVersion: raft.clusterVersion ?? 0 };
 }

@@ -141,7 +141,6 @@ export class Transaction {
   pushLater(queue: string, data: unknown, options: LaterOptions): void {
     const add = this.#timerCall();
     this.#track(pushingLater(this.#settings, queue, data, options, (timer, key, target) => add(target, key, timer)));
-    if (this.#transport && "delayMs" in options && options.maxWaitMs !== undefined) this.#track(requireVersion(this.#transport, 14, "maxWaitMs"));
   }
 
   /** Like `client.timers.schedule`. */

@@ -171,22 +171,11 @@ describe("enqueue", limits, () => {
   });
 
   it("refuses what a cluster's version lacks or would ignore", async (t) => {
-    let clusterVersion = 13;
+    let clusterVersion = 14;
     const old = ({ path }) => (path === "/health" ? Response.json({ raft: { kinds: 15, clusterVersion } }) : undefined);
     const { client, queue, requests } = setup(t, { intercept: old });
     const refused = (calls) => Promise.all(calls.map((call) => assert.rejects(call, { name: "InvalidError", code: "cluster_version", mayHaveTakenEffect: false })));
-    const [debounce, timers, jobs] = [{ delayMs: 5, debounce: "n", maxWaitMs: 50 }, client.transaction(), client.transaction()];
-    timers.pushLater(queue, 1, debounce);
-    await refused([
-      client.commit(timers),
-      client.pushLater(queue, 1, debounce),
-      client.timers.run(queue, "key"),
-      client.deadLetters.list(queue, { error: "x" }),
-      client.deadLetters.replayAll(queue, { where: "data exists" }),
-      client.deadLetters.deleteAll(queue, { error: "x" }),
-      client.deadLetters.replay("id", { payload: null }),
-    ]);
-    clusterVersion = 14;
+    const jobs = client.transaction();
     jobs.enqueue(kind(queue), 1);
     const handle = client.job(kind(queue), "id");
     await refused([client.commit(jobs), handle.cancel(), handle.state("g"), handle.result("g")]);

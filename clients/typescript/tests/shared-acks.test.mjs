@@ -120,12 +120,4 @@ describe("the acks of several workers", limits, () => {
     await reach([staying], 1);
     assert.deepEqual([to("ack").length, leaving.jobs.length], [1, 1]);
   });
-
-  it("share nothing below cluster version 14", async (t) => {
-    const intercept = ({ path }) => (path === "/health" ? Response.json({ raft: { kinds: 14, clusterVersion: 13 } }) : undefined);
-    const { members, to } = await team(t, [{}, {}], { intercept });
-    finish(members);
-    await reach(members, 1);
-    assert.deepEqual([to(PARTS).length, to("ack/pop").length], [0, 2]);
-  });
 });

@@ -9,7 +9,7 @@ mod tests;
 pub mod version;
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ use crate::clock::Moment;
 use crate::error::{Error, ErrorKind};
 use crate::lock;
 use crate::token::{Callback, Tokens};
-use crate::transport::{Attempt, POLL_ID_HEADER, Reported, Request, Transport};
+use crate::transport::{Attempt, Reported, Request, Transport};
 
 /// The first pause after all URLs have failed.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
@@ -60,8 +60,6 @@ pub struct Connection {
     route: Mutex<Route>,
     /// For each URL, ends its attempts when a probe has found a better node.
     departures: Vec<Notify>,
-    /// Whether the response to the latest poll said so.
-    can_end_polls: AtomicBool,
     background: Background,
     /// The highest cluster version that has been seen.
     cluster_version: AtomicU64,
@@ -77,8 +75,6 @@ struct Route {
     search_at: Moment,
     /// The earliest time of the next probe.
     probe_at: Moment,
-    /// The earliest time at which a low cluster version is read again.
-    version_at: Moment,
     nodes: Vec<node::Node>,
     /// How often a failure has moved the client since its last success.
     failures: usize,
@@ -156,11 +152,10 @@ impl Connection {
             open_at,
             search_at: Moment::PAST,
             probe_at: Moment::PAST,
-            version_at: Moment::now().plus(version::INTERVAL),
             nodes,
             failures: 0,
         });
-        let (tokens, can_end_polls, background, cluster_version) = Default::default();
+        let (tokens, background, cluster_version) = Default::default();
         Ok(Arc::new_cyclic(|this| {
             let this = this.clone();
             Self {
@@ -171,7 +166,6 @@ impl Connection {
                 tokens,
                 route,
                 departures,
-                can_end_polls,
                 background,
                 cluster_version,
                 turns: Semaphore::new(TURNS),
@@ -187,11 +181,6 @@ impl Connection {
     /// The URL of the next attempt.
     pub fn current_url(&self) -> &str {
         self.urls.get(lock(&self.route).current).map_or("", String::as_str)
-    }
-
-    /// Whether the response to the latest poll said that the broker can end polls.
-    pub fn can_end_polls(&self) -> bool {
-        self.can_end_polls.load(Ordering::Relaxed)
     }
 
     /// The runtime on which workers pop, renew and acknowledge. The first call starts it.
@@ -446,9 +435,6 @@ impl Connection {
             } else {
                 self.send_watched(index, attempt, mode).await
             };
-            if request.headers.iter().any(|(name, _)| *name == POLL_ID_HEADER) {
-                self.can_end_polls.store(reported.can_end_polls.into_inner(), Ordering::Relaxed);
-            }
             if reported.is_forwarded.into_inner() {
                 self.look_for_leader();
             }

@@ -80,9 +80,6 @@ impl HttpTransport {
         if response.headers().contains_key("queen-forwarded") {
             attempt.report_forwarded();
         }
-        if response.headers().contains_key("queen-can-end-polls") {
-            attempt.report_can_end_polls();
-        }
         let status = response.status();
         let retry_after = response.headers().get(RETRY_AFTER);
         let retry_after = retry_after.and_then(|value| parse_retry_after(value.to_str().ok()?));

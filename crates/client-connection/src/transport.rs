@@ -50,7 +50,6 @@ pub struct Attempt<'a> {
 #[derive(Default)]
 pub(crate) struct Reported {
     pub(crate) is_forwarded: AtomicBool,
-    pub(crate) can_end_polls: AtomicBool,
     /// The bytes of both bodies so far. Only the default transport counts them.
     pub(crate) transferred: Arc<AtomicU64>,
     /// The body of a response that is not a success. Only the default transport keeps it.
@@ -65,11 +64,9 @@ impl Attempt<'_> {
         self.reported.is_forwarded.store(true, Ordering::Relaxed);
     }
 
-    /// Reports that the response has the header `Queen-Can-End-Polls`. Without this report, idle
-    /// workers poll every second.
-    pub fn report_can_end_polls(&self) {
-        self.reported.can_end_polls.store(true, Ordering::Relaxed);
-    }
+    /// Has no effect.
+    #[deprecated(since = "0.10.0", note = "workers always end their polls: remove the call")]
+    pub fn report_can_end_polls(&self) {}
 }
 
 /// What a request needs to know about its node. Each level includes the previous one.

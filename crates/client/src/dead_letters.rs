@@ -8,11 +8,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use crate::client::Client;
-use crate::connection::version::{ENQUEUE_VERSION, NOTES_VERSION};
+use crate::connection::version::ENQUEUE_VERSION;
 use crate::error::{Error, ErrorKind};
 use crate::payload::{check_numbers, invalid_payload};
 use crate::push::not_json;
-use crate::transport::Request;
+use crate::transport::{Request, VersionCheck};
 pub use listing::DeadLetterListing;
 
 /// Dead letters, newest first.
@@ -144,7 +144,6 @@ impl<'a> DeadLetters<'a> {
         let json = serde_json::to_string(data).map_err(|error| not_json(&error))?;
         check_numbers(data, &json, "payload")
             .map_err(|reason| invalid_payload(format!("invalid payload: {reason}")))?;
-        self.client.connection.require(NOTES_VERSION).await?;
         self.replay_with(id, &format!(r#","payload":{json}"#)).await
     }
 
@@ -157,6 +156,9 @@ impl<'a> DeadLetters<'a> {
         let fresh = self.checked_fresh().await?.map_or("", |_| r#","fresh":true"#);
         let body = format!(r#"{{"failedGroupOnly":true{fresh}{fields}}}"#);
         let request = Request::post(&["dlq", id, "replay"]).text(body);
+        // An old node would ignore a new payload, and replay the original.
+        let check = if fields.is_empty() { VersionCheck::Lenient } else { VersionCheck::Strict };
+        let request = request.checking(check);
         let connection = &self.client.connection;
         match connection
             .call_until(connection.deadline(), &request, |it: &Response| it.success)
@@ -216,9 +218,10 @@ impl<'a> DeadLetters<'a> {
     async fn select(self, request: Request) -> Result<Request, Error> {
         if self.batch.is_some() {
             self.client.connection.require(ENQUEUE_VERSION).await?;
-        } else if self.error.or(self.filter).is_some() {
-            self.client.connection.require(NOTES_VERSION).await?;
         }
+        // An old node would ignore these filters, and select every dead letter.
+        let is_filtered = self.error.or(self.filter).is_some();
+        let request = if is_filtered { request.checking(VersionCheck::Strict) } else { request };
         let request = request.with("queue", self.queue).with_some("consumerGroup", self.group);
         let request = request.with_some("key", self.key).with_some("error", self.error);
         Ok(request.with_some("where", self.filter).with_some("batch", self.batch))

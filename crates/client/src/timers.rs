@@ -89,8 +89,7 @@ impl Timers<'_> {
             txn: Option<String>,
         }
         let operation = json!({"op": "run", "queue": queue, "timerKey": key, "txn": new_id()});
-        let mut run = Transaction::new().timer(&operation);
-        run.needs_notes = true;
+        let run = Transaction::new().timer(&operation);
         let Fired { ok, txn } = self.0.commit_one(run).await?;
         Ok(txn.filter(|_| ok))
     }

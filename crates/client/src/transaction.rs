@@ -16,7 +16,7 @@ use tokio::sync::OwnedMutexGuard;
 use crate::batch::handler::Batches;
 use crate::client::Client;
 use crate::connection::Connection;
-use crate::connection::version::{ENQUEUE_VERSION, NOTES_VERSION};
+use crate::connection::version::ENQUEUE_VERSION;
 use crate::enqueue::Terms;
 use crate::error::{Error, ErrorKind};
 use crate::kv::Expiry;
@@ -48,8 +48,6 @@ pub struct Transaction {
     fixed_guards: Vec<Arc<Held>>,
     /// The job whose checkpoint it commits.
     pub(crate) job: Option<Value>,
-    /// Whether an encoded operation needs [`NOTES_VERSION`].
-    pub(crate) needs_notes: bool,
     error: Option<Error>,
 }
 
@@ -219,18 +217,12 @@ impl Transaction {
 
     /// Checks that the cluster obeys all its fields.
     pub(crate) async fn check_version(&self, connection: &Connection) -> Result<(), Error> {
-        let is_debounced =
-            |it: &Timer| matches!(it, Timer::Schedule { when: When::Debounced { .. }, .. });
+        let has_jobs = self.jobs().next().is_some() || self.batches.len() > 0;
         // The encoding reports an invalid write.
-        if self.error.is_some() {
-            Ok(())
-        } else if self.jobs().next().is_some() || self.batches.len() > 0 {
-            connection.require(ENQUEUE_VERSION).await
-        } else if self.needs_notes || self.job.is_some() || self.timers.iter().any(is_debounced) {
-            connection.require(NOTES_VERSION).await
-        } else {
-            Ok(())
+        if has_jobs && self.error.is_none() {
+            connection.require(ENQUEUE_VERSION).await?;
         }
+        Ok(())
     }
 
     /// Its jobs of a kind, each with its ID.

@@ -9,7 +9,6 @@ from time import monotonic
 from ._ack_parts import Part, send_parts
 from ._runtime import Signal, report_failure
 from ._transport import Transport
-from ._version import VersionCheck
 
 # The API's limit for one request.
 _PARTS_MAX = 64
@@ -20,7 +19,6 @@ _HOLD = 0.005
 # The pool is closed for so long after a refusal of its route, and after any other failure.
 _CLOSED_AFTER_REFUSAL = 60.0
 _CLOSED_AFTER_FAILURE = 1.0
-_VERSION_INTERVAL = 60.0
 # Only requests that hang need so many.
 _THREADS_MAX = 1024
 
@@ -56,18 +54,10 @@ class AckPool:
         self._has_room = transport.runtime.signal()
         self._is_sender_due = False
         self._started_at = self._open_at = 0.0
-        self._version_at = monotonic() + _VERSION_INTERVAL
 
     def is_open(self) -> bool:
-        """Whether workers may ask for a turn. It never waits for the version."""
-        if len(self._workers) < 2 or self._batch_size == 1:
-            return False
-        if self._transport.has_passed(VersionCheck.JOBS):
-            return monotonic() >= self._open_at
-        if monotonic() >= self._version_at:
-            self._version_at = monotonic() + _VERSION_INTERVAL
-            self.tasks.spawn(self._transport.reread_version())
-        return False
+        """Whether workers may ask for a turn."""
+        return len(self._workers) > 1 and self._batch_size > 1 and monotonic() >= self._open_at
 
     @asynccontextmanager
     async def turn(self, begin: Begin, requests_max: int) -> AsyncIterator[Part | None]:

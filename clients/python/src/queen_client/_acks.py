@@ -167,7 +167,7 @@ class Acks:
     def _may_share(self, job: Job) -> bool:
         """Whether the commit needs no request before it, and holds up no renewal of a lock."""
         check = _transaction.version_check(job)
-        return (check < VersionCheck.JOBS or self._core.transport.has_passed(check)) and not job._permits
+        return (check <= VersionCheck.STRICT or self._core.transport.has_passed(check)) and not job._permits
 
     def failure_of(self, claim: Claim, error: BaseException) -> dict[str, object]:
         """The ack that would fail the claim's running job."""
@@ -267,7 +267,7 @@ class Acks:
             body = _transaction.body(ack.job, ack=[ack.fields])
             timeout = _permits.attempt_timeout(self._core.transport, ack.job._permits)
             request = Request("POST", PATH, body, _transaction.parse, timeout)
-            if (check := _transaction.version_check(ack.job)) >= VersionCheck.JOBS:
+            if (check := _transaction.version_check(ack.job)) > VersionCheck.STRICT:
                 request.version_check = check
             return await self._send_and_pop(request, "transaction", [ack], progress)
 

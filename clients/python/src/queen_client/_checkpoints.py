@@ -10,7 +10,6 @@ from ._errors import Full, Invalid, QueenError
 from ._job import ENDED_CODES, Job
 from ._lease import Lease
 from ._transaction import Transaction, move_writes
-from ._version import VersionCheck
 
 
 class Checkpoints:
@@ -32,7 +31,7 @@ class Checkpoints:
         writes._has_guard = job._has_guard
         # The checkpoints of different jobs have no order.
         writes._names.clear()
-        writes._job, writes._version_check = job._note(lease.id, b'"checkpoint":%s' % value), VersionCheck.JOBS
+        writes._job = job._note(lease.id, b'"checkpoint":%s' % value)
         # Until the outcome is known, neither the ack nor another checkpoint may commit later writes without these.
         job._doubt = QueenError("the outcome of an earlier checkpoint is unknown", may_have_taken_effect=True)
         try:

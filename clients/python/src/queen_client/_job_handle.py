@@ -75,7 +75,7 @@ class AsyncJobHandle(Generic[R]):
     async def cancel(self) -> Cancellation | None:
         """Cancels the job for all groups, also while it is delayed or running. Returns None if there is none."""
         request = Request("POST", route("jobs", "cancel"), encode(self._address.name_fields()), Cancellation._parse)
-        request.version_check = VersionCheck.ENQUEUE if self._address.kind else VersionCheck.JOBS
+        request.version_check = VersionCheck.ENQUEUE if self._address.kind else VersionCheck.STRICT
         try:
             return await self._cores().transport.call(request)
         except NotFound as error:

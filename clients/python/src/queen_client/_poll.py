@@ -13,7 +13,7 @@ from ._pops import POP_HEADERS, Popped, Pops
 from ._runtime import Signal, Tasks, warn
 from ._transport import Backoff, Progress, Request, Response, Transport
 
-_SHORT = 1.0
+_SHORTEST = 1.0
 # Below the usual timeouts of proxies.
 _LONGEST = 20.0
 # An end is repeated, because a new leader does not know of it.
@@ -35,12 +35,11 @@ class Poll:
         self._transport = transport
         self._settings = settings
         self._id = os.urandom(16).hex()
-        self._can_end = transport.can_end_polls
         self._progress = Progress(is_wanted)
         self._ending: Progress | None = None
         self._closed: Signal | None = None
         self._is_open = True
-        self._wait = _SHORT
+        self._wait = _SHORTEST
 
     def delays_stop(self, stopped_at: float) -> bool:
         """Whether it can still take messages. Releases its key if its response is late."""
@@ -54,10 +53,10 @@ class Poll:
 
     async def send(self, pops: Pops, slots: int) -> Response[Popped | None]:
         # It ends before a renewal is due, so that a message that arrives in it can start at once.
-        wait = min(max(self._settings.lease * 0.3, _SHORT), _LONGEST)
-        # It gets no more time than a short one, so that a frozen node is left as soon.
-        wait = max(min(wait, self._transport.timeout - _SHORT), _SHORT) if self._can_end else _SHORT
-        timeout = self._transport.timeout + _SHORT
+        wait = min(max(self._settings.lease * 0.3, _SHORTEST), _LONGEST)
+        # It gets no more time than the shortest one, so that a frozen node is left as soon.
+        wait = max(min(wait, self._transport.timeout - _SHORTEST), _SHORTEST)
+        timeout = self._transport.timeout + _SHORTEST
         self._wait = wait = min(wait, self._settings.poll_timeout)
         path = f"{pops.path('pop', slots)}&wait=true&timeout={max(round(wait * 1000), 1)}"
         headers = f"{POP_HEADERS}queen-poll-id: {self._id}\r\n"
@@ -75,8 +74,8 @@ class Poll:
             self.close()
 
     def end(self, tasks: Tasks) -> None:
-        """Asks the broker to respond, unless the poll is a short one."""
-        if self._can_end and not self._ending:
+        """Asks the broker to respond."""
+        if not self._ending:
             self._ending = Progress(lambda: self._is_open)
             self._closed = self._transport.runtime.signal()
             tasks.spawn(self._repeat_end(self._closed))

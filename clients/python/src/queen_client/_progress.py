@@ -49,7 +49,7 @@ class ProgressWriter:
             return
         transport, progress = self._core.transport, Progress(is_wanted, may_defer=True)
         values = [job._progress for _, job in due]
-        request = _commits.request(transport, [_body(lease, job) for lease, job in due], VersionCheck.JOBS)
+        request = _commits.request(transport, [_body(lease, job) for lease, job in due], VersionCheck.LENIENT)
         try:
             outcomes = (await transport.send(request, progress=progress)).value
         except QueenError as error:

@@ -246,7 +246,6 @@ class AsyncTimers(_Api):
         """Fires a timer now. Returns its job's ID, or None without a timer. A recurring one keeps its schedule."""
         writes = self._writes()
         writes._change_timer("run", queue, key, txn=new_id())
-        writes._version_check = VersionCheck.JOBS
         result = (await self._cores().commits.commit(writes))[0]
         return str(result["txn"]) if result["status"] == "due" else None
 
@@ -284,7 +283,7 @@ class AsyncDeadLetters(_Api):
         if payload is not ...:
             check_repair(hooks := self._cores().settings.hooks, payload)
             request.body = hooks.encode_message({"payload": payload, **options})
-            request.version_check = VersionCheck.JOBS
+            request.version_check = VersionCheck.STRICT
         if fresh:
             request.version_check = VersionCheck.ENQUEUE
         try:
@@ -333,7 +332,7 @@ class AsyncDeadLetters(_Api):
         if query.get("fresh") or "batch" in query:
             request.version_check = VersionCheck.ENQUEUE
         elif "error" in query or "where" in query:
-            request.version_check = VersionCheck.JOBS
+            request.version_check = VersionCheck.STRICT
         return await self._transport.call(request)
 
 

@@ -49,7 +49,6 @@ class Transaction:
     # Every lock that guards it.
     _guards: Sequence[Permit] = ()
     _has_guard = False
-    _version_check = VersionCheck.STRICT
     # The encoded progress or checkpoint that is committed with it.
     _job = b""
     _needs_key = True
@@ -123,8 +122,6 @@ class Transaction:
         timer = TimerKey(f"{message.partition}/{own}")
         timer.transaction_id = chosen
         self._schedule(timer, message, due(delay, at) | longest | {"txn": chosen})
-        if longest:
-            self._version_check = VersionCheck.JOBS
         return timer
 
     def put(self, namespace: str, key: str, value: object, *, ttl: int | None, expect: int | None = None) -> None:
@@ -220,7 +217,7 @@ def move_writes(source: Transaction, target: Transaction) -> Transaction:
 
 
 def version_check(transaction: Transaction) -> VersionCheck:
-    return VersionCheck.ENQUEUE if transaction._enqueued else transaction._version_check
+    return VersionCheck.ENQUEUE if transaction._enqueued else VersionCheck.STRICT
 
 
 def count_of_writes(transaction: Transaction) -> int:

@@ -122,8 +122,6 @@ class Transport:
         self.timeout = timeout
         self.deadline = deadline
         self.tokens = None if token is None else Tokens(runtime, token)
-        # Whether the response to the latest poll said so.
-        self.can_end_polls = False
         self._nodes = [Node(endpoint) for endpoint in endpoints]
         self.node_count = len(self._nodes)
         self._current = 0
@@ -352,8 +350,6 @@ class Transport:
         except (LookupError, TypeError, ValueError, RecursionError) as cause:
             message = f"{url} sent a response that is not the broker's: {text[:200]!r}"
             raise Unavailable(message, status=response.status, may_have_taken_effect=True) from cause
-        if request.is_poll:
-            self.can_end_polls = bool(response.values(b"queen-can-end-polls"))
         if is_unchecked:
             # The node is up, so a /health without a version was not caused by an outage.
             node.passed_check = max(node.passed_check, request.version_check)
@@ -385,13 +381,6 @@ class Transport:
         elif is_strict:
             raise Unavailable(f"this call needs the broker's version, but {url}/health ({response.status}) shows none")
         return None
-
-    async def reread_version(self) -> None:
-        """Notices an upgrade of the cluster. Its failure does not move the client."""
-        node = self._nodes[self._current]
-        with suppress(QueenError):
-            passed = passed_check(node.endpoint.url, (await self._health(node)).body())
-            node.passed_check = max(node.passed_check, passed)
 
     def check_soon(self, progress: Progress) -> None:
         """After a caller has given up on a request: leaves its node if that does not serve."""

@@ -1,12 +1,12 @@
-"""Refuses a node that is older than 0.8.0, which would ignore some fields (rule R12)."""
+"""Refuses a node that is older than 0.9.0, which would ignore some fields (rule R12)."""
 
 from enum import IntEnum
 
 from ._decoding import decode
 from ._errors import Invalid
 
-# The `raft.kinds` of release 0.8.0.
-_KINDS_MIN = 14
+# The `raft.kinds` of release 0.9.0.
+_KINDS_MIN = 15
 
 
 class VersionCheck(IntEnum):
@@ -17,14 +17,12 @@ class VersionCheck(IntEnum):
     LENIENT = 1
     # For a request with which an old node would do harm.
     STRICT = 2
-    # For a field that a cluster below version 14 would ignore.
-    JOBS = 3
-    # For the routes and the fields of the jobs that the broker owns, which came with version 15.
-    ENQUEUE = 4
+    # For the routes and fields of cluster version 15. A node of 0.9.0 can forward them to an older leader.
+    ENQUEUE = 3
 
 
 # The cluster version and the release that a level needs.
-_NEEDS = {VersionCheck.JOBS: (14, "0.8.0"), VersionCheck.ENQUEUE: (15, "0.9.0")}
+_NEEDS = {VersionCheck.ENQUEUE: (15, "0.9.0")}
 
 
 def too_old(url: str, check: VersionCheck) -> Invalid:
@@ -43,5 +41,5 @@ def passed_check(url: str, health: bytes) -> VersionCheck:
         return VersionCheck.NONE
     if kinds < _KINDS_MIN:
         found = f"release {body.get('version', 'unknown')} (cluster version {kinds})"
-        raise Invalid(f"{url} runs {found}: upgrade the broker to 0.8.0 or later", code="cluster_version")
+        raise Invalid(f"{url} runs {found}: upgrade the broker to 0.9.0 or later", code="cluster_version")
     return max((check for check, (needed, _) in _NEEDS.items() if version >= needed), default=VersionCheck.STRICT)

@@ -146,7 +146,7 @@ pub struct Node {
 
 impl Node {
     /// With several URLs or a tenant, this asks for the nodes' health. Otherwise nothing is sent yet.
-    /// A call fails if its node is older than 0.8.0.
+    /// A call fails if its node is older than 0.9.0.
     ///
     /// # Errors
     /// A URL or the token is invalid, a certificate for https is missing or invalid, or a node might
@@ -323,12 +323,8 @@ impl Node {
         )))
     }
 
-    /// For a request that a leader of 0.7.0 would not obey. A node of 0.8.0 can still have one.
-    pub fn require_jobs(&self, flag: &str) -> Result<(), Failure> {
-        self.require_cluster(release::JOBS_VERSION, flag)
-    }
-
-    /// Fails unless the cluster has this version, which `flag` needs.
+    /// Fails unless the cluster has this version, which `flag` needs. A node that is new enough can
+    /// still forward the request to an older leader, which would not obey it.
     pub fn require_cluster(&self, version: u64, flag: &str) -> Result<(), Failure> {
         if release::cluster_version(&self.health_body(call::TIMEOUT)?) >= Some(version) {
             return Ok(());

@@ -1,12 +1,11 @@
-//! Refuses a node that is older than 0.8.0. Such a node ignores some fields, and would for example
-//! delete all dead letters in place of those with one error.
+//! Refuses a node that is older than 0.9.0. Such a node ignores some fields, and would for example
+//! delete all dead letters in place of those of one batch.
 
 use queen_client::{Error, ErrorKind};
 use serde_json::Value;
 
-/// The `raft.kinds` of release 0.8.0.
-const KINDS_MIN: u64 = 14;
-pub(crate) const JOBS_VERSION: u64 = 14;
+/// The `raft.kinds` of release 0.9.0.
+const KINDS_MIN: u64 = 15;
 /// The cluster version from which the broker enqueues jobs, and keeps their checkpoints for a replay.
 pub const ENQUEUE_VERSION: u64 = 15;
 /// The code of the refusal.
@@ -24,7 +23,7 @@ pub(crate) fn shows_version(url: &str, health: &[u8]) -> Result<bool, Error> {
     let release = health.get("version").and_then(Value::as_str).unwrap_or("unknown");
     let text = format!(
         "{url} runs release {release} (cluster version {kinds}): \
-         upgrade the broker to 0.8.0 or later"
+         upgrade the broker to 0.9.0 or later"
     );
     let mut error = Error::new(ErrorKind::Invalid, text);
     error.code = Some(TOO_OLD.to_owned());
@@ -67,11 +66,11 @@ mod tests {
     #[test]
     fn an_old_node_gets_only_the_commands_of_an_upgrade() {
         for status in [200, 503] {
-            let (relay, flags) = mock(status, json!({"version": "0.7.0", "raft": {"kinds": 13}}));
+            let (relay, flags) = mock(status, json!({"version": "0.8.0", "raft": {"kinds": 14}}));
             let node = Node::new(&flags).unwrap();
             for error in [node.call(&pause()).err(), node.stream(&pause()).err()] {
                 let error = error.unwrap();
-                assert!(error.text.contains("0.7.0 (cluster version 13): upgrade"), "{error:?}");
+                assert!(error.text.contains("0.8.0 (cluster version 14): upgrade"), "{error:?}");
                 assert!(!error.is_passing);
             }
             assert!(relay.seen("/api").is_empty());
@@ -81,7 +80,7 @@ mod tests {
 
     #[test]
     fn a_node_is_asked_once_and_only_a_scope_needs_its_version() {
-        for (status, health) in [(503, json!({"raft": {"kinds": 14}})), (404, json!("<html>"))] {
+        for (status, health) in [(503, json!({"raft": {"kinds": 15}})), (404, json!("<html>"))] {
             let (relay, flags) = mock(status, health);
             let node = Node::new(&flags).unwrap();
             for _ in 0..3 {

@@ -318,9 +318,6 @@ impl Transport for NodeTransport {
             if response.headers().contains_key("queen-forwarded") {
                 attempt.report_forwarded();
             }
-            if response.headers().contains_key("queen-can-end-polls") {
-                attempt.report_can_end_polls();
-            }
             if response.status().is_success() {
                 if request.path != ["health"] {
                     http.record_check(url);

@@ -278,7 +278,7 @@ fn replay(args: &Replay, node: &Node) -> Result<(), Failure> {
     let parse = |text| payload::argument("payload", text, args.text);
     let payload = args.payload.as_deref().map(parse).transpose()?;
     if payload.is_some() {
-        node.require_jobs("--payload")?;
+        node.require_version("--payload")?;
     }
     if args.fresh {
         node.require_cluster(ENQUEUE_VERSION, "--fresh")?;

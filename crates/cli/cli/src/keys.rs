@@ -78,7 +78,6 @@ struct Row {
     separator: String,
     backlog: u64,
     held_partitions: u64,
-    #[serde(default)]
     dead_letters: u64,
     oldest_wait_seconds: u64,
     needs_attention: bool,

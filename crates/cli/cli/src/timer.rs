@@ -345,7 +345,6 @@ fn list(node: &Node, args: &List) -> Result<(), Failure> {
 }
 
 fn fire(node: &Node, name: &Name) -> Result<(), Failure> {
-    node.require_jobs("`queen timer run`")?;
     let Name { queue, key } = name;
     let operation = json!({"op": "run", "queue": queue, "timerKey": key});
     let reply = node.call(&Call::post(&["api", "v1", "timers"], &[operation])?);

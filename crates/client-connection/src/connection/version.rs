@@ -1,7 +1,6 @@
-//! Refuses a node that is older than 0.8.0, which would ignore some fields (rule R12).
+//! Refuses a node that is older than 0.9.0, which would ignore some fields (rule R12).
 
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
 
 use serde_json::Value;
 
@@ -11,16 +10,10 @@ use crate::error::{Error, ErrorKind};
 use crate::lock;
 use crate::transport::{Attempt, Reported, Request, VersionCheck};
 
-/// The `raft.kinds` of release 0.8.0.
-const KINDS_MIN: u64 = 14;
-/// The cluster version of progress, checkpoints and repairs.
-pub const NOTES_VERSION: u64 = 14;
-/// The cluster version from which one request can have the acks of several workers.
-pub const ACK_PARTS_VERSION: u64 = 14;
+/// The `raft.kinds` of release 0.9.0.
+const KINDS_MIN: u64 = 15;
 /// The cluster version from which the broker enqueues and reads jobs.
 pub const ENQUEUE_VERSION: u64 = 15;
-/// How often [`Connection::knows_version`] reads a version that is too low.
-pub(super) const INTERVAL: Duration = Duration::from_mins(1);
 const TOO_OLD: &str = "cluster_version";
 
 impl Connection {
@@ -42,22 +35,6 @@ impl Connection {
             }
         }
         Ok(())
-    }
-
-    /// Whether the cluster is known to have this version. If not, it may be read in the background.
-    pub fn knows_version(&self, version: u64) -> bool {
-        if self.cluster_version.load(Relaxed) >= version {
-            return true;
-        }
-        let mut route = lock(&self.route);
-        if route.version_at.has_passed()
-            && let Some(connection) = self.this.upgrade()
-        {
-            route.version_at = Moment::now().plus(INTERVAL);
-            let index = route.current;
-            tokio::spawn(async move { connection.health(index).await });
-        }
-        false
     }
 
     /// Remembers the cluster version in a response to `/health`, if it has one.
@@ -136,7 +113,7 @@ fn shows_version(url: &str, health: &[u8]) -> Result<bool, Error> {
     let release = health.get("version").and_then(Value::as_str).unwrap_or("unknown");
     let text = format!(
         "{url} runs release {release} (cluster version {kinds}): \
-         upgrade the broker to 0.8.0 or later"
+         upgrade the broker to 0.9.0 or later"
     );
     Err(Error::invalid(text).with_code(TOO_OLD))
 }

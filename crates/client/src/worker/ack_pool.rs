@@ -16,7 +16,6 @@ use super::settle::Ack;
 use super::{Running, ack_parts};
 use crate::clock::Moment;
 use crate::connection::Connection;
-use crate::connection::version::ACK_PARTS_VERSION;
 use crate::error::Error;
 use crate::lock;
 
@@ -91,11 +90,10 @@ impl Drop for InFlight {
     }
 }
 
-/// Whether the client's workers may offer their acks. It never waits for the cluster's version.
+/// Whether the client's workers may offer their acks.
 pub(super) fn is_open(connection: &Connection) -> bool {
     connection.acks.workers.load(Relaxed) > 1
         && connection.options.batch_size > 1
-        && connection.knows_version(ACK_PARTS_VERSION)
         && lock(&connection.acks.state).open_at.has_passed()
 }
 

@@ -20,7 +20,7 @@ use crate::connection::Backoff;
 use crate::error::{Error, ErrorKind};
 use crate::transport::{CONSUMER_HEADER, POLL_ID_HEADER, Request};
 
-/// The length of a poll that cannot be ended.
+/// The least length of a long poll, unless the option `poll_timeout` is lower.
 const POLL: Duration = Duration::from_secs(1);
 /// Below the usual timeouts of proxies.
 const POLL_MAX: Duration = Duration::from_secs(20);
@@ -112,7 +112,7 @@ async fn poll(
     let mut path = vec!["pop", "queue", &options.queue];
     path.extend(options.partition.iter().flat_map(|name| ["partition", name.as_str()]));
     let attempt_timeout = worker.connection.options.timeout;
-    let can_end = !options.drain && worker.connection.can_end_polls();
+    let can_end = !options.drain;
     let short = if options.drain { POLL_MIN } else { POLL };
     // A longer poll gets no more time, so that a frozen node is left as soon (rule W21).
     let limit = short.saturating_add(attempt_timeout);
@@ -122,7 +122,7 @@ async fn poll(
     let request = popping(worker, Request::get(&path), slots.len());
     let mut request = request.with("wait", true).with("timeout", wait.as_millis());
     let id = uuid::Uuid::now_v7().to_string();
-    if !options.drain {
+    if can_end {
         request.headers.push((POLL_ID_HEADER, id.clone()));
     }
     request.poll_length = wait;

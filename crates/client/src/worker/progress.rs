@@ -10,7 +10,6 @@ use tokio::time::sleep;
 
 use super::job::Job;
 use crate::connection::Connection;
-use crate::connection::version::NOTES_VERSION;
 use crate::error::Error;
 use crate::lock;
 use crate::transaction::Outcome;
@@ -112,9 +111,6 @@ async fn run(connection: Arc<Connection>) {
 /// Makes one attempt. A rollback counts as a success, because it means that the job has ended.
 async fn write(connection: &Connection, reports: &[Report]) -> Vec<Result<(), Error>> {
     let fail_all = |error: Error| vec![Err(error); reports.len()];
-    if let Err(error) = connection.require(NOTES_VERSION).await {
-        return fail_all(error);
-    }
     let timeout = connection.options.timeout;
     if reports.len() > 1 {
         let transactions: Vec<&Value> = reports.iter().map(|it| &it.transaction).collect();

@@ -81,14 +81,14 @@ fn what_is_no_node_is_named() {
 fn an_old_node_gets_only_the_commands_of_an_upgrade() {
     let fresh = Fresh::new(&[]);
     let relay = fresh.node.relay("/api", &[]);
-    let old = Action::Reshape(|health| health["raft"]["kinds"] = json!(13));
+    let old = Action::Reshape(|health| health["raft"]["kinds"] = json!(14));
     relay.on("/health", 1..=1000, old);
     let others: [&[&str]; 3] =
         [&["pause", "q", "--key", "k"], &["check"], &["work", "q", "--group", "g", "--", "cat"]];
     for command in COMMANDS.into_iter().chain(others) {
         let done = run(&relay.url(), command, b"");
         assert_eq!(done.code, Some(1), "{command:?} {done:?}");
-        assert!(done.said.contains("upgrade the broker to 0.8.0 or later"), "{command:?} {done:?}");
+        assert!(done.said.contains("upgrade the broker to 0.9.0 or later"), "{command:?} {done:?}");
     }
     assert!(relay.seen("/api").is_empty());
     let directory = tempfile::tempdir().unwrap();

@@ -22,8 +22,6 @@ const SHARED: &str = "ack/parts";
 #[derive(Clone)]
 enum Fault {
     None,
-    /// `/health` shows the cluster version 13.
-    OldCluster,
     /// The shared route responds with this status, in the broker's format or as a proxy.
     RefusedRoute {
         status: u16,
@@ -50,12 +48,6 @@ impl Faulty {
             self.routes.lock().unwrap().push(route.to_owned());
         }
         match (&self.fault, route) {
-            (Fault::OldCluster, "health") => {
-                let health = self.http.send(attempt).await?;
-                let mut health: Value = serde_json::from_slice(&health).unwrap();
-                health["raft"]["clusterVersion"] = json!(13);
-                Ok(health.to_string().into_bytes())
-            }
             (&Fault::RefusedRoute { status, is_from_broker }, SHARED) => {
                 Err(Error::from_status(status, None, is_from_broker, "refused"))
             }
@@ -193,16 +185,6 @@ async fn a_refused_route_is_not_used_again() {
         assert_eq!(rig.requests(SHARED), refused, "{status}");
         rig.finish().await;
     }
-}
-
-#[tokio::test]
-async fn an_old_cluster_gets_no_shared_request() {
-    let rig = Rig::new(Fault::OldCluster, QUEUES.len());
-    for _ in 0..3 {
-        rig.round().await;
-    }
-    assert_eq!(rig.requests(SHARED), 0);
-    rig.finish().await;
 }
 
 #[tokio::test]

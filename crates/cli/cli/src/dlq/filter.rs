@@ -44,7 +44,7 @@ impl FilterArgs {
     ) -> Result<Filter<'a>, Failure> {
         self.partitions.require_support(node)?;
         if self.error.is_some() || self.condition.is_some() {
-            node.require_jobs(if self.error.is_some() { "--error" } else { "--where" })?;
+            node.require_version(if self.error.is_some() { "--error" } else { "--where" })?;
         }
         if self.batch.is_some() {
             node.require_cluster(ENQUEUE_VERSION, "--batch")?;

@@ -67,7 +67,7 @@ pub(super) fn run(args: &Cancel) -> Result<(), Failure> {
     if kind.is_some() {
         node.require_cluster(ENQUEUE_VERSION, "--kind")?;
     } else if partition.is_none() {
-        node.require_jobs("a search for the job")?;
+        node.require_version("a search for the job")?;
     }
     let scope = ScopeArgs { key: key.clone(), partition: partition.clone(), prefix: None };
     let place = scope.describe(queue, None);

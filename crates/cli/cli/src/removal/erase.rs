@@ -140,16 +140,7 @@ fn absent_queues(node: &Node) -> Result<Vec<AbsentQueue>, Failure> {
     struct Listed {
         queues: Vec<AbsentQueue>,
     }
-    match node.call(&Call::get(&["api", "v1", "absent-queues"])) {
-        Err(error) if error.is_missing() => {
-            note(
-                "warning: deleted queues, and those that have only timers, are left out, because \
-                 this broker cannot list them: upgrade it, and run the command again",
-            );
-            Ok(Vec::new())
-        }
-        reply => Ok(reply?.read::<Listed>()?.queues),
-    }
+    Ok(node.call(&Call::get(&["api", "v1", "absent-queues"]))?.read::<Listed>()?.queues)
 }
 
 /// The commands for a queue in which only the operator knows how the partitions are named.

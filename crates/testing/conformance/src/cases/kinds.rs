@@ -28,7 +28,7 @@ pub(super) const CASES: &[(&str, Check)] = &[
     ("checkpoint of a cancelled job", checkpoint_of_a_cancelled_job),
     ("replay with a checkpoint", replay_with_a_checkpoint),
     ("repaired job", repair),
-    ("kinds in an old cluster", old_cluster),
+    ("repair with a hidden version", hidden_version),
 ];
 
 pub(super) const HOUR_MS: u64 = 3_600_000;
@@ -351,12 +351,11 @@ fn repair(case: &mut Case<'_>) -> Result<()> {
     same(case.letters()?.iter().map(|it| &it["transactionId"]).collect::<Vec<_>>(), ["m2"])
 }
 
-/// The nodes are new enough, but the cluster has yet to raise its version.
-fn old_cluster(case: &mut Case<'_>) -> Result<()> {
-    let lower = |health: &mut Value| health["raft"]["clusterVersion"] = 13.into();
-    case.relay.on("/health", EVERY, Action::Reshape(lower));
-    let mut driver = case.producer(json!({}))?;
+/// An old node would ignore the filter, and the repair would change every dead letter.
+fn hidden_version(case: &mut Case<'_>) -> Result<()> {
+    case.relay.on("/health", EVERY, Action::Respond(404, json!("<h1>No</h1>")));
+    let mut driver = case.producer(json!({"deadlineMs": 1000}))?;
     let refused = driver.call(json!({"op": "repair", "error": "x"}))?;
-    has(&refused, &json!({"type": "invalid", "code": "cluster_version"}))?;
+    has(&refused, &json!({"type": "unavailable", "uncertain": false}))?;
     same(case.relay.seen("/dlq").len(), 0)
 }

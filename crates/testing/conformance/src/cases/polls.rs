@@ -22,7 +22,6 @@ pub(super) const CASES: &[(&str, Check)] = &[
     ("stop in a failover", stop_in_a_failover),
     ("abandoned poll", abandoned_poll),
     ("poll beside a suspect", poll_beside_a_suspect),
-    ("poll without the header", poll_without_the_header),
 ];
 
 fn wait_ms(poll: &Seen) -> Option<u64> {
@@ -34,7 +33,7 @@ fn ended_poll(case: &mut Case<'_>) -> Result<()> {
     case.relay.on(END, 1..=1, Action::Respond(204, json!("")));
     let mut driver =
         case.worker(json!({"leaseSeconds": 60, "timeoutMs": 60_000, "pollMs": 60_000}))?;
-    same(wait_ms(&case.relay.wait_for(POP, 2)?[1]), 18_000)?;
+    same(wait_ms(&case.relay.wait_for(POP, 1)?[0]), 18_000)?;
     driver.stop()?;
     ensure!(case.relay.seen(END).len() > 1, "the end was not repeated");
     case.store("p", 1, json!({}))?;
@@ -43,9 +42,9 @@ fn ended_poll(case: &mut Case<'_>) -> Result<()> {
 
 fn overtaken_poll(case: &mut Case<'_>) -> Result<()> {
     let gate = Gate::default();
-    case.relay.on(POP, 2..=2, Action::Hold(gate.clone()));
+    case.relay.on(POP, 1..=1, Action::Hold(gate.clone()));
     let mut driver = case.worker(json!({"timeoutMs": 60_000, "pollMs": 60_000}))?;
-    same(wait_ms(&case.relay.wait_for(POP, 2)?[1]), 20_000)?;
+    same(wait_ms(&case.relay.wait_for(POP, 1)?[0]), 20_000)?;
     case.store("p", 1, json!({}))?;
     driver.end_input();
     while !case.relay.next_answered()?.path.contains(END) {}
@@ -58,9 +57,9 @@ fn overtaken_poll(case: &mut Case<'_>) -> Result<()> {
 /// The end comes too late, so the response has a lease.
 fn answered_poll(case: &mut Case<'_>) -> Result<()> {
     let gate = Gate::default();
-    case.relay.after(POP, 2..=2, Action::Hold(gate.clone()));
+    case.relay.after(POP, 1..=1, Action::Hold(gate.clone()));
     let mut driver = case.worker(json!({"timeoutMs": 60_000, "pollMs": 60_000}))?;
-    same(wait_ms(&case.relay.wait_for(POP, 2)?[1]), 20_000)?;
+    same(wait_ms(&case.relay.wait_for(POP, 1)?[0]), 20_000)?;
     case.store("p", 1, json!({}))?;
     while wait_ms(&case.relay.next_answered()?) != Some(20_000) {}
     driver.end_input();
@@ -76,7 +75,7 @@ fn stop_in_a_failover(case: &mut Case<'_>) -> Result<()> {
     case.relay.on(END, EVERY, Action::Hold(Gate::default()));
     case.relay.on(RELEASE, EVERY, Action::Hold(Gate::default()));
     let mut driver = case.worker(json!({"timeoutMs": 60_000, "pollMs": 60_000}))?;
-    same(wait_ms(&case.relay.wait_for(POP, 2)?[1]), 20_000)?;
+    same(wait_ms(&case.relay.wait_for(POP, 1)?[0]), 20_000)?;
     driver.end_input();
     case.relay.wait_for(END, 3)?;
     case.store("p", 1, json!({}))?;
@@ -87,9 +86,9 @@ fn stop_in_a_failover(case: &mut Case<'_>) -> Result<()> {
 
 /// The broker freezes under a poll of the default length. The attempt would outlast the case.
 fn abandoned_poll(case: &mut Case<'_>) -> Result<()> {
-    case.relay.on(POP, 2..=2, Action::Hold(Gate::default()));
+    case.relay.on(POP, 1..=1, Action::Hold(Gate::default()));
     let mut driver = case.worker(json!({"timeoutMs": 600_000}))?;
-    same(wait_ms(&case.relay.wait_for(POP, 2)?[1]), 3000)?;
+    same(wait_ms(&case.relay.wait_for(POP, 1)?[0]), 3000)?;
     case.relay.set_silent(true);
     driver.stop()?;
     ensure!(driver.log().contains(ABANDONED), "no warning in {}", driver.log_tail());
@@ -115,19 +114,10 @@ fn poll_beside_a_suspect(case: &mut Case<'_>) -> Result<()> {
     driver.event("end", 3).map(drop)
 }
 
-/// A proxy can drop `Queen-Can-End-Polls`.
-fn poll_without_the_header(case: &mut Case<'_>) -> Result<()> {
-    case.relay.on(POP, EVERY, Action::Respond(204, json!("")));
-    let mut driver = case.worker(json!({}))?;
-    same(wait_ms(&case.relay.wait_for(POP, 2)?[1]), 1000)?;
-    driver.stop()?;
-    same(case.relay.seen(END).len(), 0)
-}
-
 /// A proxy's read timeout is often 5 s.
 fn short_poll(case: &mut Case<'_>) -> Result<()> {
     let mut driver = case.worker(json!({"leaseSeconds": 30}))?;
-    same(wait_ms(&case.relay.wait_for(POP, 2)?[1]), 3000)?;
+    same(wait_ms(&case.relay.wait_for(POP, 1)?[0]), 3000)?;
     driver.stop()
 }
 
@@ -136,10 +126,10 @@ fn slow_response(case: &mut Case<'_>) -> Result<()> {
     let (gate, other) = (Gate::default(), Relay::start(case.address)?);
     other.on("/health", EVERY, Action::Reshape(|it| it["raft"]["role"] = json!("follower")));
     other.set_silent(true);
-    case.relay.after(POP, 2..=2, Action::Hold(gate.clone()));
+    case.relay.after(POP, 1..=1, Action::Hold(gate.clone()));
     let urls = [case.relay.url(), other.url()];
     let mut driver = case.worker(json!({"urls": urls, "timeoutMs": 10_000}))?;
-    let poll = &case.relay.wait_for(POP, 2)?[1];
+    let poll = &case.relay.wait_for(POP, 1)?[0];
     other.set_silent(false);
     case.store("p", 1, json!({}))?;
     let late_ms = u128::from(wait_ms(poll).unwrap_or_default() + 3000);
@@ -152,9 +142,9 @@ fn slow_response(case: &mut Case<'_>) -> Result<()> {
 
 /// The poll has taken a message, and its response never arrives.
 fn stop_with_a_lost_poll(case: &mut Case<'_>) -> Result<()> {
-    case.relay.after(POP, 2..=2, Action::Hold(Gate::default()));
+    case.relay.after(POP, 1..=1, Action::Hold(Gate::default()));
     let mut driver = case.worker(json!({"timeoutMs": 60_000, "pollMs": 60_000}))?;
-    case.relay.wait_for(POP, 2)?;
+    case.relay.wait_for(POP, 1)?;
     case.store("p", 1, json!({}))?;
     while wait_ms(&case.relay.next_answered()?) != Some(20_000) {}
     driver.stop()?;

@@ -136,14 +136,14 @@ fn lost_responses(case: &mut Case<'_>) -> Result<()> {
     same(case.value("k")?, 1)
 }
 
-/// Makes the relay look like a node of 0.7.0, whose `/health` has this status.
+/// Makes the relay look like a node of 0.8.0, whose `/health` has this status.
 fn make_old(relay: &Relay, status: u16) {
-    let health = json!({"version": "0.7.0", "raft": {"kinds": 13}});
+    let health = json!({"version": "0.8.0", "raft": {"kinds": 14}});
     relay.on(HEALTH, EVERY, Action::Respond(status, health));
 }
 
 fn is_too_old(refused: &Value) -> Result<()> {
-    mentions(&refused["message"], "upgrade the broker to 0.8.0 or later")?;
+    mentions(&refused["message"], "upgrade the broker to 0.9.0 or later")?;
     has(refused, &json!({"type": "invalid", "code": "cluster_version", "uncertain": false}))
 }
 
@@ -182,7 +182,7 @@ fn worker_on_an_old_node(case: &mut Case<'_>) -> Result<()> {
 
 /// A 503 shows the version too. A push without headers needs none.
 fn remembered_version(case: &mut Case<'_>) -> Result<()> {
-    case.relay.on(HEALTH, EVERY, Action::Respond(503, json!({"raft": {"kinds": 14}})));
+    case.relay.on(HEALTH, EVERY, Action::Respond(503, json!({"raft": {"kinds": 15}})));
     let mut driver = case.producer(json!({}))?;
     has(&driver.call(push("p"))?, &json!({"offset": 0}))?;
     same(case.relay.seen(HEALTH).len(), 0)?;
