@@ -102,6 +102,12 @@ impl PendingPop {
         }
     }
 
+    /// The partitions that its caller has asked for, which are the free slots of a worker.
+    fn slots(&self) -> u32 {
+        let PopRequest { partitions, batch, .. } = self.request;
+        partitions.unwrap_or(1).min(batch.unwrap_or(u32::MAX))
+    }
+
     /// How it registers its group.
     fn terms(&self) -> GroupTerms {
         terms_of(&self.request, self.since)
@@ -378,7 +384,7 @@ impl Pops {
             if let Some(group) = pop.groups.first() {
                 round.engine.set_waiting(*group, true);
             }
-            self.waiters.park(place, token, pop.request.shares_partitions);
+            self.waiters.park(place, token, pop.slots(), pop.request.shares_partitions);
             if first {
                 self.deadlines.insert((deadline, token));
             }

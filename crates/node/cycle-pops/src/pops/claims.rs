@@ -195,6 +195,11 @@ impl Pops {
                     claim.into_iter().collect()
                 }
             };
+            let is_counted = pop.parked && matches!(request.target, PopTarget::Queue(_));
+            let slots =
+                self.waiters.slots(group).saturating_add(if is_counted { 0 } else { pop.slots() });
+            let filled = u32::try_from(found.len()).unwrap_or(u32::MAX);
+            round.engine.note_free_slots(group, slots.saturating_sub(filled));
             if let [claim] = &found[..]
                 && round.engine.is_claim_isolated(state, (claim.partition, group), token)
             {
@@ -207,7 +212,7 @@ impl Pops {
             if let Some(left) = &mut left {
                 let messages: u32 = found.iter().map(|claim| claim.messages_max).sum();
                 left.messages -= messages.min(left.messages);
-                left.partitions -= u32::try_from(found.len()).unwrap_or(0).min(left.partitions);
+                left.partitions -= filled.min(left.partitions);
             }
             claims.extend(found.into_iter().map(|claim| (group, claim)));
         }

@@ -1,6 +1,6 @@
 //! Parked pops: who waits for which group, oldest first. A parked pop costs its own bytes and nothing else.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use queen_cycle_core::Table;
@@ -22,10 +22,19 @@ impl Place {
     }
 }
 
+/// The pops that wait at one place.
+#[derive(Default)]
+struct Line {
+    /// The partitions that each can take, by its token.
+    pops: BTreeMap<u64, u32>,
+    /// Their sum.
+    slots: u64,
+}
+
 /// All parked pops. Tokens ascend with arrival.
 #[derive(Default)]
 pub(super) struct Waiters {
-    places: Table<Place, BTreeSet<u64>>,
+    places: Table<Place, Line>,
     /// Those among them that take partitions which other leases hold.
     sharing: Table<Place, BTreeSet<u64>>,
     count: usize,
@@ -45,12 +54,21 @@ impl Waiters {
         self.pinned > 0
     }
 
-    pub(super) fn park(&mut self, place: Place, token: u64, shares_partitions: bool) {
+    /// The partitions that the pops which wait for any of a group's can take together.
+    pub(super) fn slots(&self, group: EngineGroup) -> u32 {
+        let slots = self.places.get(&Place::Group(group)).map_or(0, |line| line.slots);
+        u32::try_from(slots).unwrap_or(u32::MAX)
+    }
+
+    /// `slots` is the number of partitions that the pop can take.
+    pub(super) fn park(&mut self, place: Place, token: u64, slots: u32, shares_partitions: bool) {
         if shares_partitions {
             self.sharing.entry(place.clone()).or_default().insert(token);
         }
         let is_pinned = place.is_pinned();
-        if self.places.entry(place).or_default().insert(token) {
+        let line = self.places.entry(place).or_default();
+        if line.pops.insert(token, slots).is_none() {
+            line.slots += u64::from(slots);
             self.count += 1;
             self.pinned += usize::from(is_pinned);
         }
@@ -60,12 +78,13 @@ impl Waiters {
         if self.sharing.get_mut(place).is_some_and(|it| it.remove(&token) && it.is_empty()) {
             self.sharing.remove(place);
         }
-        if let Some(tokens) = self.places.get_mut(place) {
-            if tokens.remove(&token) {
+        if let Some(line) = self.places.get_mut(place) {
+            if let Some(slots) = line.pops.remove(&token) {
+                line.slots -= u64::from(slots);
                 self.count -= 1;
                 self.pinned -= usize::from(place.is_pinned());
             }
-            if tokens.is_empty() {
+            if line.pops.is_empty() {
                 self.places.remove(place);
             }
         }
@@ -73,7 +92,7 @@ impl Waiters {
 
     /// The pop that has waited longest at a place.
     pub(super) fn first(&self, place: &Place) -> Option<u64> {
-        self.places.get(place)?.first().copied()
+        self.places.get(place)?.pops.keys().next().copied()
     }
 
     /// The same among those that share partitions.

@@ -317,6 +317,13 @@ impl Throttles {
         Some(messages)
     }
 
+    /// After a pop's claims, the group's pops still have room for so many partitions.
+    pub(super) fn note_free_slots(&mut self, group: EngineGroup, slots: u32) {
+        if let Some((scheduler, now)) = self.scheduler_mut(group) {
+            scheduler.note_free_slots(slots, now);
+        }
+    }
+
     /// Queues a partition that a limit has refused to a pop that names it.
     pub(super) fn await_turn(&mut self, state: &State, key: PartKey) {
         if let Some((scheduler, key, now)) = self.keyed(state, key) {

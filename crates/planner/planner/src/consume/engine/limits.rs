@@ -49,6 +49,12 @@ impl Engine {
         self.throttles.next_pop(group, has_any_waiter)
     }
 
+    /// After a pop's claims, the group's pops still have room for so many partitions. From this,
+    /// the scheduler learns whether the group lacks workers or its rate.
+    pub fn note_free_slots(&mut self, group: EngineGroup, slots: u32) {
+        self.throttles.note_free_slots(group, slots);
+    }
+
     /// Ends the delay of the key that a partition of this name has. Returns whether it had one.
     pub fn end_key_delay(&mut self, state: &State, group: EngineGroup, partition: &str) -> bool {
         self.limiter(state).end_key_delay(group, partition)

@@ -4,7 +4,8 @@
 //! key's tag by n / weight, and the lowest tag goes first. The clock is the tag that was served last. A key that has waited for
 //! a limit or for messages continues at the clock, so it saves up no credit.
 //!
-//! With [`Share::Time`], tags count the durations of leases instead (`charges.rs`).
+//! With [`Share::Time`], tags count the durations of leases instead (`charges.rs`), unless the
+//! group waits for its rate (`rate_share.rs`).
 //!
 //! Within a key, the levels of its partitions take turns (`levels.rs`). Keys that are single
 //! partitions belong to no customer, so their levels take turns among all such keys instead.
@@ -19,6 +20,7 @@ mod charges;
 #[cfg(feature = "invariants")]
 mod check;
 pub(super) mod overflow;
+mod rate_share;
 
 use std::cmp::Reverse;
 
@@ -36,6 +38,7 @@ use super::usage::{IdleKey, IdleKeys, Load, Usage};
 use crate::consume::Table;
 use crate::consume::readiness::ReadyList;
 use charges::{PartId, Taken};
+use rate_share::Shortage;
 
 /// What one message adds to the tag of a key with weight 1.
 const STRIDE: i64 = 1 << 20;
@@ -63,6 +66,7 @@ pub(super) struct Scheduler {
     /// By priority.
     clocks: Table<i32, Clock>,
     durations: Durations,
+    shortage: Shortage,
     load: Load,
     pub(super) idle: IdleKeys,
     arrivals: u64,
@@ -148,7 +152,11 @@ impl Scheduler {
         if usage.job_us().is_none() {
             usage.lease_us = self.durations.first_us;
         }
-        let tag = if self.shares_time() {
+        let tag = if let Some(message_us) = self.message_us() {
+            // After the clock, as when keys share messages.
+            let tag = clock.saturating_add(cost(message_us, weight(&terms)));
+            idle.map_or(tag, |idle| idle.tag.max(tag))
+        } else if self.shares_time() {
             let credit = self.durations.credit_max(weight(&terms));
             idle.map_or(clock, |idle| idle.tag.max(clock.saturating_sub(credit)))
         } else {
@@ -160,6 +168,7 @@ impl Scheduler {
 
     fn place(&mut self, slot: Slot, now: Micros) {
         let (terms, shares_time) = (self.terms(self.keys[slot].id), self.shares_time());
+        let lacks_rate = self.message_us().is_some();
         let before = self.keys.place_of(slot);
         let key = &mut self.keys[slot];
         let (waiting, priority) = (key.waiting(), Reverse(priority(&terms)));
@@ -185,10 +194,11 @@ impl Scheduler {
             };
             let clock = self.clocks.entry(priority.0).or_default();
             clock.set_demand(key, weight(&terms), demand, now);
-            if demand == Demand::Waiting && key.gate.in_flight > 0 {
-                leases = clock.level(key.gate.in_flight, weight(&terms), self.durations.slots());
+            let held = key.gate.in_flight;
+            if demand == Demand::Waiting && held > 0 && !self.shortage.has_slots_for(held) {
+                leases = clock.level(held, weight(&terms), self.durations.slots());
             }
-            if !key.skips_estimate {
+            if !(lacks_rate || key.skips_estimate) {
                 estimate = cost(key.usage.lease_us, weight(&terms));
             }
         }
@@ -206,9 +216,10 @@ impl Scheduler {
             Place::Turn(turn, waiting)
         } else {
             let was_ready = matches!(before, Place::Turn(turn, _) if turn.priority == priority);
-            if !(shares_time && was_ready) {
+            let counts_time = shares_time && !lacks_rate;
+            if !(counts_time && was_ready) {
                 let credit =
-                    if shares_time { self.durations.credit_max(weight(&terms)) } else { 0 };
+                    if counts_time { self.durations.credit_max(weight(&terms)) } else { 0 };
                 key.tag = key.tag.max(clock_of(&self.clocks, &terms).saturating_sub(credit));
             }
             self.arrivals += 1;

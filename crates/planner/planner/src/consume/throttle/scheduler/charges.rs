@@ -20,7 +20,14 @@ pub(super) struct Taken {
     messages: u32,
     /// With shared time, the ticks of the estimate that the key was charged.
     pub(super) charged: i64,
+    /// What each message cost at the claim, if the group lacked its rate then.
+    message_us: Option<f32>,
     pub(super) start: Mark,
+}
+
+#[expect(clippy::cast_precision_loss, reason = "seven digits are enough")]
+fn times(message_us: f32, messages: u32) -> f32 {
+    message_us * messages as f32
 }
 
 impl Scheduler {
@@ -33,6 +40,7 @@ impl Scheduler {
     ) {
         self.release(part, Ended::Unmeasured, now);
         let (terms, shares_time) = (self.terms(id), self.shares_time());
+        let message_us = self.message_us();
         let (mut served, mut charged, mut refilled) = (0, 0, Micros(0));
         self.load.update(self.total.in_flight, now);
         self.total.in_flight += 1;
@@ -45,7 +53,7 @@ impl Scheduler {
             (served, refilled) = (key.tag, key.gate.refill_time(&terms.limit));
             if shares_time {
                 key.skips_estimate = false;
-                charged = cost(key.usage.lease_us, 1);
+                charged = cost(message_us.map_or(key.usage.lease_us, |it| times(it, messages)), 1);
                 key.add_ticks(charged, weight(&terms));
             } else {
                 key.tag = served.saturating_add(stride(&terms) * i64::from(messages));
@@ -53,9 +61,11 @@ impl Scheduler {
         });
         let clock = self.clocks.entry(priority(&terms)).or_default();
         let start = clock.mark(&self.keys[slot], now);
-        self.taken.insert(part, Taken { key: id, advance: messages, messages: 0, charged, start });
+        let taken = Taken { key: id, advance: messages, messages: 0, charged, message_us, start };
+        self.taken.insert(part, taken);
         if messages > 0 {
-            let lag = if shares_time { self.durations.lag_max(weight(&terms)) } else { 0 };
+            let counts_time = shares_time && message_us.is_none();
+            let lag = if counts_time { self.durations.lag_max(weight(&terms)) } else { 0 };
             clock.tag = served.saturating_sub(lag).max(clock.tag);
         }
         let total = self.total.refill_time(&self.limits.total);
@@ -74,12 +84,16 @@ impl Scheduler {
         taken.messages = taken.messages.max(messages);
         let (id, unused) = (taken.key, std::mem::take(&mut taken.advance).saturating_sub(messages));
         if unused > 0 {
+            let due = taken.message_us.map(|it| cost(times(it, messages), 1));
+            let excess = due.map_or(0, |due| (taken.charged - due).max(0));
+            taken.charged -= excess;
             let (terms, tokens) = (self.terms(id), -f64::from(unused));
             let refund = if self.shares_time() { 0 } else { stride(&terms) * i64::from(unused) };
             self.total.spend(&self.limits.total, now, tokens);
             self.change(id, now, |key| {
                 key.gate.spend(&terms.limit, now, tokens);
                 key.tag = key.tag.saturating_sub(refund);
+                key.add_ticks(-excess, weight(&terms));
             });
         }
     }
@@ -97,6 +111,7 @@ impl Scheduler {
         self.delivered(part, 0, now);
         let Some(taken) = self.taken.remove(&part) else { return false };
         shrink(&mut self.taken);
+        let message_us = self.message_us();
         self.load.update(self.total.in_flight, now);
         self.total.in_flight -= 1;
         let (terms, shares_time) = (self.terms(taken.key), self.shares_time());
@@ -130,7 +145,12 @@ impl Scheduler {
         });
         if shares_time {
             key.add_ticks(-taken.charged, weight(&terms));
-            if let Some(used_us) = used_us {
+            let rate_us =
+                taken.message_us.or(message_us).map_or(0.0, |it| times(it, taken.messages));
+            if used_us.is_some() && message_us.is_some() {
+                key.add_ticks(cost(rate_us, 1), weight(&terms));
+            } else if let Some(used_us) = used_us {
+                let used_us = self.shortage.chargeable_us(used_us, now).max(rate_us);
                 let clock = self.clocks.entry(priority(&terms)).or_default();
                 let lease = Lease { start: taken.start, used_us, first_turn };
                 clock.settle(key, weight(&terms), lease, now);

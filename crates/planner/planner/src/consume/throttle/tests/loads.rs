@@ -145,9 +145,8 @@ impl Pool {
             self.rig.scheduler.fire(self.rig.now);
             self.handle(&event);
             while self.free > 0
-                && let Some((partition, _)) = self.rig.lease(1)
+                && let Some((partition, _)) = self.pop()
             {
-                self.free -= 1;
                 self.leases.insert(partition, now);
                 let it = self.customers.get_mut(&(partition / 1000)).unwrap();
                 it.waits.extend(it.jobs.front().map(|arrived| now - arrived));
@@ -156,12 +155,29 @@ impl Pool {
                 let job_us = it.job_us - jitter_us + self.below(2 * jitter_us + 1);
                 self.after(job_us, Event::Done(partition));
             }
+            if self.limits.total.rate_per_second.is_some()
+                && let Some(due) = self.rig.scheduler.next_due(self.rig.now)
+            {
+                self.events.entry((due.0, 0)).or_insert(Event::Pop);
+            }
         }
         for it in self.customers.values_mut() {
             it.longest_gap = it.longest_gap.max(end - it.last_start);
             it.waits.extend(it.jobs.iter().map(|arrived| end - arrived));
             it.waits.sort_unstable();
         }
+    }
+
+    fn pop(&mut self) -> Option<(u64, u32)> {
+        let leased = self.rig.lease(1);
+        self.free -= usize::from(leased.is_some());
+        self.rig.scheduler.note_free_slots(u32::try_from(self.free).unwrap(), self.rig.now);
+        leased
+    }
+
+    fn set_rate(&mut self, per_second: f64) {
+        self.limits.total = rate(per_second);
+        self.rig.scheduler.set_limits(self.limits.clone(), self.rig.now);
     }
 
     fn change_leader(&mut self) {
@@ -496,5 +512,111 @@ fn multiplying_all_weights_while_jobs_run_changes_nothing() {
         let [found, expected] =
             [pool, unchanged].map(|it| (it.longest_gap_s(), it.waits_ms(HEALTHY)));
         assert_eq!(found, expected);
+    }
+}
+
+/// Sixteen workers with a rate of 5, and ten keys with backlogs of short jobs.
+fn under_a_rate(scale: u32, weights: &[(u64, KeyLimits)]) -> Pool {
+    let mut pool = Pool::with_workers(16, scale, weights);
+    pool.set_rate(5.0);
+    (1..=10).for_each(|key| pool.backlog(key, 64, 100 * MS, 0));
+    pool
+}
+
+#[test]
+fn under_a_rate_a_long_job_does_not_delay_the_next_one_of_its_key() {
+    for (scale, job_s) in SCALES.into_iter().flat_map(|scale| [(scale, 3), (scale, 300)]) {
+        let mut pool = under_a_rate(scale, &[]);
+        pool.arrivals(HEALTHY, job_s * SECOND, [5 * SECOND, (job_s * 2 + 10) * SECOND]);
+        pool.run(job_s * 4 + 300);
+        // One turn of each key takes 2.2 s.
+        assert!(pool.waits_ms(HEALTHY)[1] <= 2500, "{:?}", pool.customers[&HEALTHY].waits);
+    }
+}
+
+#[test]
+fn under_a_rate_a_running_job_does_not_delay_the_next_one_of_its_key() {
+    for scale in SCALES {
+        let mut pool = under_a_rate(scale, &[]);
+        pool.backlog(11, 4, HANGS, 0);
+        pool.run(10);
+        assert_eq!(pool.leases_of(11), 4);
+    }
+}
+
+#[test]
+fn under_a_rate_a_key_that_hangs_leaves_half_of_the_slots() {
+    for scale in SCALES {
+        let mut pool = under_a_rate(scale, &[]);
+        pool.backlog(11, 64, HANGS, 0);
+        pool.run(300);
+        assert!((7..=9).contains(&pool.leases_of(11)), "{}", pool.leases_of(11));
+        assert!(pool.customers[&1].longest_gap < 3 * SECOND);
+    }
+}
+
+#[test]
+fn a_rate_is_shared_by_weight() {
+    for (scale, workers) in SCALES.into_iter().flat_map(|scale| [(scale, 1), (scale, 16)]) {
+        let mut pool = under_a_rate(scale, &[(1, weighted(3, 0))]);
+        pool.free = workers;
+        pool.run(600);
+        assert_eq!(pool.percent(1), 25, "{workers} workers");
+    }
+}
+
+#[test]
+fn a_rate_does_not_prolong_a_debt_of_time() {
+    for scale in SCALES {
+        let gaps = [None, Some(5.0)].map(|rate| {
+            let mut pool = Pool::with_workers(4, scale, &[]);
+            (1..=10).for_each(|key| pool.backlog(key, 64, 100 * MS, 0));
+            pool.backlog(11, 1, 20 * SECOND, 0);
+            pool.run(25);
+            rate.inspect(|rate| pool.set_rate(*rate));
+            pool.run(300);
+            pool.customers[&11].longest_gap
+        });
+        assert!(gaps[1] <= gaps[0], "{gaps:?}");
+    }
+}
+
+#[test]
+fn a_slow_key_has_only_its_share_of_one_worker_under_a_rate() {
+    for scale in SCALES {
+        let mut pool = Pool::with_workers(1, scale, &[]);
+        pool.set_rate(5.0);
+        (1..=10).for_each(|key| pool.backlog(key, 64, 100 * MS, 0));
+        pool.backlog(11, 1, 10 * SECOND, 0);
+        pool.run(2000);
+        let percent = pool.customers[&11].busy_us * 100 / (2000 * SECOND);
+        assert!((6..=12).contains(&percent), "{percent}%");
+    }
+}
+
+#[test]
+fn time_is_shared_under_a_rate_that_the_workers_cannot_reach() {
+    for scale in SCALES {
+        let mut pool = Pool::new(scale, &[]);
+        pool.set_rate(1000.0);
+        pool.backlog(1, 64, FAST, 0);
+        pool.backlog(2, 64, 3 * SECOND, 0);
+        pool.run(20);
+        pool.run(60);
+        assert_eq!(pool.percent(1), 50);
+    }
+}
+
+#[test]
+fn a_key_with_short_jobs_keeps_most_of_a_rate_beside_one_that_would_fill_the_workers() {
+    for scale in SCALES {
+        let mut pool = Pool::new(scale, &[]);
+        pool.set_rate(100.0);
+        pool.backlog(1, 64, FAST, 0);
+        pool.backlog(2, 64, 3 * SECOND, 0);
+        pool.run(20);
+        pool.run(60);
+        let short = &pool.customers[&1];
+        assert!(short.longest_gap < 100 * MS && short.busy_us / FAST > 90 * 60);
     }
 }
