@@ -4,6 +4,8 @@
 //! A limit on bytes alone would refuse writes that fit: of two with the same size, one can need
 //! more than twice the memory of the other. `docs/host.md` has the measurements behind the factors.
 
+mod jobs;
+
 use std::collections::BTreeSet;
 
 use queen_record::compress::PayloadCompressor;
@@ -15,6 +17,12 @@ const MESSAGE_BYTES: usize = 900;
 const BINARY_MESSAGE_BYTES: usize = 620;
 /// The command, the effects and the record of a partition.
 const PARTITION_BYTES: usize = 1800;
+/// What a job has beyond a message: its fields, its names, its headers and its result.
+const JOB_BYTES: usize = 1500;
+/// A timer's command, its effects, and its rows in the state and in the checkpoint.
+const TIMER_BYTES: usize = 2600;
+/// The further copies of what stays in memory: the names of jobs, and the payloads of timers.
+const KEPT_COPIES: usize = 5;
 /// The partitions of fewer messages are not worth a pass over the whole body.
 const COUNTED_FROM_MESSAGES: usize = 1000;
 /// So much always fits into the headroom of the memory guard.
@@ -35,6 +43,12 @@ pub struct WriteSize {
     pub binary_messages: usize,
     /// The number of its partitions.
     pub partitions: usize,
+    /// The number of its jobs, which also count as messages.
+    pub jobs: usize,
+    /// The number of its jobs that are stored as timers.
+    pub timers: usize,
+    /// The bytes of the names of its jobs, and of the payloads of those timers.
+    pub kept_bytes: usize,
     /// Further copies that its format needs.
     pub other_bytes: usize,
 }
@@ -58,6 +72,19 @@ impl WriteSize {
             size.partitions = count_partitions(body);
         }
         size
+    }
+
+    /// Adds what the jobs in a JSON body need beyond plain messages.
+    #[must_use]
+    pub fn with_jobs_of(self, json: &[u8]) -> Self {
+        let found = jobs::count(json);
+        Self {
+            jobs: found.jobs + found.lists,
+            timers: found.timers,
+            partitions: self.partitions.max(found.partitions),
+            kept_bytes: found.kept_bytes,
+            ..self
+        }
     }
 }
 
@@ -101,8 +128,8 @@ impl RequestMemory {
     /// Whether a body of this size is worth [sampling](WriteSize::sample).
     #[must_use]
     pub fn is_large(&self, body_bytes: usize) -> bool {
-        // The smallest messages need about 64 times their size, in a partition each.
-        body_bytes > self.room_bytes() / 64
+        // The smallest delayed jobs need about 128 times their size, in a partition each.
+        body_bytes > self.room_bytes() / 128
     }
 
     /// Checks that the write fits into an idle node.
@@ -143,7 +170,10 @@ impl RequestMemory {
         let json = size.messages.saturating_mul(MESSAGE_BYTES);
         let binary = size.binary_messages.saturating_mul(BINARY_MESSAGE_BYTES);
         let partitions = size.partitions.saturating_mul(PARTITION_BYTES);
-        [plain, stored, json, binary, partitions, size.other_bytes]
+        let jobs = size.jobs.saturating_mul(JOB_BYTES);
+        let timers = size.timers.saturating_mul(TIMER_BYTES);
+        let kept = size.kept_bytes.saturating_mul(KEPT_COPIES);
+        [plain, stored, json, binary, partitions, jobs, timers, kept, size.other_bytes]
             .into_iter()
             .fold(0, usize::saturating_add)
     }
@@ -180,6 +210,49 @@ mod tests {
         let items = (0..2000).map(|n| format!(r#"{{"partition": "{}","payload":1}}"#, n % 300));
         let size = WriteSize::sample(items.collect::<Vec<_>>().join(",").as_bytes());
         assert_eq!((size.messages, size.partitions), (2000, 300));
+    }
+
+    fn fits(json: &str) -> bool {
+        let size = WriteSize::sample(json.as_bytes()).with_jobs_of(json.as_bytes());
+        let memory = RequestMemory::new(64 << 20);
+        !memory.is_large(json.len()) || memory.check(size).is_ok()
+    }
+
+    fn list(count: usize, element: &str) -> String {
+        format!("[{}]", vec![element; count].join(","))
+    }
+
+    #[test]
+    fn jobs_are_counted_wherever_a_request_can_have_them() {
+        let delayed = r#"{"queue":"q","kind":"k","key":"a","payload":1,"delayMs":1}"#;
+        let enqueue = |count| format!(r#"{{"jobs":{}}}"#, list(count, delayed));
+        let operations = |count| format!(r#"{{"operations":{}}}"#, list(count, &enqueue(10)));
+        let parts =
+            format!(r#"{{"kind":"k","batch":{{"parts":{}}}}}"#, list(400, r#"{"kind":""}"#));
+        assert!(fits(&enqueue(5000)));
+        for json in [
+            enqueue(8000),
+            operations(800),
+            format!(r#"{{"transactions":{}}}"#, list(200, &operations(4))),
+            format!(r#"{{"kind":"k","batch":{{"parts":{}}}}}"#, list(100, &parts)),
+        ] {
+            assert!(!fits(&json), "{}", &json[..100]);
+        }
+    }
+
+    #[test]
+    fn the_payload_of_a_delayed_job_counts_more_than_that_of_a_message() {
+        let job = |start| format!(r#"{{"kind":"k","payload":"{}"{start}}}"#, "x".repeat(1 << 20));
+        let enqueue = |start| format!(r#"{{"jobs":{}}}"#, list(10, &job(start)));
+        assert!(fits(&enqueue("")) && fits(&enqueue(r#","delayMs":null"#)));
+        assert!(!fits(&enqueue(r#","cron":"@daily""#)));
+    }
+
+    #[test]
+    fn nothing_in_a_payload_counts_as_a_job() {
+        let payload = format!(r#"{{"jobs":{}}}"#, list(50_000, r#"{"kind":"k","delayMs":1}"#));
+        assert!(fits(&format!(r#"{{"jobs":[{{"kind":"k","payload":{payload}}}]}}"#)));
+        assert!(fits(&format!(r#"{{"items":[{{"queue":"q","payload":{payload}}}]}}"#)));
     }
 
     #[test]

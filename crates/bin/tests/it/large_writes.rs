@@ -73,3 +73,23 @@ fn a_push_that_fits_passes_and_an_explicit_limit_wins() {
     let explicit = [("QUEEN_MAX_BODY_BYTES", "64MiB")];
     assert_ne!(push(&member("160MiB", &explicit), &noise()), 413);
 }
+
+#[test]
+#[cfg(target_os = "linux")]
+fn many_jobs_are_refused_within_the_memory_limit() {
+    let node = Program::fresh(&[("QUEEN_MEMORY_LIMIT_BYTES", "256MiB")]);
+    let list = |count, element: &str| format!("[{}]", vec![element; count].join(","));
+    let delayed = r#"{"queue":"q","kind":"k","payload":1,"delayMs":3600000}"#;
+    let batch = |parts| format!(r#"{{"queue":"q","kind":"k","batch":{{"parts":{parts}}}}}"#);
+    let nested = batch(list(10_000, &batch(list(100, r#"{"queue":"q","kind":"k"}"#))));
+    let enqueue = |count| format!(r#"{{"jobs":{}}}"#, list(count, delayed));
+    for (path, body) in [("/api/v1/jobs/enqueue", enqueue(100_000)), ("/api/v1/jobs/batch", nested)]
+    {
+        let (status, error) = Client::new(node.address()).send_bytes("POST", path, body.as_bytes());
+        assert_eq!(status, 413, "{path}");
+        assert!(error.to_string().contains("memory limit"), "{error}");
+    }
+    node.ask("POST", "/api/v1/jobs/enqueue", &enqueue(10_000));
+    let peak = node.peak_resident_bytes();
+    assert!(peak < 256 << 20, "{peak}");
+}

@@ -101,7 +101,7 @@ impl BodyBudget {
     /// 413 if it can never fit, and 503 if it does not fit now.
     pub fn check_body(&self, body: &[u8], is_copied: bool) -> Result<(), ApiError> {
         let Some(memory) = self.memory.filter(|it| it.is_large(body.len())) else { return Ok(()) };
-        let mut size = offload(body.len(), || WriteSize::sample(body));
+        let mut size = offload(body.len(), || WriteSize::sample(body).with_jobs_of(body));
         size.other_bytes = if is_copied { body.len() } else { 0 };
         self.check_size(size)?;
         if memory.fits_now(size) {

@@ -77,7 +77,9 @@ pub(crate) async fn prepare<'a>(
     if BinaryTransaction::is(body) {
         let mut reader = GroupReader::new(call.options.body_bytes_max, call.bodies)
             .with_header_limits(call.header_limits);
-        buffers.binary = Some(BinaryTransaction::read(body, &mut reader)?);
+        let binary = buffers.binary.insert(BinaryTransaction::read(body, &mut reader)?);
+        // Its JSON can have jobs, which the check of the whole body has not counted.
+        call.bodies.check_body(&binary.head, false)?;
     }
     let binary = buffers.binary.as_ref();
     let bundle = buffers.bundle.insert(match binary {
