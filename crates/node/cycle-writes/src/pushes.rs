@@ -13,7 +13,7 @@ use queen_planner_ingest::push::{PushFacts, PushJudged, PushPart, PushPlan, Push
 use crate::jobs::{self, JudgedPart, Undecided};
 use crate::open_transactions::OpenTransactions;
 use crate::spare_parts;
-use crate::timers::{DueTimers, Fired, Timers};
+use crate::timers::{DueTimers, Fired, Timers, exempt_failure_jobs};
 
 /// Parts whose rows are loaded together. With their buckets of the duplicate filter they fit the first-level cache.
 const WARMED_PARTS: usize = 32;
@@ -242,10 +242,19 @@ fn plan_part(
         push.failed = Some(refusal.into());
         return round.hashes.decided(asked.at);
     }
-    let mut earlier = push.batches.as_ref().map(|batches| batches.earlier.clone());
     let plan = if part.jobs.is_empty() {
+        let earlier = match timers {
+            Some(timers) => exempt_failure_jobs(round, part, timers),
+            None => Ok(push.batches.as_ref().map(|batches| batches.earlier.clone())),
+        };
         let (mut context, draft) = round.ingest();
-        context.plan_after(draft, part, &asked.facts, earlier.as_mut())
+        match earlier {
+            Ok(mut earlier) => context.plan_after(draft, part, &asked.facts, earlier.as_mut()),
+            Err(refusal) => {
+                draft.note_partial_push();
+                PushPlan::Refused(refusal)
+            }
+        }
     } else {
         let position = |index: usize| u32::try_from(index).unwrap_or(u32::MAX);
         let exempt = |item, verdict| {

@@ -5,7 +5,8 @@
 //! - F3: what was taken back, set anew or switched off while the log was asked about it is not pushed.
 //! - F4: their ids are older than those of other messages, so they wait for a millisecond in which their partition has none. They
 //!   come first in a plan, before it gets any. Giving them a later time instead would carry the clock ahead, and end leases early.
-//! - F5: a timer waits while a cap would refuse its message, and delays no other partition (`waiting.rs`).
+//! - F5: a timer waits while a cap or a full disk would refuse its message, and delays no other partition (`waiting.rs`). A failure
+//!   job waits for neither (`own.rs`).
 
 mod ended;
 mod hidden;
@@ -36,6 +37,7 @@ use crate::duplicates::note_leaders;
 use crate::requests::{Arrival, Requests};
 use crate::{flags, outcome};
 
+pub(super) use own::exempt_failure_jobs;
 pub(super) use recurring::check_schedule;
 
 /// Messages that one plan pushes at most, and their bytes: what is left comes with the next.
@@ -245,10 +247,6 @@ impl Timers {
         if self.next_due(*round.flags).is_none_or(|at| at > now) {
             return None;
         }
-        if round.engine.disk().is_full() {
-            self.not_before = Micros(now.0 + FAILED_PAUSE_US);
-            return None;
-        }
         // Each of them fits alone, or it had not been set.
         let bytes_max = FIRED_BYTES_MAX.min(round.limits.planning.command_bytes_max);
         let mut places: Vec<(Tenant, &str, &str)> = Vec::new();
@@ -307,7 +305,7 @@ impl Timers {
                             key: key.to_owned(),
                             id,
                             schedule: schedule.map(Box::new),
-                            only_for: own::addressee(&timer),
+                            only_for: own::addressee(&timer).map(str::to_owned),
                         });
                     }
                     Ok(_) => {}

@@ -8,6 +8,7 @@
 //! | way | checked in | exemption |
 //! |---|---|---|
 //! | a push, also forwarded or from a timer | `PushContext::plan` | none |
+//! | a failure job | `PushContext::plan_after` | `FailureJobs` |
 //! | a Kafka batch | `PushContext::plan_after` | `OneBatch` |
 //! | a push or link of a transaction or stream cycle | `cycle::transactions::pushes` | `BalancedJob` |
 //! | a position in a new partition | the same | `KafkaOffsets` |
@@ -15,7 +16,7 @@
 //! | an imported message, dead letter or position | `cycle::import` | `RestoredBacklog` |
 //!
 //! Filing a dead letter is counted but never refused, because it ends a delivery. It adds at most
-//! one copy of each message for each group. Keys, timers, traces, stream state and ephemeral
+//! one copy of each message for each group, and its failure job one more. Keys, timers, traces, stream state and ephemeral
 //! queues are outside the quota.
 
 mod backlogs;
@@ -71,6 +72,9 @@ enum Exemption {
     /// A Kafka consumer commits its offsets, which must work while it writes nothing. That may
     /// exceed `maxPartitions` by the partitions of its topics that have no message.
     KafkaOffsets,
+    /// A failure job takes the place of its failed job, so it adds nothing to that group's backlog.
+    /// Like its dead letter, it may exceed a quota: it would otherwise wait in memory.
+    FailureJobs,
     /// The write is one Kafka batch, which its producer cannot split. It may exceed a nonzero
     /// `maxBacklog` while that backlog is empty, so the backlog is at most the larger of the cap
     /// and one batch.
@@ -95,6 +99,11 @@ impl Earlier {
     /// For messages that no `maxBacklog` refuses.
     pub fn ignoring_backlogs() -> Self {
         Self { exemption: Exemption::RestoredBacklog, ..Self::default() }
+    }
+
+    /// For failure jobs, which no limit refuses.
+    pub fn for_failure_jobs() -> Self {
+        Self { exemption: Exemption::FailureJobs, ..Self::default() }
     }
 
     /// For the offsets that a Kafka consumer commits, which no limit refuses.
@@ -187,6 +196,7 @@ impl Caps {
                 assert_eq!(addition.bytes, 0, "an offset stores no message");
                 return Ok(());
             }
+            Some(Exemption::FailureJobs) => return Ok(()),
             Some(Exemption::RestoredBacklog) => {}
             _ => self.backlogs.check(addition, earlier.as_deref_mut())?,
         }

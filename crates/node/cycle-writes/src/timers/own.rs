@@ -1,13 +1,18 @@
 //! The timers that hold failure jobs and finishing jobs.
 //!
-//! A timer is never refused, fires once, and waits for room, so such a job cannot be lost. Its key
-//! starts with [`OWN_TIMER_PREFIX`], so only an erasure or the deletion of its queue removes it.
+//! A timer is never refused and fires once, so such a job cannot be lost. Its key starts with
+//! [`OWN_TIMER_PREFIX`], so only an erasure or the deletion of its queue removes it.
+//!
+//! A finishing job waits for room as other timers do. A failure job does not, because a timer keeps
+//! its payload in memory, and nothing limits the number of jobs that fail. Its disk space was
+//! counted with that of its dead letter.
 
 use std::ops::Bound;
 
 use queen_cycle_core::Round;
-use queen_model::{BatchResult, OWN_TIMER_PREFIX, TimerOptions};
+use queen_model::{BatchResult, OWN_TIMER_PREFIX, Refusal, TimerOptions};
 use queen_ops::timer::{TimerAction, TimerChange, TimerOp, TimerResult};
+use queen_planner_ingest::caps::Earlier;
 use queen_planner_ingest::push::{PushPart, PushVerdict};
 use queen_planner_ingest::timer;
 use queen_record::headers::own;
@@ -24,11 +29,35 @@ pub(super) fn awaits_batch(timer: &StoredTimer<'_>) -> bool {
         && headers.get(own::RESULT).is_none()
 }
 
-/// The group whose dead letter has led to this failure job.
-pub(super) fn addressee(timer: &StoredTimer<'_>) -> Option<String> {
+/// The group whose dead letter has led to this timer. `None` unless it is a failure job.
+pub(super) fn addressee<'t>(timer: &'t StoredTimer<'_>) -> Option<&'t str> {
     let headers = Some(timer.options.headers.block())
         .filter(|_| timer.view.key.starts_with(OWN_TIMER_PREFIX))?;
-    headers.get(own::LETTER).and(headers.get(own::GROUP)).map(str::to_owned)
+    headers.get(own::LETTER).and(headers.get(own::GROUP))
+}
+
+/// If a part has failure jobs, asks the caps about its other messages. It then returns the exemption
+/// with which the whole part is pushed.
+pub(crate) fn exempt_failure_jobs(
+    round: &mut Round<'_>,
+    part: &PushPart,
+    fired: &[Fired],
+) -> Result<Option<Earlier>, Refusal> {
+    if fired.iter().all(|timer| timer.only_for.is_none()) {
+        return Ok(None);
+    }
+    let (mut messages, mut bytes, mut start) = (0, 0, 0);
+    for (timer, item) in fired.iter().zip(&part.items) {
+        let len = item.end - std::mem::replace(&mut start, item.end);
+        if timer.only_for.is_none() {
+            (messages, bytes) = (messages + 1, bytes + u64::from(len));
+        }
+    }
+    if messages > 0 {
+        let place = (part.tenant, &*part.queue, &*part.partition);
+        round.push_context().check_room(place, (messages, bytes))?;
+    }
+    Ok(Some(Earlier::for_failure_jobs()))
 }
 
 /// Keeps the failure jobs among the appended messages of a part from the other groups.

@@ -1,4 +1,4 @@
-//! Due timers whose messages a cap would refuse. They are set aside by partition, so that no plan reads them all again.
+//! Due timers whose messages a cap or a full disk would refuse. They are set aside by partition, so that no plan reads them all again.
 //!
 //! So are those that have yet to be encrypted, while the leader has no key or members have different ones.
 
@@ -10,7 +10,7 @@ use queen_model::{DeliveryEffect, Effect, Entry, ExtensionEffect};
 use queen_record::ids::{Micros, Tenant};
 use queen_state::{State, StoredTimer, TimerPlace};
 
-use super::{FIRED_MAX, HELD_MAX, InFlight, PAUSE_US, payload_len_max};
+use super::{FIRED_MAX, HELD_MAX, InFlight, PAUSE_US, own, payload_len_max};
 
 /// The due timers that one plan looks at, and the partitions with waiting timers.
 const LOOKED_AT_MAX: usize = FIRED_MAX + HELD_MAX;
@@ -19,9 +19,24 @@ const PAUSE_PER_LINE_US: i64 = 50;
 /// What a frame has beside its payload, its headers and its texts, at most.
 const FRAME_BYTES: usize = 64;
 
-/// Tenant, queue and partition.
-type Name = (Tenant, String, String);
 type Due<'s> = (Tenant, &'s str, StoredTimer<'s>);
+
+/// The timers that wait behind one another.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Name {
+    tenant: Tenant,
+    queue: String,
+    partition: String,
+    /// Failure jobs need no room, so they do not wait behind the timers that do.
+    has_failure_jobs: bool,
+}
+
+impl Name {
+    fn of(tenant: Tenant, queue: &str, timer: &StoredTimer<'_>) -> Self {
+        let (queue, partition) = (queue.to_owned(), timer.view.partition.to_owned());
+        Self { tenant, queue, partition, has_failure_jobs: own::addressee(timer).is_some() }
+    }
+}
 
 /// The times and keys of one partition's timers. Some may have been cancelled or pushed since.
 #[derive(Default)]
@@ -94,9 +109,11 @@ impl Waiting {
                 }
                 _ => continue,
             };
-            if let Some(timer) = state.timer(tenant, queue, key).filter(|it| it.due <= end) {
-                let name = (tenant, queue.clone(), timer.partition.to_owned());
-                self.lines.entry(name).or_default().timers.insert((timer.due, key.clone()));
+            if let Some(timer) =
+                state.stored_timer(tenant, queue, key).filter(|it| it.view.due <= end)
+            {
+                let line = self.lines.entry(Name::of(tenant, queue, &timer)).or_default();
+                line.timers.insert((timer.view.due, key.clone()));
             }
         }
     }
@@ -109,7 +126,8 @@ impl Waiting {
     ) -> (Option<Vec<Due<'s>>>, bool) {
         let now = round.now;
         let vault = round.reader.vault();
-        if round.overlay.caps().is_empty() && !vault.cannot_seal() {
+        if round.overlay.caps().is_empty() && !vault.cannot_seal() && !round.engine.disk().is_full()
+        {
             *self = Self::default();
             return (None, false);
         }
@@ -134,13 +152,12 @@ impl Waiting {
             round.state.stored_timers_due_after(now, self.scanned.clone()).take(LOOKED_AT_MAX)
         {
             let (tenant, queue, timer) = (due.0, due.1, due.2.view);
-            let name = || (tenant, queue.to_owned(), timer.partition.to_owned());
-            let is_behind = !self.lines.is_empty() && self.lines.contains_key(&name());
-            if !is_behind && admitted.add(round, due) {
+            let name = Name::of(tenant, queue, &due.2);
+            if !self.lines.contains_key(&name) && admitted.add(round, due) {
                 is_in_order = false;
             } else {
                 self.lines
-                    .entry(name())
+                    .entry(name)
                     .or_default()
                     .timers
                     .insert((timer.due, timer.key.to_owned()));
@@ -162,8 +179,8 @@ impl Waiting {
         for (name, line) in self.lines.range_mut((from, Bound::Unbounded)) {
             turns += 1;
             let stored = |(due, key): &(Micros, String)| {
-                let found = round.state.stored_timer(name.0, &name.1, key);
-                found.filter(|it| it.view.due == *due && it.view.partition == name.2)
+                let found = round.state.stored_timer(name.tenant, &name.queue, key);
+                found.filter(|it| it.view.due == *due && it.view.partition == name.partition)
             };
             if line.timers.len() > 2 * line.pruned_len + FIRED_MAX {
                 line.timers.retain(|timer| stored(timer).is_some());
@@ -174,9 +191,11 @@ impl Waiting {
             }
             emptied.extend(line.timers.is_empty().then(|| name.clone()));
             for timer in line.timers.iter().filter_map(stored).take(FIRED_MAX) {
-                let queue =
-                    round.state.timer_queue(name.0, &name.1, timer.view.key).unwrap_or_default();
-                if !admitted.add(round, (name.0, queue, timer)) {
+                let queue = round
+                    .state
+                    .timer_queue(name.tenant, &name.queue, timer.view.key)
+                    .unwrap_or_default();
+                if !admitted.add(round, (name.tenant, queue, timer)) {
                     break;
                 }
             }
@@ -218,6 +237,13 @@ impl<'s> Admitted<'s, '_> {
             && !timer.encrypted
             && vault.sealing_of(state, tenant, queue).is_due()
         {
+            return false;
+        }
+        if own::addressee(&stored).is_some() {
+            self.timers.push((tenant, queue, stored));
+            return true;
+        }
+        if round.engine.disk().is_full() {
             return false;
         }
         let place = (tenant, queue, timer.partition);

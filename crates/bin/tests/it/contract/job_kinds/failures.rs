@@ -244,3 +244,29 @@ fn a_delayed_job_has_the_time_of_its_enqueue() {
     assert!(job["enqueuedAt"].as_str().unwrap() < job["createdAt"].as_str().unwrap(), "{job}");
     assert_eq!(job["headers"], json!({"kind": "bill"}));
 }
+
+#[test]
+fn no_cap_keeps_a_failure_job_waiting() {
+    for (method, path, limit) in [
+        ("PATCH", "/api/v1/limits/q", json!({"perKey": {"maxBacklog": 0}})),
+        ("PUT", "/api/v1/quota", json!({"maxBytes": 1})),
+    ] {
+        let mut rig = with_jobs(&[]);
+        rig.add(&terms(&json!({"partition": "1"})));
+        let failing = rig.take();
+        rig.node.ask(method, path, &limit.to_string());
+        // This one waits for room in the same partition, and stays behind.
+        let delayed = rig.add(&json!({"partition": "1", "delayMs": 1}));
+        eventually(|| {
+            rig.looked_up(delayed["transactionId"].as_str().unwrap())["warning"].is_string()
+        });
+        rig.fail(&failing, "broken");
+        let mut jobs = Vec::new();
+        eventually(|| {
+            jobs.extend(rig.work_off());
+            !jobs.is_empty()
+        });
+        assert_eq!(super::calls::kinds(&jobs), ["mark"]);
+        assert_eq!(rig.state_of(&delayed), "scheduled");
+    }
+}

@@ -11,7 +11,8 @@ use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use parking_lot::Mutex;
-use script::Step;
+use queen_planner::consume::DiskRoom;
+use script::{Name, QUEUES, Spec, Step, Write};
 
 use super::{check_seeds, run_or_shrink, seeds_or};
 
@@ -65,4 +66,17 @@ fn batches_agree_with_the_model() {
         let cases = cases.into_inner();
         assert_eq!(cases.len(), Case::Deadline as usize + 1, "the scripts reach only {cases:?}");
     }
+}
+
+/// A failure job would otherwise keep its payload in memory until the disk has room.
+#[test]
+fn a_full_disk_with_room_for_a_dead_letter_takes_its_failure_job() {
+    let mut world = world::World::new();
+    let name = Name { queue: QUEUES[0], key: "acme", id: "1" };
+    let failing = Spec { has_failure_job: true, ..Spec::plain(name) };
+    world.step(&Step::Send(vec![Write::Enqueue(failing)])).unwrap();
+    world.step(&Step::Pop(QUEUES[0])).unwrap();
+    world.node.set_disk_room(DiskRoom { letter_bytes: u64::MAX, ..DiskRoom::new(true) });
+    world.step(&Step::GiveUp(0)).unwrap();
+    assert_eq!(world.model.jobs.iter().filter(|job| job.place.is_some()).count(), 2);
 }

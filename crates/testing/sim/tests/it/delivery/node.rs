@@ -20,7 +20,7 @@ use queen_broker::retention::{Scanner, ScannerOptions};
 use queen_broker::{LeaderClock, PageLimits};
 use queen_io::{Disk, ManualClock, SimDisk};
 use queen_ops::kv::KvOp;
-use queen_planner::consume::DeliveryEvent;
+use queen_planner::consume::{DeliveryEvent, DiskRoom};
 use queen_qlog::{Damage, Fault};
 use queen_raft::{LocalReplicator, Proposal, Replicator, Step};
 use queen_record::frame::Frame;
@@ -223,7 +223,11 @@ impl Node {
     }
 
     pub(super) fn set_disk_full(&mut self, is_full: bool) {
-        self.machine.set_disk_room(queen_planner::consume::DiskRoom::new(is_full));
+        self.set_disk_room(DiskRoom::new(is_full));
+    }
+
+    pub(super) fn set_disk_room(&mut self, room: DiskRoom) {
+        self.machine.set_disk_room(room);
     }
 
     pub(super) fn state(&self) -> RwLockReadGuard<'_, State> {
