@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"maps"
+	"regexp"
+	"strings"
 	"time"
 
 	"queen.invalid/queen.git/clients/go/internal/faithful"
@@ -199,7 +201,7 @@ func (d draft) fields(message Message) jobFields {
 	return job
 }
 
-// check refuses the texts that JSON would change. The broker checks the rest.
+// check refuses the texts that JSON would change, and the broker's own partitions. The broker checks the rest.
 func (j jobFields) check() error {
 	for _, name := range []string{j.ID, j.Key, j.Partition, j.Unique, j.Debounce} {
 		if name != "" {
@@ -208,7 +210,27 @@ func (j jobFields) check() error {
 			}
 		}
 	}
-	return cmp.Or(checkNames(j.Queue, j.Kind), checkHeaders(j.Headers))
+	return cmp.Or(checkNames(j.Queue, j.Kind), checkHeaders(j.Headers), j.checkPartition())
+}
+
+var (
+	spreadName   = regexp.MustCompile(`(?s)^(.*/)?spread-[0-9]+$`)
+	keptForAName = regexp.MustCompile(`spread-(one|schedule|schedule-high|schedule-low)-[0-9a-f]{32}$`)
+)
+
+// checkPartition refuses the names that the broker gives to its own partitions (rule D1).
+func (j jobFields) checkPartition() error {
+	if !strings.Contains(j.Partition, "spread-") {
+		return nil
+	}
+	spread := spreadName.FindStringSubmatch(j.Partition)
+	// From a kind without a key, KEY/spread-N asks for no order.
+	isSpread := spread != nil && (j.Key != "" || spread[1] == "")
+	if !isSpread && !keptForAName.MatchString(j.Partition) {
+		return nil
+	}
+	return invalid("the kind %q gives a partition whose name the broker keeps for itself, such as spread-1: "+
+		"add text to the end of the name, or remove the kind's partition if its jobs need no order", j.Kind)
 }
 
 // id returns the job's ID, or the name of its schedule.

@@ -69,7 +69,7 @@ export function draftOf<Payload, Data>(settings: Settings, call: Call, definitio
   // Fields that stay undefined would make the encoding slower.
   const fields: JobFields = { queue: text("queue", definition.queue), kind };
   if (definition.key) fields.key = read(kind, "key", definition.key, payload);
-  if (definition.partition) fields.partition = read(kind, "partition", definition.partition, payload);
+  if (definition.partition) fields.partition = checkPartition(fields, read(kind, "partition", definition.partition, payload));
   if (definition.unique) fields.unique = read(kind, "unique name", definition.unique, payload);
   if (call === "schedule") {
     fields.schedule = text("name", options.name);
@@ -96,6 +96,22 @@ export function draftOf<Payload, Data>(settings: Settings, call: Call, definitio
 }
 
 /** Calls a function of the definition. Its error shows no value of the payload. */
+const SPREAD = /^(.*\/)?spread-[0-9]+$/s;
+const KEPT_FOR_A_NAME = /spread-(one|schedule|schedule-high|schedule-low)-[0-9a-f]{32}$/;
+
+/** Refuses the names that the broker gives to its own partitions (rule D1). */
+function checkPartition({ kind, key }: JobFields, partition: string): string {
+  if (!partition.includes("spread-")) return partition;
+  const spread = SPREAD.exec(partition);
+  // From a kind without a key, `KEY/spread-N` asks for no order.
+  const isSpread = spread !== null && (key !== undefined || spread[1] === undefined);
+  if (!isSpread && !KEPT_FOR_A_NAME.test(partition)) return partition;
+  throw new InvalidError(
+    `the kind ${JSON.stringify(kind)} gives a partition whose name the broker keeps for itself, such as spread-1: ` +
+      "add text to the end of the name, or remove the kind's partition if its jobs need no order",
+  );
+}
+
 function read<Payload>(kind: string, part: string, from: (payload: Payload) => string, payload: Payload): string {
   try {
     return text(part, from(payload));

@@ -1,5 +1,6 @@
 """A job on its way to the broker, which names its partition and its timer (rule D1)."""
 
+import re
 from typing import Any, NamedTuple
 
 from . import _tracing
@@ -9,11 +10,27 @@ from ._job_address import JobAddress
 from ._kinds import EnqueueOptions, JobKind
 from ._message import Encoded, Hooks, Message, new_id
 
+_SPREAD = re.compile(r"(.*/)?spread-[0-9]+", re.DOTALL)
+_KEPT_FOR_A_NAME = re.compile(r".*spread-(one|schedule|schedule-high|schedule-low)-[0-9a-f]{32}", re.DOTALL)
+
 
 class Schedule(NamedTuple):
     name: str
     cron: str
     timezone: str | None
+
+
+def _partition(kind: JobKind[Any, Any], given: str) -> str:
+    """Refuses the names that the broker gives to its own partitions (rule D1)."""
+    if "spread-" in name("the job's partition", given):
+        spread = _SPREAD.fullmatch(given)
+        # From a kind without a key, `KEY/spread-N` asks for no order.
+        if (spread and (kind.key or not spread[1])) or _KEPT_FOR_A_NAME.fullmatch(given):
+            raise Invalid(
+                f"the kind {kind.name} gives a partition whose name the broker keeps for itself, such as spread-1: "
+                "add text to the end of the name, or remove the kind's partition if its jobs need no order"
+            )
+    return given
 
 
 def _job_fields(
@@ -26,7 +43,7 @@ def _job_fields(
     if kind.key:
         fields["key"] = name("the job's key", kind.key(payload))
     if kind.partition:
-        fields["partition"] = name("the job's partition", kind.partition(payload))
+        fields["partition"] = _partition(kind, kind.partition(payload))
     if kind.unique:
         fields["unique"] = name("the unique name", kind.unique(payload))
     if kind.priority != "normal":

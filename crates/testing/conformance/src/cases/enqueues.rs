@@ -14,6 +14,7 @@ use crate::relay::{Action, EVERY, Gate};
 pub(super) const CASES: &[(&str, Check)] = &[
     ("shared enqueues", shared),
     ("refused enqueue", refused),
+    ("partition of the broker", partition_of_the_broker),
     ("enqueue at a cap", cap),
     ("lost response of an enqueue", lost_response),
     ("late repetition of an enqueue", late_repetition),
@@ -91,6 +92,26 @@ fn refused(case: &mut Case<'_>) -> Result<()> {
     gate.open();
     same(answers(&mut driver, &behind, "type")?, json!([null, "invalid", null]))?;
     same(case.stored("", "p")?, [first, behind[0], behind[2]])
+}
+
+fn partition_of_the_broker(case: &mut Case<'_>) -> Result<()> {
+    let mut driver = case.producer(json!({"queue": case.key("new")}))?;
+    let of_name = |purpose| format!("spread-{purpose}-{:032x}", 0xabc);
+    let refused = [
+        json!({"partition": "spread-1"}),
+        json!({"partition": "spread-1", "key": "acme"}),
+        json!({"partition": "eu/spread-1", "key": "acme"}),
+        json!({"partition": of_name("one"), "key": "acme"}),
+        json!({"partition": format!("acme/{}", of_name("schedule-high"))}),
+    ];
+    for fields in refused {
+        has(&driver.call(command(fields))?, &json!({"type": "invalid"}))?;
+    }
+    same(case.relay.seen(ENQUEUE).len(), 0)?;
+    for partition in ["acme/spread-1", "bedspread-1", "spread-1a", "spread-", "spread-one-1"] {
+        has(&driver.call(command(json!({"partition": partition})))?, &json!({"event": "done"}))?;
+    }
+    Ok(())
 }
 
 fn cap(case: &mut Case<'_>) -> Result<()> {
