@@ -22,7 +22,7 @@ use crate::runs;
 /// The entry format that this build writes.
 const FORMAT: u16 = 1;
 /// The catalogue of effects that this build reads and writes.
-pub const KINDS_VERSION: u32 = 15;
+pub const KINDS_VERSION: u32 = 16;
 /// The cluster version of the previous release. A leader raises an older cluster to it before it
 /// plans anything else, and every member must support it.
 pub const FLOOR_VERSION: u32 = 15;

@@ -30,6 +30,9 @@ pub enum Feature {
     /// The operation `enqueue` with all that it stores: batches, the broker's own headers, the traits of partitions and timers, the
     /// kinds in stripped records, and the rows of cancelled messages until their hashes go.
     Jobs,
+    /// A part of a batch is identified by the whole name of an ordered partition such as
+    /// `bedspread-1`.
+    WholePartNames,
 }
 
 impl Feature {
@@ -42,6 +45,7 @@ impl Feature {
             Self::LeasedCancels | Self::LinkedClusters => 10,
             Self::RewoundCancels => 12,
             Self::Jobs => 15,
+            Self::WholePartNames => 16,
         }
     }
 }

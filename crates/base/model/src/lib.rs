@@ -90,7 +90,7 @@ pub use refusal::{
 pub use retry::{DelaySource, RETRY_DELAY_DEFAULT_MS, RetryPolicy, RetryState};
 pub use scope::{Partitions, PauseScope};
 pub use span::{Breaker, Span, SpanChanges, Trial};
-pub use spread::{Whereabouts, spread_at, spread_prefix};
+pub use spread::{Whereabouts, is_kept_for_name, spread_at, spread_prefix};
 pub use timeline::JobEventKind;
 pub use timer::{OWN_TIMER_PREFIX, TimerEffect, TimerOptions, TimerSchedule};
 

@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-use crate::Priority;
+use crate::{Priority, Refusal};
 
 /// What the number of each level adds to the number of a spread partition.
 const LEVEL_STEP: u32 = 1_000_000;
@@ -22,6 +22,32 @@ pub fn spread_prefix(partition: &str) -> Option<&str> {
     (prefix.is_empty() || prefix.ends_with('/')).then_some(prefix)
 }
 
+/// For a partition that the broker keeps for a unique name, a debounce name or a schedule, the text
+/// before the name that the broker has chosen. That is the customer key with its separator.
+fn prefix_of_kept(partition: &str) -> Option<&str> {
+    const STEMS: [&str; 4] =
+        ["spread-one-", "spread-schedule-", "spread-schedule-high-", "spread-schedule-low-"];
+    let (stem, hash) = partition.split_at_checked(partition.len().checked_sub(32)?)?;
+    let prefix = STEMS.iter().find_map(|it| stem.strip_suffix(it))?;
+    hash.bytes().all(|it| matches!(it, b'0'..=b'9' | b'a'..=b'f')).then_some(prefix)
+}
+
+/// Whether the broker keeps this partition for the jobs of one unique name, debounce name or
+/// schedule. Any other message there would replace those jobs, or hold them up.
+pub fn is_kept_for_name(partition: &str) -> bool {
+    prefix_of_kept(partition).is_some()
+}
+
+impl Refusal {
+    /// A push or an enqueue has named a partition for which [`is_kept_for_name`] holds.
+    pub fn partition_kept_for_name(partition: &str) -> Self {
+        Self::BadRequest(format!(
+            "invalid partition {partition:?}: the broker keeps this name for a unique, debounced \
+             or scheduled job, so choose another"
+        ))
+    }
+}
+
 /// What a person calls the place of a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Whereabouts<'a> {
@@ -37,15 +63,7 @@ impl<'a> Whereabouts<'a> {
     /// Reads the name of a partition.
     pub fn of(partition: &'a str) -> Self {
         let (key, last) = partition.rsplit_once('/').unwrap_or(("", partition));
-        let is_of_name = |stem| {
-            last.strip_prefix(stem).is_some_and(|it: &str| {
-                it.len() == 32 && it.bytes().all(|it| it.is_ascii_hexdigit())
-            })
-        };
-        if spread_prefix(last).is_none()
-            && !is_of_name("spread-one-")
-            && !is_of_name("spread-schedule-")
-        {
+        if spread_prefix(last).is_none() && prefix_of_kept(last) != Some("") {
             Self::Partition(partition)
         } else if key.is_empty() {
             Self::Anywhere
@@ -75,6 +93,7 @@ mod tests {
         assert_eq!(phrase("acme/spread-62").as_deref(), Some("customer acme"));
         assert_eq!(phrase(&unique).as_deref(), Some("customer a/b"));
         assert_eq!(phrase("spread-62"), None);
+        assert_eq!(phrase(&format!("spread-schedule-high-{:032x}", 7)), None);
         assert_eq!(phrase("acme/spread-one-x").as_deref(), Some("partition acme/spread-one-x"));
     }
 

@@ -345,6 +345,13 @@ impl<'a> Push<'a> {
                 {
                     return Err(format!("has the key {key:?}, which cannot contain {separator:?}"));
                 }
+                if let Some(name) = partition.as_deref().filter(|it| fields.is_named_by_broker(it))
+                {
+                    return Err(format!(
+                        "has the partition {name:?}, whose name the broker keeps for itself: add \
+                         text to the end of the name, or give no partition if the job needs no order"
+                    ));
+                }
                 (own_id.unwrap_or_default(), partition, Some(fields))
             }
         };

@@ -5,6 +5,8 @@
 //! - B3: it finishes as done only if it is sealed, has no pending part, and no entry in flight
 //!   changes it.
 //! - B4: a sealed batch gets parts only from the commit or the checkpoint of a pending part.
+//! - B5: a call reaches a batch only if it names the place of that batch's finishing job. The ID of
+//!   a batch does not cover its partition, but the caller's grants do.
 
 mod calls;
 mod import;
@@ -12,7 +14,9 @@ mod upkeep;
 
 use queen_cycle_core::{Reply, Round, Table};
 use queen_model::{Batch, BatchEffect, BatchNumber, ExtensionEffect};
+use queen_ops::enqueue::PartIdentity;
 use queen_planner_ingest::draft::Route;
+use queen_record::hash::tx_hash;
 use queen_record::ids::{Micros, Tenant, TxHash, Uuid};
 use queen_state::State;
 
@@ -33,6 +37,8 @@ pub enum BatchCommand {
 #[derive(Clone, Copy, Debug)]
 struct Standing {
     name: (Tenant, Uuid),
+    /// The hash of the name of its finishing job's partition.
+    partition: TxHash,
     message_id: Uuid,
     deadline: Micros,
     is_stub: bool,
@@ -47,6 +53,7 @@ impl Standing {
     fn of(batch: &Batch) -> Self {
         Self {
             name: (batch.tenant, batch.id),
+            partition: tx_hash(&batch.partition),
             message_id: batch.message_id,
             deadline: batch.deadline,
             is_stub: batch.is_stub(),
@@ -103,10 +110,13 @@ impl Batches {
         }
     }
 
-    fn has_identity(&self, state: &State, batch: Standing, identity: TxHash) -> bool {
+    fn has_identity(&self, state: &State, batch: Standing, identity: PartIdentity) -> bool {
         let number = BatchNumber::of(batch.name.0, batch.name.1);
-        self.identities.contains_key(&(number, identity))
-            || state.batches().has_identity(number, identity) && batch.is_applied(state)
+        let has = |digest| {
+            self.identities.contains_key(&(number, digest))
+                || state.batches().has_identity(number, digest) && batch.is_applied(state)
+        };
+        has(identity.digest) || identity.before_version_16.is_some_and(has)
     }
 
     /// Adds an effect to the draft, and notes what it leaves of its batch.

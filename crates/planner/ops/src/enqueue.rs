@@ -9,11 +9,13 @@ mod tests;
 
 use std::sync::Arc;
 
-use queen_model::{PartitionTraits, Priority, Refusal, TimerSchedule};
+use queen_model::{
+    PartitionTraits, Priority, Refusal, TimerSchedule, is_kept_for_name, spread_prefix,
+};
 use queen_record::hash::KindHash;
-use queen_record::ids::{Micros, Tenant, TxHash, Uuid};
+use queen_record::ids::{Micros, Tenant, Uuid};
 
-pub use names::{batch_id, key_of_delayed, part_identity};
+pub use names::{PartIdentity, batch_id, key_of_delayed};
 
 /// A debounced job waits at most this many of its delays, unless its producer says otherwise.
 const MAX_WAIT_DELAYS: i64 = 10;
@@ -75,6 +77,8 @@ pub struct JobTerms {
     pub kind: KindHash,
     /// Whether an earlier job with its partition, kind and ID makes it a duplicate.
     pub is_deduplicated: bool,
+    /// Whether it is in a spread partition, so that the same job can be in that of another priority.
+    pub is_spread: bool,
     /// What it makes of its partition.
     pub traits: PartitionTraits,
     /// Set if it is stored as a timer.
@@ -103,6 +107,9 @@ pub struct NewBatch {
     pub id: Uuid,
     /// The customer key of its finishing job.
     pub key: Option<String>,
+    /// The partitions in which the batch may be, besides that of this call's finishing job. They are
+    /// those of the same job at other priorities, if the caller may produce there.
+    pub other_partitions: Vec<String>,
     /// The time from now to its deadline.
     pub deadline_us: i64,
     /// Set if the call seals the batch: see [`queen_model::Batch::sealed_by`].
@@ -116,8 +123,8 @@ pub struct NewBatch {
 pub struct NewPart {
     /// See [`batch_id`].
     pub batch: Uuid,
-    /// See [`part_identity`].
-    pub identity: TxHash,
+    /// What makes another part its duplicate.
+    pub identity: PartIdentity,
     /// The group that runs it.
     pub group: String,
     /// Whether a running part adds it. Otherwise the same transaction has the finishing job.
@@ -194,12 +201,16 @@ impl NewJob<'_> {
     /// Names its partition and its timer, for a queue with this separator.
     ///
     /// # Errors
-    /// Its fields contradict each other, or its customer key does not suit the separator.
+    /// Its fields contradict each other, its customer key does not suit the separator, or its
+    /// partition is one that the broker keeps for a name.
     pub fn place(&self, separator: Option<&str>) -> Result<PlacedJob, Refusal> {
         self.check()?;
         let names = names::Names::new(self, separator)?;
         let is_schedule = matches!(self.start, JobStart::Recurring(_));
         let partition = names.partition();
+        if self.partition.is_some() && is_kept_for_name(&partition) {
+            return Err(Refusal::partition_kept_for_name(&partition));
+        }
         let timer = (self.start != JobStart::Now).then(|| {
             let (key, replaces) = names.timer_key(&partition);
             let second_key = replaces.then(|| names.second_key(&key));
@@ -214,6 +225,8 @@ impl NewJob<'_> {
         let terms = JobTerms {
             kind: KindHash::of(self.kind),
             is_deduplicated: !(has_name || is_schedule),
+            is_spread: self.partition.is_none() && !(has_name || is_schedule)
+                || spread_prefix(&partition).is_some(),
             traits: PartitionTraits {
                 conflates: has_name && self.partition.is_none(),
                 expires: self.expires,

@@ -1,7 +1,7 @@
 //! Jobs of a kind, in the form that the HTTP layer gives them.
 
 use queen_broker::api::{
-    BatchRole, NewBatch, NewJob, NewMessage, NewPart, PlacedJob, part_identity,
+    BatchRole, NewBatch, NewJob, NewMessage, NewPart, PartIdentity, PlacedJob,
 };
 use queen_record::headers::{HeaderLimits, Headers, HeadersBuilder, KIND_HEADER, own};
 use queen_record::ids::Uuid;
@@ -47,7 +47,8 @@ impl BuiltJob {
         all.extend(terms.expiry_ms.map(|millis| (own::EXPIRY, millis.to_string())));
         if let Some((batch, is_from_part)) = terms.part_of {
             all.push((own::PART_OF, batch.to_string()));
-            let identity = part_identity(job.queue, &placed.partition, job.kind, job.id);
+            let identity =
+                PartIdentity::new(job.queue, &placed.partition, job.priority, job.kind, job.id);
             let group = GROUP.to_owned();
             placed.terms.join(BatchRole::Part(NewPart { batch, identity, group, is_from_part }));
         }

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use queen_api::{BatchStall, DeadLetterQuery};
-use queen_model::{Batch, Partitions};
+use queen_api::{BatchStall, DeadLetterQuery, PlacedJob};
+use queen_model::{Batch, Partitions, Priority, spread_at};
 use queen_record::ids::{Tenant, Uuid};
 
 use super::Scoped;
@@ -35,6 +35,30 @@ impl Scoped<'_> {
             self.require(Read, anywhere)?;
         }
         Ok(self.batch(tenant, id))
+    }
+
+    /// Checks a call with this finishing job on the batch `id`. If that batch exists, the call needs
+    /// `produce` on its partition. Returns [`queen_api::NewBatch::other_partitions`], with which the
+    /// planner also refuses a call whose batch is opened after this check.
+    pub fn reach_batch(
+        self,
+        tenant: Tenant,
+        id: Uuid,
+        queue: &str,
+        finishing: &PlacedJob,
+    ) -> Result<Vec<String>, Error> {
+        let stored = self.grants.and_then(|_| self.api.jobs.batch(tenant, id));
+        if stored.is_some_and(|it| !it.is_stub() && !self.allows(Produce, place_of(&it))) {
+            let text = "a batch with this kind and ID is in a partition to which the token may not \
+                        produce: choose another ID";
+            return Err(Forbidden(text.to_owned()).into());
+        }
+        let levels = Priority::ALL.into_iter().filter(|_| finishing.terms.is_spread);
+        let names = levels.filter_map(|level| spread_at(&finishing.partition, level));
+        let is_other = |name: &String| {
+            *name != finishing.partition && self.allows(Produce, Resource::partition(queue, name))
+        };
+        Ok(names.filter(is_other).collect())
     }
 
     /// Needs `manage` for all groups on the batch's partition, or `produce` if the caller's subject

@@ -4,15 +4,25 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use queen_api::{
-    Ack, AckAnswer, Acks, LeaseExtension, Operation, Pending, PopAnswer, PopRequest, PopTarget,
-    PushAnswer, Pushes, Renewed, RequestId, Seek, Submitted, Transaction, TransactionAnswer, Write,
+    Ack, AckAnswer, Acks, CallError, LeaseExtension, Operation, Pending, PopAnswer, PopRequest,
+    PopTarget, PushAnswer, Pushes, Renewed, RequestId, Seek, Submitted, Transaction,
+    TransactionAnswer, Write,
 };
+use queen_model::{Refusal, is_kept_for_name};
 use queen_record::ids::{Micros, Tenant};
 
 use super::Scoped;
 use crate::Action::{Consume, Produce};
 use crate::grants::{Names, Quoted, Resource};
 use crate::{Error, Forbidden};
+
+/// Refuses a partition that the broker keeps for the jobs of one name.
+pub(super) fn check_destination(partition: &str) -> Result<(), Error> {
+    if is_kept_for_name(partition) {
+        return Err(CallError::from(Refusal::partition_kept_for_name(partition)).into());
+    }
+    Ok(())
+}
 
 impl<'s> Scoped<'s> {
     /// Needs `produce` on each partition.
@@ -42,7 +52,22 @@ impl<'s> Scoped<'s> {
         )
     }
 
-    pub(super) fn check_pushes(self, batch: Pushes<'_>) -> Result<(), Forbidden> {
+    /// Checks the grants of pushes, and the partitions that they name. That of a job is checked
+    /// when it is placed.
+    pub(super) fn check_pushes(self, batch: Pushes<'_>) -> Result<(), Error> {
+        self.require_for_pushes(batch)?;
+        match batch {
+            Pushes::Items(items) => {
+                let mut plain = items.iter().filter(|item| item.job.is_none());
+                plain.try_for_each(|item| check_destination(item.partition))
+            }
+            Pushes::Framed(groups, _) => {
+                groups.iter().try_for_each(|group| check_destination(&group.partition))
+            }
+        }
+    }
+
+    fn require_for_pushes(self, batch: Pushes<'_>) -> Result<(), Forbidden> {
         let Some(grants) = self.grants else { return Ok(()) };
         let check = |queue, name| grants.require(Produce, Resource::partition(queue, name));
         match batch {
@@ -116,10 +141,10 @@ impl<'s> Scoped<'s> {
             }));
         }
         let mut submitted = self.api.messages.submit(admitted, deadline).await.into_iter();
-        let outcomes = |verdict: Result<Result<(), Forbidden>, Forbidden>| {
+        let outcomes = |verdict: Result<Result<(), Forbidden>, Error>| {
             let pop_verdict = match verdict {
                 Ok(pop_verdict) => pop_verdict,
-                Err(forbidden) => return Submitted::refused(forbidden.into()),
+                Err(error) => return Submitted::refused(error),
             };
             let Some(Submitted { write, pop }) = submitted.next() else {
                 unreachable!("each operation has its outcomes")
@@ -137,9 +162,9 @@ impl<'s> Scoped<'s> {
         verdicts.into_iter().map(outcomes).collect()
     }
 
-    fn admit_write(self, write: &mut Write<'_>) -> Result<(), Forbidden> {
+    fn admit_write(self, write: &mut Write<'_>) -> Result<(), Error> {
         match write {
-            Write::Ack(acks) => self.admit_acks(acks),
+            Write::Ack(acks) => Ok(self.admit_acks(acks)?),
             Write::Transaction(transaction) => self.admit_transaction(transaction),
         }
     }
@@ -215,9 +240,9 @@ impl<'s> Scoped<'s> {
         Ok(self.api.messages.transaction(transaction, deadline).await?)
     }
 
-    fn admit_transaction(self, transaction: &mut Transaction<'_>) -> Result<(), Forbidden> {
+    fn admit_transaction(self, transaction: &mut Transaction<'_>) -> Result<(), Error> {
         if transaction.step.is_some() && self.grants.is_some() {
-            return Err(Forbidden("no grant covers an open transaction".to_owned()));
+            return Err(Forbidden("no grant covers an open transaction".to_owned()).into());
         }
         let Transaction { tenant, acks, pushes, positions, kv, timers, .. } = transaction;
         self.number_acks(*tenant, acks.iter_mut().map(|ack| &mut ack.item));
@@ -236,7 +261,7 @@ impl<'s> Scoped<'s> {
         }
         self.check_keys(kv)?;
         self.check_timers(timers)?;
-        transaction.job.iter().try_for_each(|note| self.check_job(&note.place))
+        Ok(transaction.job.iter().try_for_each(|note| self.check_job(&note.place))?)
     }
 
     /// Extends the lease only on partitions that the caller may consume. The grants replace the request's filter.

@@ -90,12 +90,13 @@ impl Scoped<'_> {
         Ok(self.api.state.change_timers(tenant, ops, request, deadline).await?)
     }
 
-    pub(super) fn check_timers(self, ops: &[TimerChange]) -> Result<(), Forbidden> {
+    pub(super) fn check_timers(self, ops: &[TimerChange]) -> Result<(), Error> {
         ops.iter().try_for_each(|TimerChange { op, .. }| {
             if let TimerAction::Set { partition, .. } = &op.action {
                 self.require(Produce, Resource::partition(&op.queue, partition))?;
+                super::messages::check_destination(partition)?;
             }
-            self.check_timer_key(Produce, &op.queue, &op.key)
+            Ok(self.check_timer_key(Produce, &op.queue, &op.key)?)
         })
     }
 

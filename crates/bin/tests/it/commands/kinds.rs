@@ -230,6 +230,12 @@ fn jobs_are_enqueued_from_the_command_line_and_from_a_file() {
     assert_eq!(rig.node.get("/api/v1/timers/mail")["rows"].as_array().unwrap().len(), 4);
 
     assert!(rig.cli("enqueue q bill 1 --key a/b").failed().contains("cannot contain"));
+    for flags in ["--partition spread-1", "--key acme --partition eu/spread-1"] {
+        assert!(
+            rig.cli(&format!("enqueue q bill 1 {flags}")).failed().contains("keeps for itself")
+        );
+    }
+    rig.cli("enqueue q bill 1 --partition acme/spread-1").printed();
     assert!(rig.cli("enqueue q bill 1 --header kind=ship").failed().contains("KIND"));
     assert_eq!(rig.cli("enqueue q {}").code, Some(2));
     for flags in ["--debounce d", "--unique u --partition p", "--cron @daily"] {

@@ -252,3 +252,22 @@ fn a_token_for_one_customer_lists_and_replays_its_own_dead_letters_of_a_batch() 
     assert_eq!(acme.ok(&replay)["replayed"], 1);
     assert_eq!(admin.ok(&list)["messages"][0]["transactionId"], "globex");
 }
+
+#[test]
+fn a_token_for_another_partition_cannot_take_over_a_batch() {
+    let node = start(&[]);
+    let owner = Caller::admin(node.address());
+    let other = Caller::granted(node.address(), "produce queue=q partition=other/*");
+    let call = |id: &str, partition: Option<&str>, batch| {
+        let job = json!({"queue": "q", "kind": "done", "payload": 1, "transactionId": id, "partition": partition, "batch": batch});
+        format!("POST /api/v1/jobs/batch {job}")
+    };
+    let part = json!({"queue": "q", "kind": "parse", "payload": 1, "transactionId": "1", "consumerGroup": "g"});
+    owner.ok(&call("first", None, json!({})));
+    other.refused(&call("first", Some("other/x"), json!({"seal": true})));
+    assert_eq!(owner.ok(&call("first", None, json!({"parts": [part]})))["added"], 1);
+
+    // If the other token comes first, the owner's parts do not end in its finishing job.
+    other.ok(&call("second", Some("other/x"), json!({})));
+    assert_eq!(owner.send(&call("second", None, json!({"parts": [part], "seal": true}))).0, 400);
+}

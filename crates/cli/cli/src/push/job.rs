@@ -176,6 +176,14 @@ impl Args {
 }
 
 impl Fields<'_> {
+    /// Whether the broker gives this name to partitions of its own. Without a key, `KEY/spread-N`
+    /// is not such a name, but asks for no order.
+    pub(super) fn is_named_by_broker(&self, partition: &str) -> bool {
+        let prefix = queen_model::spread_prefix(partition);
+        prefix.is_some_and(|it| it.is_empty() || self.key.is_some())
+            || queen_model::is_kept_for_name(partition)
+    }
+
     /// Whether it replaces an earlier job, and so is never a duplicate.
     pub(super) fn replaces(&self) -> bool {
         self.unique.is_some() || self.debounce.is_some()

@@ -38,9 +38,9 @@ routes! {
 ///
 /// - If the batch was sealed before, the `status` is `duplicate`, and nothing is added.
 /// - A call that seals should have an `idempotencyKey`, so that its repetition reports `stored`.
-/// - The first call decides the finishing job and the deadline.
+/// - The first call decides the finishing job and the deadline. A later call is refused unless it has the same `partition`, or likewise none.
 ///
-/// It needs `produce` on the partitions of the finishing job and of each part.
+/// It needs `produce` on the partitions of the finishing job and of each part, and on that of the batch if it exists.
 #[utoipa::path(
     post, path = "/api/v1/jobs/batch", tag = "jobs", operation_id = "AddToBatch",
     request_body = EnqueuedJob<'static>,

@@ -9,6 +9,7 @@ use queen_ops::enqueue::{BatchRole, NewBatch, NewPart, TimerVerdict};
 use queen_ops::timer::TimerAction;
 use queen_planner::consume::Passes;
 use queen_planner_ingest::push::{PushFacts, PushPart, PushVerdict};
+use queen_record::hash::tx_hash;
 use queen_record::headers::KIND_HEADER;
 use queen_record::ids::{Micros, Offset, Tenant, TxHash, Uuid};
 
@@ -76,9 +77,12 @@ impl Batches {
         own: &Passes,
     ) -> Result<BatchCalls, Refusal> {
         let (mut calls, mut openings) = (BatchCalls::default(), BTreeMap::new());
-        for (place, _, role) in roles(parts) {
+        let mut first_partitions = BTreeMap::new();
+        for (place, part, role) in roles(parts) {
             if let BatchRole::Finishes(new) = role {
-                let opening = self.opening(round, tenant, new)?;
+                let opening = self.opening(round, part, new)?;
+                let first = *first_partitions.entry(new.id).or_insert(tx_hash(&part.partition));
+                check_place(first, part, new)?;
                 calls.0.insert(place, Fate::Finishes(*openings.entry(new.id).or_insert(opening)));
             }
         }
@@ -101,7 +105,7 @@ impl Batches {
             let is_known = standing.is_some_and(|it| self.has_identity(round.state, it, *identity));
             let fate = if !(is_open || *is_from_part)
                 || is_known
-                || added.identities.insert(*identity, ()).is_some()
+                || added.identities.insert(identity.digest, ()).is_some()
             {
                 Fate::LeftOut
             } else if !is_from_part
@@ -124,9 +128,10 @@ impl Batches {
     fn opening(
         &self,
         round: &Round<'_>,
-        tenant: Tenant,
+        part: &PushPart,
         new: &NewBatch,
     ) -> Result<Opening, Refusal> {
+        let tenant = part.tenant;
         let Some(batch) = self.standing(round.state, BatchNumber::of(tenant, new.id)) else {
             return Ok(if new.message_id.is_some() {
                 Opening::Closed(None, false)
@@ -149,8 +154,14 @@ impl Batches {
             }
             _ if !is_named => Opening::Closed(None, false),
             Some(at) if at <= round.now && new.message_id.is_none() && !is_repeated => Opening::New,
-            None if batch.sealed_by.is_none() => Opening::Continued(batch),
-            _ => Opening::Closed(Some(batch), is_repeated),
+            reopens => {
+                check_place(batch.partition, part, new)?;
+                if reopens.is_none() && batch.sealed_by.is_none() {
+                    Opening::Continued(batch)
+                } else {
+                    Opening::Closed(Some(batch), is_repeated)
+                }
+            }
         })
     }
 
@@ -238,7 +249,8 @@ impl Batches {
             (one.0, &one.1.group, one.2.0 + 1) == (next.0, &next.1.group, next.2.0)
         }) {
             let Some(&(number, first, start)) = run.first() else { continue };
-            let identities = run.iter().map(|(_, new, _)| new.identity).collect();
+            let identities =
+                run.iter().map(|(_, new, _)| new.identity.stored(round.features())).collect();
             let offsets = start..Offset(start.0 + run.len() as u64);
             self.plan(
                 round,
@@ -302,6 +314,18 @@ impl Batches {
         self.plan(round, BatchEffect::Open(Box::new(batch)));
         standing
     }
+}
+
+/// Refuses a call on a batch whose finishing job is elsewhere (B5). `partition` is the hash of that
+/// job's partition, which the error must not disclose.
+fn check_place(partition: TxHash, part: &PushPart, new: &NewBatch) -> Result<(), Refusal> {
+    let mut named = [&part.partition].into_iter().chain(&new.other_partitions);
+    if named.any(|name| tx_hash(name) == partition) {
+        return Ok(());
+    }
+    let text = "a batch with this kind and ID was opened in another partition: give its finishing job \
+                the same partition in every call, or choose another ID";
+    Err(Refusal::BadRequest(text.to_owned()))
 }
 
 fn has_part_in(round: &Round<'_>, number: BatchNumber, own: &Passes) -> bool {

@@ -58,11 +58,12 @@ impl Judge<'_, '_> {
         if !job.is_deduplicated {
             return Ok(None);
         }
-        if let Some(timer) = self.pending_timer(at) {
+        if let Some(timer) = self.pending_timer(at, job) {
             return Ok(Some(Fate::Duplicate(timer)));
         }
         let mut original = self.message(&self.namesakes, (at, hash), job)?;
         if original.is_none()
+            && job.is_spread
             && (job.traits.priority != Priority::Normal || self.round.state.catalog().has_levels())
         {
             original = self.message_at_other_level((at, hash), job)?;
@@ -117,7 +118,7 @@ impl Judge<'_, '_> {
         Some((frame.transaction_id, frame.headers.get(KIND_HEADER)?))
     }
 
-    fn pending_timer(&self, at: usize) -> Option<PushVerdict> {
+    fn pending_timer(&self, at: usize, job: &JobTerms) -> Option<PushVerdict> {
         let (state, PushPart { tenant, queue, partition, .. }) = (self.round.state, self.part);
         let may_be_in_flight = self.timers.are_changing();
         if !may_be_in_flight && state.first_timer().is_none() {
@@ -150,7 +151,7 @@ impl Judge<'_, '_> {
             Some(PushVerdict::OtherLevel(level, Box::new(find(&name)?)))
         };
         find(partition).or_else(|| {
-            state.timers_named(*tenant, queue, id, None).next()?;
+            state.timers_named(*tenant, queue, id, None).next().filter(|_| job.is_spread)?;
             Priority::ALL.into_iter().find_map(at_level)
         })
     }

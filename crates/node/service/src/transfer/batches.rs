@@ -1,6 +1,6 @@
 //! Reads the batches of jobs, and their parts, from the lines of an export.
 
-use queen_api::{NewPart, TimerChange, part_identity};
+use queen_api::{NewPart, PartIdentity, TimerChange};
 use queen_cycle::{ImportStep, ImportedPart};
 use queen_model::Batch;
 use queen_record::headers::{KIND_HEADER, own};
@@ -11,9 +11,10 @@ pub(super) fn part(queue: &str, item: &Item, place: (u32, u32)) -> Option<Import
     let is_pending = item.batch_part? == BatchPart::Pending;
     let part = NewPart {
         batch: item.batch_id(own::PART_OF)?,
-        identity: part_identity(
+        identity: PartIdentity::new(
             queue,
             &item.partition,
+            item.traits().priority,
             item.headers.get(KIND_HEADER)?,
             &item.transaction_id,
         ),

@@ -3,7 +3,7 @@
 //! The libraries of release 0.8.0 derived the same spread partitions, and the same keys for
 //! debounced and recurring jobs. Stored jobs have those names, so they must not change.
 
-use queen_model::{Priority, Refusal, spread_at};
+use queen_model::{Feature, Features, Priority, Refusal, spread_at, spread_prefix};
 use queen_record::hash::tx_hash;
 use queen_record::ids::{TxHash, Uuid};
 use sha2::{Digest, Sha256};
@@ -155,11 +155,45 @@ pub fn batch_id(queue: &str, kind: &str, key: Option<&str>, id: &str) -> Uuid {
 }
 
 /// What makes two parts of one batch the same. The level of a part does not matter.
-pub fn part_identity(queue: &str, partition: &str, kind: &str, id: &str) -> TxHash {
-    // The ID decides the number of a spread partition, so the name before that is enough.
-    let stem = partition.trim_end_matches(|it: char| it.is_ascii_digit());
-    let place = if stem.ends_with("spread-") { stem } else { partition };
-    tx_hash(&format!("{}:{}:{}:{queue}{place}{kind}{id}", queue.len(), place.len(), kind.len()))
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PartIdentity {
+    /// The digest of the part's queue, place, kind and ID.
+    pub digest: TxHash,
+    /// The digest that a batch has for this part if it got it below cluster version 16, unless that
+    /// is the same. It omits the number of any partition whose name ends with `spread-N`.
+    pub before_version_16: Option<TxHash>,
+}
+
+impl PartIdentity {
+    /// For a part in a partition of this level.
+    pub fn new(queue: &str, partition: &str, level: Priority, kind: &str, id: &str) -> Self {
+        let digest = |mark: &str, place: &str| {
+            let lengths = format!("{}:{}:{}", queue.len(), place.len(), kind.len());
+            tx_hash(&format!("{mark}{lengths}:{queue}{place}{kind}{id}"))
+        };
+        let stem = partition.trim_end_matches(|it: char| it.is_ascii_digit());
+        if spread_prefix(partition).is_some() {
+            // The ID decides the number of a spread partition, so the name before that is enough.
+            return Self { digest: digest("", stem), before_version_16: None };
+        }
+        if !stem.ends_with("spread-") {
+            return Self { digest: digest("", partition), before_version_16: None };
+        }
+        // The broker chooses such names in a queue whose separator is not a slash.
+        let normal = spread_at(partition, Priority::Normal).filter(|_| level != Priority::Normal);
+        // The digest of the stem `KEY/spread-` belongs to the unordered parts.
+        let has_own_stem = spread_prefix(&format!("{stem}0")).is_none();
+        Self {
+            digest: digest("=", normal.as_deref().unwrap_or(partition)),
+            before_version_16: has_own_stem.then(|| digest("", stem)),
+        }
+    }
+
+    /// The digest to store in a cluster with these features.
+    pub fn stored(self, features: Features) -> TxHash {
+        let earlier = self.before_version_16.filter(|_| !features.has(Feature::WholePartNames));
+        earlier.unwrap_or(self.digest)
+    }
 }
 
 fn key_of_unique(partition: &str) -> String {

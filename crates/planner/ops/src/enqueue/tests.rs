@@ -86,3 +86,43 @@ fn contradictions_are_refused() {
         assert!(error.contains(text), "{error}");
     }
 }
+
+fn identity(partition: &str, level: Priority) -> PartIdentity {
+    PartIdentity::new("q", partition, level, "parse", "7")
+}
+
+#[test]
+fn a_part_has_one_identity_at_every_level_and_another_in_each_ordered_partition() {
+    for separator in ["/", "::"] {
+        let [high, normal, low] = Priority::ALL.map(|priority| {
+            let placed = NewJob { priority, ..job() }.place(Some(separator)).unwrap();
+            identity(&placed.partition, priority)
+        });
+        assert_eq!([high, low], [normal; 2]);
+    }
+    let names = ["bedspread-1", "bedspread-2", "bedspread-1000001", "bedspread-", "a/spread-"];
+    let all = names.into_iter().chain(["a/spread-1"]).map(|it| identity(it, Priority::Normal));
+    let all: Vec<_> = all.collect();
+    for (at, one) in all.iter().enumerate() {
+        for other in all.iter().skip(at + 1) {
+            assert!(one.digest != other.digest && Some(one.digest) != other.before_version_16);
+            assert_ne!(one.before_version_16, Some(other.digest));
+        }
+    }
+}
+
+#[test]
+fn a_batch_of_cluster_version_15_still_recognizes_its_parts() {
+    for (partition, stored) in [
+        ("acme/spread-3", "1:12:5:qacme/spread-parse7"),
+        ("acme/17", "1:7:5:qacme/17parse7"),
+        ("acme::spread-3", "1:13:5:qacme::spread-parse7"),
+        ("bedspread-1", "1:10:5:qbedspread-parse7"),
+    ] {
+        let (identity, stored) =
+            (identity(partition, Priority::Normal), queen_record::hash::tx_hash(stored));
+        assert_eq!(identity.before_version_16.unwrap_or(identity.digest), stored);
+        assert_eq!(identity.stored(queen_model::Features::of(15)), stored);
+        assert_eq!(identity.stored(queen_model::Features::of(16)), identity.digest);
+    }
+}

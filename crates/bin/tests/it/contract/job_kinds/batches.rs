@@ -281,3 +281,45 @@ fn invalid_batches_are_refused_and_store_nothing() {
     }
     assert_eq!(rig.batch()["code"], "batch_not_found");
 }
+
+#[test]
+fn a_call_must_name_the_place_of_its_batch() {
+    let mut rig = with_jobs(&[]);
+    let call = |id: &str, place: &Value, batch: Value| {
+        with(finishing(&batch), &with(json!({"transactionId": id}), place))
+    };
+    let (unordered, first) = (json!({}), json!({"partition": "first"}));
+    for (id, place, other) in [
+        ("a", &unordered, &first),
+        ("b", &first, &unordered),
+        ("c", &first, &json!({"partition": "second"})),
+        ("d", &json!({"partition": "bedspread-1"}), &json!({"partition": "bedspread-1000001"})),
+    ] {
+        rig.client.post(BATCH, &call(id, place, json!({})));
+        let sealing = call(id, other, json!({"seal": true}));
+        let (status, refusal) = rig.client.send("POST", BATCH, &sealing.to_string());
+        assert!(status == 400 && refusal.to_string().contains("another partition"), "{refusal}");
+        let both = [call("new", place, json!({})), call("new", other, json!({"seal": true}))];
+        let commit = json!({"operations": [{"type": "enqueue", "jobs": both}]}).to_string();
+        assert_eq!(rig.client.send("POST", "/api/v1/transaction", &commit).1["success"], false);
+        let later = json!({"parts": [part(id, &json!({}))]});
+        assert_eq!(rig.client.post(BATCH, &call(id, place, later))["added"], 1);
+    }
+    let urgent = call("a", &json!({"priority": "high"}), json!({"seal": true}));
+    assert_eq!(rig.client.post(BATCH, &urgent)["status"], "stored");
+}
+
+#[test]
+fn parts_with_one_id_in_two_partitions_both_run() {
+    let mut rig = with_jobs(&[]);
+    let names = ["bedspread-1", "bedspread-2", "bedspread-", "spread-", "bedspread-1"];
+    let mut parts = Vec::from(names.map(|name| part(7, &json!({"partition": name}))));
+    parts.extend([part(7, &json!({})), part(7, &json!({"priority": "low"}))]);
+    assert_eq!(rig.fill(&json!({"parts": parts}))["added"], 5);
+    assert_eq!(rig.fill(&json!({"parts": parts, "seal": true}))["added"], 0);
+    for _ in 0..5 {
+        let part = rig.take();
+        rig.end(&part, "completed");
+    }
+    assert_eq!(rig.finish(), "done 5 0 5 0 0");
+}

@@ -112,3 +112,17 @@ fn a_unique_job_that_changes_its_level_does_not_run_twice_at_once() {
     rig.end(&first, "completed");
     assert_eq!(rig.run(1), [json!(["page", "normal"])]);
 }
+
+#[test]
+fn an_ordered_partition_has_no_other_levels() {
+    let mut rig = with_jobs(&[]);
+    rig.add(&json!({"priority": "high"}));
+    for start in
+        [json!({"transactionId": "now"}), json!({"transactionId": "later", "delayMs": 1e7})]
+    {
+        for partition in ["bedspread-1", "bedspread-1000001"] {
+            let job = super::calls::with(json!({"partition": partition}), &start);
+            assert_eq!(rig.add(&job)["status"], "stored", "{job}");
+        }
+    }
+}

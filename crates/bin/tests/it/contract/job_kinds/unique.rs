@@ -132,3 +132,37 @@ fn a_handle_cancels_the_replay_of_its_job() {
     rig.client.post("/api/v1/jobs/cancel", &body);
     assert_eq!(rig.work_off().len(), 0);
 }
+
+#[test]
+fn no_write_can_name_the_partition_of_a_name() {
+    let mut rig = with_jobs(&[]);
+    let unique = rig.add(&json!({"unique": "page", "payload": "own"}));
+    let schedule = json!({"schedule": "n", "cron": "@yearly", "priority": "low"});
+    for partition in [&unique["partition"], &rig.add(&schedule)["partition"]] {
+        let item = json!({"queue": "q", "partition": partition, "payload": 1});
+        let job = json!({"queue": "q", "kind": "bill", "partition": partition, "payload": 1});
+        let timer = json!({"op": "schedule", "timerKey": "k", "txn": "t", "delayMs": 1});
+        let timers = json!([super::calls::with(timer, &item)]);
+        for (path, body) in [
+            ("push", json!({"items": [item]})),
+            ("jobs/enqueue", json!({"jobs": [job]})),
+            ("timers", timers.clone()),
+            ("transaction", json!({"operations": [{"type": "push", "items": [item]}]})),
+            ("transaction", json!({"operations": [{"type": "enqueue", "jobs": [job]}]})),
+            ("transaction", json!({"timers": timers})),
+        ] {
+            let (_, refusal) =
+                rig.client.send("POST", &format!("/api/v1/{path}"), &body.to_string());
+            assert!(
+                refusal.to_string().contains("the broker keeps this name"),
+                "{path}: {refusal}"
+            );
+        }
+    }
+    // A replay still reaches it.
+    let job = rig.take();
+    assert_eq!(job["data"], "own");
+    rig.fail(&job, "broken");
+    assert_eq!(rig.client.post("/api/v1/dlq/replay?queue=q", &json!({}))["replayed"], 1);
+    assert_eq!(rig.take()["partition"], unique["partition"]);
+}

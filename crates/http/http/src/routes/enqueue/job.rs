@@ -28,10 +28,10 @@ const DELAY_MS_MAX: f64 = 4e14;
 #[serde(expecting = "a job with \"queue\", \"kind\" and \"payload\"")]
 pub(crate) struct EnqueuedJob<'a> {
     #[serde(borrow)]
-    queue: Text<'a>,
+    pub(super) queue: Text<'a>,
     /// Becomes the header `kind`.
     #[serde(borrow)]
-    kind: Text<'a>,
+    pub(super) kind: Text<'a>,
     #[serde(borrow, default, deserialize_with = "read::present")]
     #[schema(value_type = serde_json::Value, required)]
     payload: Option<Raw<'a>>,
@@ -304,9 +304,7 @@ pub(crate) async fn place<'a>(
     for ((job, membership), (placed, id)) in
         jobs.iter().zip(&memberships).zip(placed.iter_mut().zip(&ids))
     {
-        let identity =
-            || queen_api::part_identity(&job.queue.0, &placed.partition, &job.kind.0, id);
-        if let Some(role) = terms::role(call, job, *membership, identity)? {
+        if let Some(role) = terms::role(call, job, *membership, placed, id)? {
             placed.terms.join(role);
         }
     }

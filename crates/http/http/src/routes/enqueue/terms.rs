@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use queen_api::{BatchRole, NewBatch, NewPart};
+use queen_api::{BatchRole, NewBatch, NewPart, PartIdentity, PlacedJob};
 use queen_http_core::call::Call;
 use queen_http_core::error::ApiError;
 use queen_http_core::headers;
@@ -10,7 +10,7 @@ use queen_http_core::read::{List, Text};
 use queen_model::Batch;
 use queen_record::hash::tx_hash;
 use queen_record::headers::{HeadersBuilder, own};
-use queen_record::ids::{TxHash, Uuid};
+use queen_record::ids::Uuid;
 use serde::Deserialize;
 use utoipa::ToSchema;
 
@@ -175,13 +175,20 @@ pub(super) fn role(
     call: &Call<'_>,
     job: &EnqueuedJob<'_>,
     membership: Membership,
-    identity: impl FnOnce() -> TxHash,
+    placed: &PlacedJob,
+    job_id: &str,
 ) -> Result<Option<BatchRole>, ApiError> {
     Ok(match (membership, job.batch.as_deref()) {
         (Membership::Listed(batch) | Membership::Joins(batch), _) => {
             Some(BatchRole::Part(NewPart {
                 batch,
-                identity: identity(),
+                identity: PartIdentity::new(
+                    &job.queue.0,
+                    &placed.partition,
+                    placed.terms.traits.priority,
+                    &job.kind.0,
+                    job_id,
+                ),
                 group: text(job.consumer_group.as_ref()).unwrap_or_default().to_owned(),
                 is_from_part: matches!(membership, Membership::Joins(_)),
             }))
@@ -193,6 +200,7 @@ pub(super) fn role(
             Some(BatchRole::Finishes(NewBatch {
                 id,
                 key: job.customer_key().map(str::to_owned),
+                other_partitions: call.api()?.reach_batch(call.tenant, id, &job.queue.0, placed)?,
                 deadline_us: batch
                     .deadline_ms
                     .map_or(Ok(Batch::DEADLINE_S * 1_000_000), |it| positive("deadlineMs", it))?,

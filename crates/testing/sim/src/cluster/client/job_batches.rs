@@ -84,6 +84,7 @@ impl Planned {
         let finishes = Some(NewBatch {
             id: id_of(&self.name),
             key: None,
+            other_partitions: Vec::new(),
             deadline_us: Batch::DEADLINE_S * 1_000_000,
             sealed_by: self.message_id.map(|_| Uuid::default()),
             message_id: self.message_id,

@@ -145,6 +145,7 @@ impl World {
         let call = NewBatch {
             id: id_of(name),
             key: Some(name.key.into()),
+            other_partitions: Vec::new(),
             deadline_us: DEADLINE_S * SECOND,
             sealed_by: seals.then(Uuid::default),
             message_id: None,
