@@ -7,7 +7,7 @@ import logging
 import os
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Any
 
 import psycopg
@@ -27,6 +27,9 @@ TIMEOUTS = {
     "keepalives_count": 3,
     "tcp_user_timeout": 5000,
 }
+
+# A claim must be durable before it is sent, and must see what was committed while it waited for its lock.
+SETTINGS = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SET LOCAL synchronous_commit = on; "
 
 # A queue and a key.
 Key = tuple[str, str]
@@ -56,6 +59,20 @@ class Pauses:
             self._pauses[key] = time.monotonic() + length, length
         if refused:
             log.warning("rows of %d keys stay in the table, such as %s: %s", len(refused), *min(refused.items()))
+
+
+def execute(database: psycopg.Connection[Any], statement: str, values: Sequence[object] = ()) -> list[Any]:
+    """Runs a statement in a transaction of its own, and returns its rows.
+
+    It leaves no setting and no prepared statement in the session, which a connection pooler may share with the
+    application. The whole transaction is sent as one message, so a relay that hangs cannot keep it open.
+    """
+    # This cursor quotes the values itself. With parameters, the server accepts only one statement in a message.
+    with psycopg.ClientCursor(database) as cursor:
+        cursor.execute(SETTINGS + statement, values)
+        while cursor.nextset():
+            pass
+        return cursor.fetchall() if cursor.description else []
 
 
 def parts_to_try(rows: list[Row]) -> Iterator[list[Row]]:
@@ -110,10 +127,10 @@ def relay_batch(database: psycopg.Connection[Any], queen: Client, name: str, pau
     unsent = received.pop("unsent", [])
     paused = pauses.current()
     names = [[queue for queue, _ in paused], [key for _, key in paused]]
-    [(batch, token)] = database.execute("SELECT batch, token FROM outbox_claim(%s, %s)", names).fetchall()
+    [(batch, token)] = execute(database, "SELECT batch, token FROM outbox_claim(%s, %s)", names)
     claimed = {"batch": batch, "token": token}
     query = "SELECT id, queue, key, payload::text, kind FROM outbox WHERE batch = %s ORDER BY position"
-    rows = [(row[0], (row[1], row[2]), row[3], row[4]) for row in database.execute(query, [batch])]
+    rows = [(row[0], (row[1], row[2]), row[3], row[4]) for row in execute(database, query, [batch])]
 
     if rows and received["batch"] == batch - 1:
         try:
@@ -127,31 +144,28 @@ def relay_batch(database: psycopg.Connection[Any], queen: Client, name: str, pau
         return
     # The broker has the batch, from this relay or from one that ended before it could delete the rows.
     if unsent:
-        database.execute("UPDATE outbox SET batch = NULL WHERE batch = %s AND id = ANY(%s)", [batch, unsent])
-    database.execute("DELETE FROM outbox WHERE batch = %s", [batch])
+        execute(database, "UPDATE outbox SET batch = NULL WHERE batch = %s AND id = ANY(%s)", [batch, unsent])
+    execute(database, "DELETE FROM outbox WHERE batch = %s", [batch])
     if paused and not rows:
         time.sleep(POLL_SECONDS)
 
 
 def name_of(database: psycopg.Connection[Any]) -> str:
     """The name of the outbox. A copy of the schema has none, and starts as a new outbox."""
-    while not (state := database.execute("SELECT name FROM outbox_state").fetchone()):
-        if database.execute("SELECT 1 FROM outbox WHERE batch IS NOT NULL LIMIT 1").fetchone():
+    while not (state := execute(database, "SELECT name FROM outbox_state")):
+        if execute(database, "SELECT 1 FROM outbox WHERE batch IS NOT NULL LIMIT 1"):
             sys.exit("outbox_state is empty, and rows may have been sent: see 'After a restore' in docs/outbox.md")
-        database.execute("INSERT INTO outbox_state DEFAULT VALUES ON CONFLICT DO NOTHING")
-    return str(state[0])
+        execute(database, "INSERT INTO outbox_state DEFAULT VALUES ON CONFLICT DO NOTHING")
+    return str(state[0][0])
 
 
 def relay(database: psycopg.Connection[Any], queen: Client) -> None:
-    # A claim must be durable before it is sent, and must see what was committed while it waited for its lock.
-    database.execute("SET synchronous_commit = on")
-    database.execute("SET default_transaction_isolation = 'read committed'")
     name, pauses = name_of(database), Pauses()
     log.info("reading the outbox %s on %s, port %s", name, database.info.host, database.info.port)
     while True:
-        if database.execute("SELECT 1 FROM outbox ORDER BY position LIMIT 1").fetchone():
+        if execute(database, "SELECT 1 FROM outbox ORDER BY position LIMIT 1"):
             relay_batch(database, queen, name, pauses)
-        elif database.execute("SHOW transaction_read_only").fetchone() == ("on",):
+        elif execute(database, "SHOW transaction_read_only") == [("on",)]:
             # After a failover, new rows may appear only on another server.
             raise ReadOnlySqlTransaction("the database has become read-only")
         else:

@@ -1,5 +1,6 @@
 -- A transactional outbox. docs/outbox.md explains the design.
 -- Run this file again to upgrade an installed outbox. That keeps its rows and its state.
+-- It can be part of a larger transaction, such as a migration of the application.
 
 CREATE TABLE IF NOT EXISTS outbox (
     id       bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY,
@@ -50,8 +51,6 @@ CREATE TABLE IF NOT EXISTS outbox_state (
     batch bigint NOT NULL DEFAULT 0,
     token text   NOT NULL DEFAULT ''
 );
--- The table has no primary key, and PostgreSQL refuses to update a published table that has no replica identity.
-ALTER TABLE outbox_state REPLICA IDENTITY FULL;
 
 -- Only the first run does this. CREATE INDEX IF NOT EXISTS would block the application's inserts during an upgrade.
 DO $$ BEGIN
@@ -91,15 +90,28 @@ BEGIN
     RETURN state;
 END $$;
 
--- The column `kind` makes a row a job of that kind. Adding it needs a moment in which no transaction uses the table.
--- Inserts wait behind each attempt, so the attempts are short.
-DO $$ BEGIN
+-- ALTER TABLE needs a moment in which no transaction uses the table, so each change is made only if it is missing.
+-- The application and the relay wait behind each attempt, so the attempts are short. One that fails keeps no lock.
+DO $$
+DECLARE
+    callers_timeout text := current_setting('lock_timeout');
+BEGIN
     SET LOCAL lock_timeout = '50ms';
-    WHILE NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = 'outbox'::regclass AND attname = 'kind') LOOP
+    LOOP
         BEGIN
-            ALTER TABLE outbox ADD kind text CONSTRAINT valid_kind CHECK (octet_length(kind) BETWEEN 1 AND 200);
+            -- The column `kind` makes a row a job of that kind.
+            IF NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = 'outbox'::regclass AND attname = 'kind') THEN
+                ALTER TABLE outbox ADD kind text CONSTRAINT valid_kind CHECK (octet_length(kind) BETWEEN 1 AND 200);
+            END IF;
+            -- This table has no primary key, and PostgreSQL refuses to update a published table without a replica identity.
+            IF (SELECT relreplident FROM pg_class WHERE oid = 'outbox_state'::regclass) <> 'f' THEN
+                ALTER TABLE outbox_state REPLICA IDENTITY FULL;
+            END IF;
+            EXIT;
         EXCEPTION WHEN lock_not_available THEN
             PERFORM pg_sleep(0.5);
         END;
     END LOOP;
+    -- SET LOCAL lasts until the transaction ends, and the caller may have further statements in it.
+    PERFORM set_config('lock_timeout', callers_timeout, true);
 END $$;
