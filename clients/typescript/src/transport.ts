@@ -193,6 +193,8 @@ export class Transport {
   constructor(urls: string | readonly string[], settings: Settings) {
     const list = typeof urls === "string" ? urls.split(",").map((url) => url.trim()) : urls;
     if (!list?.length) throw new InvalidError("a client needs at least one URL");
+    // Bun has its own undici and node:http, on which a request would be repeated until its deadline.
+    if (process.versions.bun && !settings.fetch) throw new InvalidError("Bun is not supported: run this program with Node.js 20 or later");
     this.#endpoints = list.map((url) => ({ url: baseUrl(url), notBefore: 0, passedCheck: VersionCheck.none, attempts: new Set(), contact: new Contact() }));
     this.#probe = new Probe(this.#endpoints, (endpoint) => this.#connector(endpoint), (from, to) => this.#leave(from, to));
     this.settings = settings;

@@ -43,3 +43,9 @@ describe("an option without effect", limits, () => {
     await client.push(queue, 1, { delay: undefined });
   });
 });
+
+it("refuses to connect on Bun", (t) => {
+  process.versions.bun = "1.3.11";
+  t.after(() => delete process.versions.bun);
+  assert.throws(() => new Client(url), { name: "InvalidError", message: /Bun is not supported/ });
+});
