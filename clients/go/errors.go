@@ -60,6 +60,9 @@ func (e *Error) Error() string { return "queen: " + e.text }
 // Is reports whether target is the error's kind.
 func (e *Error) Is(target error) bool { return target == e.kind }
 
+// ErrorType names the error's kind, such as "invalid". OpenTelemetry reports it as the attribute error.type.
+func (e *Error) ErrorType() string { return fmt.Sprint(e.kind) }
+
 // Unwrap returns the cause, such as a network error or that of the caller's context.
 func (e *Error) Unwrap() error { return e.cause }
 
@@ -224,5 +227,6 @@ func (r *retry) Error() string { return fmt.Sprintf("retry after %v", r.delay) }
 
 type deadLetter struct{ reason error }
 
-func (d *deadLetter) Error() string { return fmt.Sprint(d.reason) }
-func (d *deadLetter) Unwrap() error { return d.reason }
+func (d *deadLetter) Error() string   { return fmt.Sprint(d.reason) }
+func (d *deadLetter) Unwrap() error   { return d.reason }
+func (*deadLetter) ErrorType() string { return "DeadLetter" }

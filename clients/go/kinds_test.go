@@ -441,6 +441,24 @@ func TestSpansHaveTheKind(t *testing.T) {
 	expect(t, len(slices.DeleteFunc(spans.Ended(), lacksKind)), 2)
 }
 
+func TestASpanNamesTheTypeOfItsError(t *testing.T) {
+	spans := tracetest.NewSpanRecorder()
+	otel.SetTracerProvider(sdk.NewTracerProvider(sdk.WithSpanProcessor(spans)))
+	client, _ := queentest.NewClient(t)
+	_, refusal := client.Push(t.Context(), queen.Message{})
+	for name, err := range map[string]error{
+		"invalid":             refusal,
+		"DeadLetter":          queen.DeadLetter(refusal),
+		"*errors.errorString": errors.New("failed"),
+	} {
+		fail := func(context.Context) error { return fmt.Errorf("wrapped: %w", err) }
+		_ = otelqueen.Middleware().Push(t.Context(), queen.Message{Queue: "q"}, fail)
+		attributes := spans.Ended()[len(spans.Ended())-1].Attributes()
+		expect(t, slices.Contains(attributes, attribute.String("error.type", name)), true)
+		expect(t, slices.Contains(attributes, attribute.String("messaging.operation.name", "send")), true)
+	}
+}
+
 func TestARecordingClientListsJobsAsWritesOfDoes(t *testing.T) {
 	client, enqueued := queentest.NewClient(t)
 	job := queentest.NewJob[int](t, queen.Message{Queue: "q"})

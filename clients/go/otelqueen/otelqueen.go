@@ -4,6 +4,8 @@ package otelqueen
 import (
 	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"strings"
 
 	"go.opentelemetry.io/otel"
@@ -64,6 +66,7 @@ func inSpan(ctx context.Context, operation, queue, jobKind string, kind trace.Sp
 	}
 	ctx, span := otel.Tracer("queen-client").Start(ctx, operation+" "+queue, trace.WithSpanKind(kind), trace.WithAttributes(append(more,
 		attribute.String("messaging.system", "queen"),
+		attribute.String("messaging.operation.name", operation),
 		attribute.String("messaging.operation.type", operation),
 		attribute.String("messaging.destination.name", queue),
 	)...))
@@ -71,7 +74,20 @@ func inSpan(ctx context.Context, operation, queue, jobKind string, kind trace.Sp
 	err := next(ctx)
 	if err != nil && !queen.IsRetry(err) {
 		span.RecordError(err)
+		span.SetAttributes(attribute.String("error.type", errorType(err)))
 		span.SetStatus(codes.Error, err.Error())
 	}
 	return err
+}
+
+// errorType names the class of a failure. It skips the wrappers of [fmt.Errorf], whose type is the same for all.
+func errorType(err error) string {
+	if named, ok := err.(interface{ ErrorType() string }); ok {
+		return named.ErrorType()
+	}
+	name := fmt.Sprintf("%T", err)
+	if inner := errors.Unwrap(err); inner != nil && strings.HasPrefix(name, "*fmt.") {
+		return errorType(inner)
+	}
+	return name
 }

@@ -108,6 +108,8 @@ def report_spans():
         def on_end(self, span):
             ids = {"span": str(span.context.span_id), "parent": span.parent and str(span.parent.span_id)}
             outcome = {"attempt": span.attributes.get("messaging.queen.attempt"), "isError": not span.status.is_ok}
+            outcome["operation"] = span.attributes.get("messaging.operation.name")
+            outcome["errorType"] = span.attributes.get("error.type")
             emit("span", name=span.name, kind=span.kind.name.lower(), **ids, **outcome)
 
     trace.set_tracer_provider(provider := TracerProvider())

@@ -8,6 +8,7 @@ from decimal import Decimal
 import httpx
 import pytest
 from conftest import PATIENCE, answer, dead_letters, drop_response, exit_code, logged, run, stored, until, working
+from opentelemetry.sdk.trace import TracerProvider
 
 from queen_client import (
     AsyncClient,
@@ -273,6 +274,50 @@ async def test_spans_have_the_kind(programs):
         (worker := client.worker_for("g", [kind.handle(lambda *_: worker.stop())])).run()
     """)
     assert (await exit_code(program), program.lines()) == (0, ["PRODUCER count spread-", "CONSUMER count spread-"])
+
+
+async def test_a_failure_that_the_handler_does_not_raise_is_on_its_span(programs):
+    program = programs.script("""
+        import os
+        from opentelemetry import trace
+        from opentelemetry.sdk.trace import SpanProcessor, TracerProvider
+        from queen_client import Client, DeadLetter, JobKind, Retry
+
+        class Spans(SpanProcessor):
+            def on_end(self, span):
+                if span.kind.name == "CONSUMER":
+                    print(span.status.status_code.name, span.attributes.get("error.type"))
+
+        def handle(n, job):
+            if n == 2:
+                worker.stop()
+            return [DeadLetter("no"), "not a number", Retry(delay=60)][n]
+
+        trace.set_tracer_provider(provider := TracerProvider())
+        provider.add_span_processor(Spans())
+        kind = JobKind("a", int, queue=os.environ["QUEUE"], partition=lambda _: "p", result=int, result_ttl=60)
+        client = Client.from_env()
+        for n in range(3):
+            client.enqueue(kind, n)
+        (worker := client.worker_for("g", [kind.handle(handle)])).run()
+    """)
+    assert (await exit_code(program), program.lines()) == (0, ["ERROR DeadLetter", "ERROR DeadLetter", "UNSET None"])
+
+
+async def test_the_runs_of_a_schedule_do_not_join_the_trace_that_set_it(client, admin, queue):
+    kind, yearly = JobKind("a", str, queue=queue), "0 0 1 1 *"
+    own = f"00-{'1' * 32}-{'2' * 16}-01"
+    with TracerProvider().get_tracer("test").start_as_current_span("deploy"):
+        timer = await client.schedule(kind, "schedule", name="yearly", cron=yearly)
+        await client.timers.schedule(queue, "recurring", "recurring", cron=yearly)
+        await client.timers.schedule(queue, "own", "own", cron=yearly, headers={"traceparent": own})
+        await client.timers.schedule(queue, "once", "once", delay=3600)
+    for key in timer, "recurring", "own", "once":
+        await client.timers.run(queue, key)
+    messages = (await admin.request("GET", "/api/v1/messages", query={"queue": queue}))["messages"]
+    parents = {it["data"]: it.get("headers", {}).get("traceparent") for it in messages}
+    assert parents.pop("once")
+    assert parents == {"schedule": None, "recurring": None, "own": own}
 
 
 async def test_a_debounce_has_a_longest_wait(connect, admin, queue):

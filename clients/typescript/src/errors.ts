@@ -110,7 +110,7 @@ export function explain(error: unknown): string {
 }
 
 /** Jest runs code in a realm with an `Error` of its own. */
-function isError(value: unknown): value is Error {
+export function isError(value: unknown): value is Error {
   return value instanceof Error || types.isNativeError(value);
 }
 

@@ -1,7 +1,7 @@
 // Carries an OpenTelemetry context in message headers, if the application has installed `@opentelemetry/api`.
 
 import type { Context, Span } from "@opentelemetry/api";
-import { describe, isOutcome, Retry } from "./errors.js";
+import { describe, isError, isOutcome, Retry } from "./errors.js";
 import modules from "./modules.cjs";
 
 /** Loaded synchronously, because a push takes its place in the buffer before it returns. */
@@ -37,6 +37,7 @@ interface Delivery extends Place {
 function attributesOf(operation: string, { queue, partition, transactionId, headers }: Place) {
   return {
     "messaging.system": "queen",
+    "messaging.operation.name": operation,
     "messaging.operation.type": operation,
     "messaging.destination.name": queue,
     "messaging.destination.partition.id": partition || undefined,
@@ -67,12 +68,19 @@ async function ending<T>(span: Span, work: () => T): Promise<Awaited<T>> {
   } catch (error) {
     if (!isOutcome(error, Retry)) {
       span.recordException(error instanceof Error ? error : describe(error));
+      span.setAttribute("error.type", errorType(error));
       span.setStatus({ code: api!.SpanStatusCode.ERROR, message: describe(error) });
     }
     throw error;
   } finally {
     span.end();
   }
+}
+
+/** A subclass inherits the name "Error" unless it sets one. OpenTelemetry has "_OTHER" for a failure without a type. */
+function errorType(error: unknown): string {
+  if (!isError(error)) return "_OTHER";
+  return (error.name === "Error" ? error.constructor.name : error.name) || "Error";
 }
 
 /** For `detached`. Its type is opaque, because the declarations must not need the package. */

@@ -30,7 +30,8 @@ if (given.tracing) {
   const onEnd = (span) => {
     const ids = { span: span.spanContext().spanId, parent: span.parentSpanContext?.spanId };
     const kind = { 3: "producer", 4: "consumer" }[span.kind];
-    emit("span", { name: span.name, kind, attempt: span.attributes["messaging.queen.attempt"], isError: span.status.code === 2, ...ids });
+    const named = { operation: span.attributes["messaging.operation.name"], errorType: span.attributes["error.type"] };
+    emit("span", { name: span.name, kind, attempt: span.attributes["messaging.queen.attempt"], isError: span.status.code === 2, ...ids, ...named });
   };
   new NodeTracerProvider({ spanProcessors: [{ onStart() {}, onEnd }] }).register();
 }

@@ -121,6 +121,8 @@ describe("workers", limits, () => {
       assert.deepEqual(children.map((span) => span.parentSpanContext.spanId), expected.map((span) => span.spanContext().spanId));
     }
     assert.deepEqual([spans()[0].kind, spans()[1].status.code], [SpanKind.CONSUMER, SpanStatusCode.ERROR]);
+    const named = ({ attributes }) => [attributes["messaging.operation.name"], attributes["error.type"]];
+    assert.deepEqual([sends[0], ...spans()].map(named), [["send", undefined], ["process", undefined], ["process", "DeadLetter"]]);
     const [traceId, spanId] = [parents[0].spanContext().traceId, spans()[0].spanContext().spanId];
     assert.equal((await stored(`${test.queue}-out`))[0].headers.traceparent, `00-${traceId}-${spanId}-01`);
   });

@@ -90,8 +90,13 @@ func (spans) ExportSpans(_ context.Context, all []sdk.ReadOnlySpan) error {
 		shown := fields{"name": span.Name(), "kind": span.SpanKind().String(), "isError": span.Status().Code == codes.Error}
 		shown["span"], shown["parent"] = span.SpanContext().SpanID(), span.Parent().SpanID()
 		for _, attribute := range span.Attributes() {
-			if attribute.Key == "messaging.queen.attempt" {
+			switch attribute.Key {
+			case "messaging.queen.attempt":
 				shown["attempt"] = attribute.Value.AsInt64()
+			case "messaging.operation.name":
+				shown["operation"] = attribute.Value.AsString()
+			case "error.type":
+				shown["errorType"] = attribute.Value.AsString()
 			}
 		}
 		emit("span", shown)

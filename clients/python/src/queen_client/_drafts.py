@@ -96,7 +96,8 @@ class Draft:
         """The job as middleware has left it, in the form of the HTTP API."""
         message = self.message
         fields = self._fields | {"queue": name("queue", message.queue), "payload": message.data}
-        headers = dict(_tracing.inject(message.headers))
+        # The runs of a schedule are not in the caller's trace.
+        headers = dict(message.headers if "schedule" in fields else _tracing.inject(message.headers))
         fields["kind"] = headers.pop("kind", fields["kind"])
         if headers:
             fields["headers"] = headers

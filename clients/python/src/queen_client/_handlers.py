@@ -78,7 +78,7 @@ class Handler:
                     raised.reraise()
                 except Retry as retry:
                     return retry
-            return self._outcome(job, result)
+                return self._traced_outcome(job, result)
         except (SystemExit, KeyboardInterrupt) as error:
             failure = RuntimeError(f"the handler raised {error!r}")
             failure.__context__ = error
@@ -110,8 +110,8 @@ class Handler:
                 except Retry as retry:
                     self._has_failed = True
                     return retry
-            self._has_failed |= isinstance(result, Retry | DeadLetter)
-            return self._outcome(job, result)
+                self._has_failed |= isinstance(result, Retry | DeadLetter)
+                return self._traced_outcome(job, result)
         except (GeneratorExit, KeyboardInterrupt, SystemExit):
             raise
         except BaseException as error:
@@ -132,6 +132,11 @@ class Handler:
     def _enter_span(self, stack: ExitStack, job: Job) -> None:
         if _tracing.IS_INSTALLED:
             stack.enter_context(_tracing.consumer_span(job, self._settings.group))
+
+    def _traced_outcome(self, job: Job, result: object) -> BaseException | None:
+        if isinstance(outcome := self._outcome(job, result), DeadLetter):
+            _tracing.note_failure(outcome)
+        return outcome
 
     def _outcome(self, job: Job, result: object) -> BaseException | None:
         # Returning an outcome instead of raising it must not complete the message.

@@ -60,10 +60,10 @@ class Message:
     partition: str
     headers: dict[str, str]
 
-    def fields(self) -> dict[str, object]:
-        """The fields that a push and a timer share."""
+    def fields(self, *, recurs: bool = False) -> dict[str, object]:
+        """The fields that a push and a timer share. The runs of a recurring timer are not in the caller's trace."""
         fields = {"queue": name("queue", self.queue), "partition": name("partition", self.partition)}
-        if headers := _tracing.inject(self.headers):
+        if headers := self.headers if recurs else _tracing.inject(self.headers):
             return {**fields, "payload": self.data, "headers": headers}
         return {**fields, "payload": self.data}
 

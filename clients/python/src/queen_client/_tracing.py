@@ -9,6 +9,7 @@ if TYPE_CHECKING:
     from ._message import Message
 
 _PARTITION = "messaging.destination.partition.id"
+_ERROR_TYPE = "error.type"
 
 try:
     from opentelemetry import context, propagate, trace
@@ -36,7 +37,7 @@ def has_provider() -> bool:
 @contextmanager
 def producer_span(message: "Message", transaction_id: str) -> Iterator[None]:
     attributes = _attributes("send", message, transaction_id)
-    with _TRACER.start_as_current_span(f"send {message.queue}", kind=trace.SpanKind.PRODUCER, attributes=attributes):
+    with _span(f"send {message.queue}", trace.SpanKind.PRODUCER, attributes):
         yield
 
 
@@ -53,15 +54,35 @@ def consumer_span(job: "Job", group: str) -> Iterator[None]:
     # Attached, not only passed as the parent, so that the handler also sees the baggage.
     token = context.attach(propagate.extract(job.headers))
     try:
-        with _TRACER.start_as_current_span(f"process {job.queue}", kind=trace.SpanKind.CONSUMER, attributes=attributes):
+        with _span(f"process {job.queue}", trace.SpanKind.CONSUMER, attributes):
             yield
     finally:
         context.detach(token)
 
 
+def note_failure(error: Exception) -> None:
+    """Inside a consumer's span: records a failure that is returned instead of raised."""
+    if IS_INSTALLED:
+        span = trace.get_current_span()
+        span.set_attribute(_ERROR_TYPE, type(error).__qualname__)
+        span.set_status(trace.StatusCode.ERROR, f"{type(error).__name__}: {error}")
+
+
+@contextmanager
+def _span(name: str, kind: "trace.SpanKind", attributes: dict[str, str | int]) -> Iterator[None]:
+    with _TRACER.start_as_current_span(name, kind=kind, attributes=attributes) as span:
+        try:
+            yield
+        except Exception as error:
+            # OpenTelemetry itself records the exception and sets the status.
+            span.set_attribute(_ERROR_TYPE, type(error).__qualname__)
+            raise
+
+
 def _attributes(operation: str, message: "Message | Job", transaction_id: str) -> dict[str, str | int]:
     return {
         "messaging.system": "queen",
+        "messaging.operation.name": operation,
         "messaging.operation.type": operation,
         "messaging.destination.name": message.queue,
         _PARTITION: message.partition,

@@ -190,7 +190,7 @@ class Transaction:
     def _schedule(self, key: str, message: Message, when: Mapping[str, object]) -> None:
         timer = {"op": "schedule", "timerKey": name("key", key), "payloadEncoding": "json", **when}
         with self._hooks.pushing(message):
-            self._add(self._timers, self._hooks.encode_message(timer | message.fields()))
+            self._add(self._timers, self._hooks.encode_message(timer | message.fields(recurs="cron" in when)))
             self._names.append(("timers", message.queue, key))
 
     def _write(self, op: str, namespace: str, key: str, **fields: object) -> None:
