@@ -16,7 +16,9 @@ use crate::shell::{self, Running, Scratch};
 use crate::test::Tally;
 
 const LIMIT: Duration = Duration::from_mins(2);
-const PROGRAMS: [&str; 3] = ["initdb", "postgres", "pg_isready"];
+const PROGRAMS: [&str; 4] = ["initdb", "postgres", "pg_isready", "pg_dump"];
+/// Where Debian installs it. That directory is not on the path of an ordinary user.
+const PGBOUNCER: &str = "/usr/sbin/pgbouncer";
 /// In `clients/python`.
 const FILES: [&str; 2] = ["tests/outbox.py", "tests/frameworks.py"];
 /// The user and group `nobody`. Postgres refuses to run as root.
@@ -25,6 +27,7 @@ const NOBODY: u32 = 65_534;
 /// Starts the server, runs `FILES`, and stops the server.
 pub(crate) fn run(binary: &Path) -> Result<Tally> {
     let environment = python::environment("outbox-requirements.txt", "outbox-venv")?;
+    shell::need(&[(PGBOUNCER, "pgbouncer")])?;
     let (programs, scratch) = (programs()?, Scratch::new("outbox")?);
     let (home, data) = (scratch.path(), scratch.path().join("data"));
     let is_root = fs::metadata(home)?.uid() == 0;
@@ -53,7 +56,10 @@ pub(crate) fn run(binary: &Path) -> Result<Tally> {
     until("PostgreSQL to start", is_ready)
         .with_context(|| fs::read_to_string(&log).unwrap_or_default())?;
 
-    let tally = python::pytest(environment.command().env("DATABASE_URL", &url), &FILES, binary);
+    let mut pytest = environment.command();
+    pytest.env("DATABASE_URL", &url).env("PGBOUNCER_BIN", PGBOUNCER);
+    pytest.env("PG_DUMP_BIN", programs.join("pg_dump"));
+    let tally = python::pytest(&mut pytest, &FILES, binary);
     server.signal(Signal::INT)?;
     server.wait(LIMIT)?;
     tally

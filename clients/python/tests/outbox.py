@@ -1,4 +1,4 @@
-"""The outbox example against PostgreSQL. The slow tier starts the server, and names this file to pytest."""
+"""The outbox example, also behind PgBouncer. The slow tier starts PostgreSQL, and names this file to pytest."""
 
 import asyncio
 import ctypes
@@ -10,6 +10,7 @@ import socket
 import struct
 import subprocess
 import sys
+import tempfile
 from collections import defaultdict
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -27,6 +28,15 @@ EXAMPLE = ROOT / "examples/outbox"
 SCHEMA = EXAMPLE / "schema.sql"
 # An unchanged copy of the schema of that release.
 PREVIOUS_SCHEMA = ROOT / "tests/outbox-0.7.0.sql"
+POOLER_SETTINGS = """
+[databases]
+* = host={server.host} user={server.user}
+[pgbouncer]
+unix_socket_dir = {home}
+auth_type = any
+pool_mode = transaction
+default_pool_size = 1
+"""
 
 
 class Rig:
@@ -88,6 +98,43 @@ async def rig(client, queue, schema):
         relay.kill()
         relay.wait()
     rig.database.close()
+
+
+@pytest.fixture
+async def pooled(rig):
+    """The address of a PgBouncer in transaction mode, whose clients all share one session."""
+
+    def is_listening():
+        assert pooler.poll() is None
+        return (Path(home) / ".s.PGSQL.6432").exists()
+
+    server = rig.database.info
+    with tempfile.TemporaryDirectory() as home:
+        # PgBouncer refuses to run as root, and only the server's own user can open the server's socket.
+        owner = os.stat(server.host)
+        os.chown(home, owner.st_uid, -1)
+        settings = Path(home) / "pgbouncer.ini"
+        settings.write_text(POOLER_SETTINGS.format(server=server, home=home))
+        with subprocess.Popen([os.environ["PGBOUNCER_BIN"], settings], user=owner.st_uid) as pooler:
+            try:
+                await until(is_listening)
+                yield make_conninfo(rig.dsn, host=home, port=6432)
+            finally:
+                pooler.kill()
+
+
+@asynccontextmanager
+async def dumping(rig):
+    """Runs a pg_dump that holds its locks until the block ends, because nothing reads its output."""
+    rig.database.execute("CREATE TABLE filler AS SELECT repeat('x', 1000) FROM generate_series(1, 5000)")
+    copying = "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'pg_dump' AND query LIKE 'COPY %filler%'"
+    with subprocess.Popen([os.environ["PG_DUMP_BIN"], rig.dsn], stdout=subprocess.PIPE) as dump:
+        try:
+            await until(lambda: rig.value(copying))
+            yield
+        finally:
+            dump.communicate()
+    assert dump.returncode == 0
 
 
 @asynccontextmanager
@@ -418,6 +465,88 @@ async def test_running_the_schema_again_upgrades_it_and_keeps_its_state(rig, url
     rig.start(url)
     await rig.drained()
     assert await rig.arrived() == {"a": [1, 2, 3], "b": [4]}
+
+
+@pytest.mark.parametrize(("schema", "is_installed"), [(PREVIOUS_SCHEMA, True), (SCHEMA, True), (SCHEMA, False)])
+@pytest.mark.parametrize("scope", ["SESSION", "LOCAL"])
+async def test_the_schema_keeps_the_settings_of_a_migration(rig, is_installed, scope):
+    settings = "SELECT name, setting FROM pg_settings WHERE name NOT LIKE 'plpgsql.%'"
+    if not is_installed:
+        rig.database.execute("DROP SCHEMA public CASCADE; CREATE SCHEMA public")
+    with psycopg.connect(rig.dsn) as migration:
+        migration.execute(f"SET {scope} lock_timeout = '7s'")
+        before = dict(migration.execute(settings))
+        migration.execute(SCHEMA.read_text())
+        assert dict(migration.execute(settings)) == before
+        migration.commit()
+        assert migration.execute("SHOW lock_timeout").fetchone() == ("7s" if scope == "SESSION" else "0",)
+
+
+async def test_a_schema_that_is_up_to_date_takes_no_lock_during_a_dump(rig, url):
+    rig.start(url)
+    async with dumping(rig):
+        with psycopg.connect(rig.dsn) as migration:
+            migration.execute("SET statement_timeout = '20s'")
+            migration.execute(SCHEMA.read_text())
+            locks = "SELECT mode FROM pg_locks WHERE pid = pg_backend_pid() AND relation::regclass::text LIKE 'outbox%'"
+            assert migration.execute(locks).fetchall() == []
+            rig.insert(rig.database, "a", 1)
+            await rig.drained()
+    assert await rig.arrived() == {"a": [1]}
+
+
+@pytest.mark.parametrize("schema", [PREVIOUS_SCHEMA])
+async def test_an_upgrade_that_waits_for_a_dump_lets_a_relay_claim_rows(rig):
+    rig.database.execute("SET lock_timeout = '20s'")
+    with psycopg.connect(rig.dsn) as migration:
+        async with dumping(rig):
+            upgrade = asyncio.create_task(asyncio.to_thread(migration.execute, SCHEMA.read_text()))
+            waiting = "SELECT count(*) FROM pg_stat_activity WHERE wait_event IN ('PgSleep', 'relation')"
+            await until(lambda: rig.value(waiting))
+            rig.insert(rig.database, "a", 1)
+            assert rig.value("SELECT batch FROM outbox_claim()") == 1
+        await upgrade
+    assert rig.value("SELECT relreplident FROM pg_class WHERE relname = 'outbox_state'") == "f"
+    assert rig.value("SELECT kind FROM outbox") is None
+
+
+async def test_a_relay_behind_pgbouncer_leaves_nothing_in_the_session(rig, url, pooled):
+    defaults = {"default_transaction_isolation": "serializable", "synchronous_commit": "off"}
+    for name, value in defaults.items():
+        rig.database.execute(f"ALTER DATABASE {rig.database.info.dbname} SET {name} = {value}")
+    rig.database.execute("""
+        CREATE TABLE claims (isolation text, synchronous_commit text);
+        CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+            INSERT INTO claims VALUES (current_setting('transaction_isolation'), current_setting('synchronous_commit'));
+            RETURN NULL;
+        END $$;
+        CREATE TRIGGER note AFTER UPDATE ON outbox_state EXECUTE FUNCTION note()
+    """)
+    rig.start(url, dsn=pooled)
+    with psycopg.connect(pooled, autocommit=True, prepare_threshold=None) as application:
+        for n in range(10):
+            rig.insert(application, "a", n)
+            await rig.drained()
+        assert {name: application.execute(f"SHOW {name}").fetchone()[0] for name in defaults} == defaults
+        assert application.execute("SELECT name FROM pg_prepared_statements").fetchall() == []
+    assert set(rig.database.execute("SELECT * FROM claims")) == {("read committed", "on")}
+    assert await rig.arrived() == {"a": list(range(10))}
+
+
+async def test_two_relays_share_a_session_of_pgbouncer(rig, client, url, pooled):
+    # The name of a key that is full is passed to the database, and needs quoting.
+    full, limits = "it's \\ 100%s", f"/api/v1/limits/{rig.queue}"
+    await client.request("PUT", limits, json={"perKey": {"maxBacklog": 1}})
+    relays = [rig.start(url, dsn=pooled), rig.start(url, dsn=pooled)]
+    rig.insert(rig.database, full, 1)
+    rig.insert(rig.database, full, 2)
+    for n in range(20):
+        rig.insert(rig.database, f"k{n}", n)
+        await until(lambda: rig.value("SELECT count(*) FROM outbox") == 1)
+    await client.request("DELETE", limits)
+    await rig.drained()
+    assert await rig.arrived() == {full: [1, 2]} | {f"k{n}": [n] for n in range(20)}
+    assert [relay.poll() for relay in relays] == [None, None]
 
 
 @pytest.mark.parametrize("moment", ["before its start", "while it is idle", "between its send and its delete"])
