@@ -32,6 +32,11 @@ impl Python {
 
     /// The same from another list, at a place of its own.
     pub(crate) fn from_list(list: &str, place: &str) -> anyhow::Result<Self> {
+        Self::with_interpreter(Path::new("python3"), list, place)
+    }
+
+    /// As [`Python::from_list`], with another interpreter than the system's.
+    pub(crate) fn with_interpreter(python: &Path, list: &str, place: &str) -> anyhow::Result<Self> {
         let _installing = shell::lock(place)?;
         let list = directory().join(list);
         let wanted = requirements(&list)?;
@@ -42,12 +47,12 @@ impl Python {
         if !is_current {
             println!("installing Python packages into {}", place.display());
             drop(fs::remove_dir_all(&place));
-            install(&place, &bare, &list)?;
+            install(python, &place, &bare, &list)?;
             fs::write(&stamp, &wanted)?;
         }
         let cache = place.join("bytecode");
         Ok(if bare.is_dir() {
-            Self { program: "python3".into(), path: Some(bare), cache }
+            Self { program: python.into(), path: Some(bare), cache }
         } else {
             Self { program: place.join("bin").join("python"), path: None, cache }
         })
@@ -122,8 +127,8 @@ fn requirements(list: &Path) -> anyhow::Result<String> {
     Ok(text)
 }
 
-fn install(place: &Path, bare: &Path, list: &Path) -> anyhow::Result<()> {
-    let mut venv = Command::new("python3");
+fn install(python: &Path, place: &Path, bare: &Path, list: &Path) -> anyhow::Result<()> {
+    let mut venv = Command::new(python);
     venv.args(["-m", "venv"]).arg(place);
     let has_own =
         shell::capture(&mut venv, INSTALL_LIMIT).context("python3 is needed")?.status.success();
@@ -133,7 +138,7 @@ fn install(place: &Path, bare: &Path, list: &Path) -> anyhow::Result<()> {
         // A system without the module that puts pip into an environment.
         drop(fs::remove_dir_all(place));
         fs::create_dir_all(bare)?;
-        Command::new("python3")
+        Command::new(python)
     };
     pip.args(["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--requirement"]);
     pip.arg(list);

@@ -69,6 +69,19 @@ pub(super) fn tests(binary: &Path) -> Result<Tally> {
     pytest(&mut test_environment()?.command(), &["tests"], binary)
 }
 
+/// Runs the tests of payloads on a newer Python than the oldest that the library supports.
+pub(crate) fn on_newer_python(binary: &Path) -> Result<Tally> {
+    let interpreter = shell::from_conda("python-3.13", &["python=3.13"], &["python3"])?;
+    let list = directory().join("tests/requirements.txt");
+    let python = Python::with_interpreter(
+        &interpreter.join("python3"),
+        &list.to_string_lossy(),
+        "python-3.13-venv",
+    )?;
+    let files = ["tests/newer_python.py", "tests/test_payloads.py", "tests/test_round_trip.py"];
+    pytest(&mut python.command(), &files, binary)
+}
+
 /// Runs one file in `celery_tests`, or the short tests if `file` is empty, on the newest Celery.
 pub(crate) fn celery(binary: &Path, file: &str) -> Result<Tally> {
     let mut python = environment("celery-requirements.txt", "celery-venv")?.command();

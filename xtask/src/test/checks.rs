@@ -214,6 +214,7 @@ pub(super) fn table(is_slow: bool) -> Result<Vec<Check>> {
     row!(Slow, "dashboard, cluster", Alone, [BROKER, BROWSER], |run| Browser::set_up(true)?.cluster(&run.binary));
     row!(Slow, "dashboard, standby", Alone, [BROKER, BROWSER], |run| Browser::set_up(true)?.standby(&run.binary));
     row!(Slow, "libraries, Go package", Alone, [BROKER, PYTHON], move |run| libraries::go::package(&run.binary, &python()?));
+    row!(Slow, "libraries, Python 3.13", Alone, [BROKER], |run| libraries::python::on_newer_python(&run.binary));
     row!(Slow, "libraries, Rust package", Alone, [BROKER], |run| libraries::rust::package(&run.binary));
     row!(Slow, "libraries, Node.js tools", Alone, [BROKER], |run| libraries::typescript::tools(&run.binary));
     row!(Slow, "public items", Alone, [], |_| api::run());
