@@ -1,4 +1,5 @@
 //! Installs the package in projects outside the checkout, and uses it through esbuild, Jest and tsc with their defaults.
+//! On Bun, it must say that it is not supported.
 
 use std::fs;
 use std::path::Path;
@@ -19,6 +20,7 @@ const BARE: &str = r#"export * from "queen-client"; export * from "queen-client/
 /// Tests an installation of the archive, and one of a directory that has never been built.
 pub(crate) fn tools(binary: &Path) -> Result<Tally> {
     let (_, archive) = built()?;
+    let bun = shell::from_conda("bun", &["bun"], &["bun"])?.join("bun");
     let scratch = Scratch::new("typescript-tools")?;
     ensure!(
         !scratch.path().starts_with(shell::root()),
@@ -58,6 +60,12 @@ pub(crate) fn tools(binary: &Path) -> Result<Tally> {
             ensure!(output == "result: 40\n", "{name}, {}:\n{output}", program.display());
             tally.add(Tally::one(true));
         }
+
+        let mut on_bun = Command::new(&bun);
+        on_bun.arg(project.join("app.js")).env("QUEEN_URL", options.url());
+        let output = shell::capture(&mut on_bun, LIMIT)?.text;
+        ensure!(output.contains("InvalidError: Bun is not supported"), "{name}, Bun:\n{output}");
+        tally.add(Tally::one(true));
 
         let output = run("jest", &[])?;
         ensure!(output.contains("1 passed, 1 total"), "{name}, Jest:\n{output}");
