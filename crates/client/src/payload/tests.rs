@@ -103,6 +103,29 @@ async fn a_field_that_is_read_differently_is_refused() {
     assert_names(enqueue(&One { field: Unreadable { code: 4711 } }).await, "payload.field");
 }
 
+/// The README says which of these are found. Serde shows no serializer a field that it never writes.
+#[tokio::test]
+async fn a_skipped_field_is_compared_only_if_it_is_written() {
+    #[derive(Serialize, Deserialize)]
+    struct Unread {
+        #[serde(skip_deserializing)]
+        code: u32,
+    }
+    #[derive(Serialize, Deserialize)]
+    struct Required {
+        #[serde(rename = "code", skip_serializing)]
+        _code: u32,
+    }
+    #[derive(Serialize, Deserialize)]
+    struct Optional {
+        #[serde(rename = "code", skip_serializing)]
+        _code: Option<u32>,
+    }
+    assert_names(enqueue(&Unread { code: 4711 }).await, "payload.code");
+    assert_names(enqueue(&Required { _code: 4711 }).await, "payload");
+    assert_eq!(enqueue(&Optional { _code: Some(4711) }).await, Ok(json!({})));
+}
+
 #[tokio::test]
 async fn what_arrives_unchanged_keeps_its_json() {
     #[expect(clippy::option_option, reason = "a missing field and null differ")]
