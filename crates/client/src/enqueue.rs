@@ -256,6 +256,7 @@ impl Client {
         let (schedule, when) = (Some(name.to_owned()), Some(when.clone()));
         job.terms = Terms { schedule, when, debounce: None, ..job.terms };
         job.message.transaction_id = None;
+        job.message.leave_trace();
         let key = self.store_timer(job.into_message()).await?.timer_key;
         key.ok_or_else(|| Error::no_response("the response to a schedule has no timer key"))
     }

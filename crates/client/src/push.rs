@@ -31,6 +31,8 @@ pub struct Push {
     partitions: Option<u32>,
     /// The caller has set `traceparent`.
     pub(crate) has_own_context: bool,
+    /// The names of the headers that carry the trace context in which it was created.
+    context_headers: Vec<String>,
     /// Present if it is a job of a kind. That is unordered if it is spread.
     pub(crate) job: Option<Box<Terms>>,
 }
@@ -43,11 +45,12 @@ impl Push {
         #[cfg(feature = "opentelemetry")]
         let headers = crate::trace::current_headers();
         #[cfg(not(feature = "opentelemetry"))]
-        let headers = BTreeMap::new();
+        let headers = BTreeMap::<String, String>::new();
         Self {
             queue: queue.into(),
             partition: DEFAULT_PARTITION.to_owned(),
             transaction_id: None,
+            context_headers: headers.keys().cloned().collect(),
             headers,
             payload: to_raw_value(data).map_err(|error| not_json(&error)),
             is_spread: false,
@@ -89,6 +92,7 @@ impl Push {
     pub fn header(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
         let name = name.into();
         self.has_own_context |= name == "traceparent";
+        self.context_headers.retain(|it| *it != name);
         self.headers.insert(name, value.into());
         self
     }
@@ -117,6 +121,13 @@ impl Push {
     /// Parses the payload.
     pub fn data<'a, T: Deserialize<'a>>(&'a self) -> Result<T, Error> {
         parse_payload(self.payload.as_deref().map_err(Clone::clone)?)
+    }
+
+    /// Removes the context in which it was created. The runs of a schedule are not in that trace.
+    pub(crate) fn leave_trace(&mut self) {
+        for name in self.context_headers.drain(..) {
+            self.headers.remove(&name);
+        }
     }
 
     /// The kind of a job.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use opentelemetry::propagation::Extractor;
 use opentelemetry::trace::{FutureExt, SpanKind, Status, TraceContextExt, Tracer};
-use opentelemetry::{Context, KeyValue, global};
+use opentelemetry::{Context, KeyValue, Value, global};
 
 use crate::error::Error;
 use crate::kinds::KIND_HEADER;
@@ -37,10 +37,16 @@ pub(crate) async fn in_producer_span<F: Future<Output = Result<Pushed, Error>>>(
             KeyValue::new("messaging.destination.partition.id", pushed.place.1.clone()),
         ]),
         Ok(_) => {}
-        Err(error) => span.set_status(Status::error(error.message.clone())),
+        Err(error) => note_failure(&context, format!("{:?}", error.kind), &error.message),
     }
     span.end();
     result
+}
+
+/// Marks the context's span as failed.
+fn note_failure(context: &Context, error_type: impl Into<Value>, reason: &str) {
+    context.span().set_attribute(KeyValue::new("error.type", error_type));
+    context.span().set_status(Status::error(reason.to_owned()));
 }
 
 /// Shows a message's headers to a propagator without copying them.
@@ -68,6 +74,7 @@ fn start(
     });
     let attributes = [
         KeyValue::new("messaging.system", "queen"),
+        KeyValue::new("messaging.operation.name", operation),
         KeyValue::new("messaging.operation.type", operation),
         KeyValue::new("messaging.destination.name", queue.to_owned()),
     ];
@@ -93,9 +100,68 @@ pub(crate) async fn in_span(
         ]);
     }
     let result = handler.with_context(context.clone()).await;
-    if let Err(JobError::Failed(reason) | JobError::DeadLetter(reason)) = &result {
-        context.span().set_status(Status::error(reason.clone()));
+    match &result {
+        Err(JobError::Failed(reason)) => note_failure(&context, "Failed", reason),
+        Err(JobError::DeadLetter(reason)) => note_failure(&context, "DeadLetter", reason),
+        Err(JobError::Fault(reason)) => note_failure(&context, "Fault", reason),
+        _ => {}
     }
     context.span().end();
     result
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{Arc, Mutex};
+    use std::time::Duration;
+
+    use opentelemetry_sdk::propagation::TraceContextPropagator;
+
+    use super::*;
+    use crate::testing::Recording;
+    use crate::transport::{Attempt, BoxFuture, Transport};
+    use crate::{Client, ClientOptions, JobKind, When, lock};
+
+    const CALLER: &str = "00-11111111111111111111111111111111-2222222222222222-01";
+    const OWN: &str = "00-33333333333333333333333333333333-4444444444444444-01";
+
+    /// A recording that also keeps the body of the latest request.
+    struct Watched(Recording, Arc<Mutex<String>>);
+
+    impl Transport for Watched {
+        fn send<'a>(&'a self, attempt: Attempt<'a>) -> BoxFuture<'a, Result<Vec<u8>, Error>> {
+            if let Some(body) = &attempt.request.body {
+                *lock(&self.1) = String::from_utf8_lossy(body).into_owned();
+            }
+            self.0.send(attempt)
+        }
+    }
+
+    #[tokio::test]
+    async fn the_runs_of_a_schedule_do_not_join_the_trace_that_set_it() {
+        global::set_text_map_propagator(TraceContextPropagator::new());
+        let headers = [("traceparent", CALLER), ("tracestate", "a=b")];
+        let headers = headers.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+        let caller = global::get_text_map_propagator(|it| it.extract(&Headers(&headers)));
+        let (message, job) = {
+            let _current = caller.attach();
+            (Push::new("q", &1), JobKind::<u8>::new("k", "q").job(&1))
+        };
+        let sent = Arc::new(Mutex::new(String::new()));
+        let transport = Watched(Recording::default(), Arc::clone(&sent));
+        let client = Client::with_transport(["http://q"], ClientOptions::default(), transport);
+        let client = client.unwrap();
+        let found = || [CALLER, "a=b", OWN].map(|it| lock(&sent).contains(it));
+        let yearly = When::Cron { cron: "0 0 1 1 *".into(), timezone: "UTC".into() };
+
+        let once = When::After(Duration::from_secs(1));
+        client.timers().schedule("t", &once, message.clone()).await.unwrap();
+        assert_eq!(found(), [true, true, false]);
+        client.schedule_job("yearly", &yearly, job).await.unwrap();
+        assert_eq!(found(), [false, false, false]);
+        client.timers().schedule("t", &yearly, message.clone()).await.unwrap();
+        assert_eq!(found(), [false, false, false]);
+        client.timers().schedule("t", &yearly, message.header("traceparent", OWN)).await.unwrap();
+        assert_eq!(found(), [false, false, true]);
+    }
 }

@@ -161,9 +161,13 @@ impl Transaction {
     }
 
     /// Sets a timer that pushes the message. It replaces the queue's timer with the same key.
-    pub fn schedule(mut self, key: &str, when: &When, message: Push) -> Self {
+    pub fn schedule(mut self, key: &str, when: &When, mut message: Push) -> Self {
+        let recurs = matches!(when, When::Cron { .. });
+        if recurs {
+            message.leave_trace();
+        }
         // A recurring timer derives its IDs from its key, so that scheduling it again changes nothing.
-        let id = if matches!(when, When::Cron { .. }) { key.to_owned() } else { new_id() };
+        let id = if recurs { key.to_owned() } else { new_id() };
         self.timers.push(Timer::Schedule { key: key.to_owned(), when: when.clone(), message, id });
         self
     }

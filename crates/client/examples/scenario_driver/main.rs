@@ -107,10 +107,15 @@ struct Spans;
 impl SpanExporter for Spans {
     async fn export(&self, spans: Vec<SpanData>) -> OTelSdkResult {
         for span in spans {
-            let attempt = span.attributes.iter().find(|it| it.key.as_str().ends_with(".attempt"));
-            let attempt = attempt.and_then(|it| it.value.to_string().parse::<u64>().ok());
+            let attribute = |name: &str| {
+                let found = span.attributes.iter().find(|it| it.key.as_str() == name);
+                found.map(|it| it.value.to_string())
+            };
+            let attempt =
+                attribute("messaging.queen.attempt").and_then(|it| it.parse::<u64>().ok());
             let fields = json!({"name": span.name, "kind": format!("{:?}", span.span_kind).to_lowercase(),
                 "span": span.span_context.span_id().to_string(), "parent": span.parent_span_id.to_string(),
+                "operation": attribute("messaging.operation.name"), "errorType": attribute("error.type"),
                 "attempt": attempt, "isError": matches!(span.status, Status::Error { .. })});
             emit("span", fields);
         }

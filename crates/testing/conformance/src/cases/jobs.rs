@@ -295,14 +295,21 @@ fn trace(case: &mut Case<'_>) -> Result<()> {
     let data = json!({"n": 1, "do": "fail"});
     driver.call(json!({"op": "push", "partition": "p", "data": data, "alone": true}))?;
     let send = driver.find("the producer span", |it| it["kind"] == "producer")?;
-    same(&send["name"], format!("send {}", case.queue))?;
+    let name = format!("send {}", case.queue);
+    has(&send, &json!({"name": name, "operation": "send", "errorType": null}))?;
     for attempt in 1..=2 {
         let span = driver
             .find("a consumer span", |it| it["kind"] == "consumer" && it["attempt"] == attempt)?;
         let name = format!("process {}", case.queue);
         has(&span, &json!({"name": name, "parent": send["span"], "isError": attempt == 1}))?;
+        same(&span["operation"], "process")?;
+        same(span["errorType"].as_str().is_some_and(|it| !it.is_empty()), attempt == 1)?;
     }
-    Ok(())
+    let refused = json!({"op": "push", "partition": "p".repeat(5000), "data": {}, "alone": true});
+    driver.call(refused)?;
+    let is_failed_push = |it: &Value| it["kind"] == "producer" && it["isError"] == true;
+    let failed = driver.find("the span of a refused push", is_failed_push)?;
+    same(failed["errorType"].to_string().to_lowercase().contains("invalid"), true)
 }
 
 /// The broker gives all messages of a partition the count of the first.
