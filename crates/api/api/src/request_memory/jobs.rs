@@ -13,7 +13,7 @@ use serde_json::value::RawValue;
 
 /// The jobs of one request.
 #[derive(Default)]
-pub(super) struct Jobs {
+pub(super) struct Counts {
     pub(super) jobs: usize,
     /// The lists that hold them. Each allocates room for several.
     pub(super) lists: usize,
@@ -26,16 +26,16 @@ pub(super) struct Jobs {
 }
 
 /// Counts up to the first error in the JSON. The parser of the route stops there too, and reports it.
-pub(super) fn count(json: &[u8]) -> Jobs {
+pub(super) fn count(json: &[u8]) -> Counts {
     let json = json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json);
-    let mut jobs = Jobs::default();
+    let mut jobs = Counts::default();
     match Walk(&mut jobs).deserialize(&mut serde_json::Deserializer::from_slice(json)) {
         Ok(()) | Err(_) => jobs,
     }
 }
 
 /// Adds the jobs in a value of any type.
-struct Walk<'a>(&'a mut Jobs);
+struct Walk<'a>(&'a mut Counts);
 
 #[derive(Deserialize)]
 struct FieldName<'a>(#[serde(borrow)] Cow<'a, str>);

@@ -88,8 +88,10 @@ impl Batches {
                 });
                 self.add_parts(round, part, &appended.collect::<Vec<_>>(), true);
             } else if let (_, Some(id)) = round.push_context().known_place(part) {
-                let (group, identities) =
-                    (first.part.group.clone(), new.map(|it| it.part.identity).collect());
+                let (group, identities) = (
+                    first.part.group.clone(),
+                    new.map(|it| it.part.identity.stored(round.features())).collect(),
+                );
                 self.plan(
                     round,
                     BatchEffect::Parts {

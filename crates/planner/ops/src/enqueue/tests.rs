@@ -44,7 +44,7 @@ fn each_kind_customer_and_name_has_an_ordered_partition() {
     let first = unique("ab", Some("acme"), "c");
     assert_eq!(first.partition, "acme/spread-one-bc134e432b70f66fcc6d6db34d23386d");
     assert!(first.terms.traits.conflates && !first.terms.is_deduplicated);
-    assert_eq!(queen_model::spread_prefix(&first.partition), None);
+    assert_eq!(spread_prefix(&first.partition), None);
     for other in
         [unique("a", Some("acme"), "bc"), unique("ab", Some("other"), "c"), unique("ab", None, "c")]
     {

@@ -121,7 +121,7 @@ fn an_ordered_partition_has_no_other_levels() {
         [json!({"transactionId": "now"}), json!({"transactionId": "later", "delayMs": 1e7})]
     {
         for partition in ["bedspread-1", "bedspread-1000001"] {
-            let job = super::calls::with(json!({"partition": partition}), &start);
+            let job = with(json!({"partition": partition}), &start);
             assert_eq!(rig.add(&job)["status"], "stored", "{job}");
         }
     }

@@ -135,14 +135,14 @@ fn a_handle_cancels_the_replay_of_its_job() {
 
 #[test]
 fn no_write_can_name_the_partition_of_a_name() {
-    let mut rig = with_jobs(&[]);
+    let mut rig = super::with_jobs(&[]);
     let unique = rig.add(&json!({"unique": "page", "payload": "own"}));
     let schedule = json!({"schedule": "n", "cron": "@yearly", "priority": "low"});
     for partition in [&unique["partition"], &rig.add(&schedule)["partition"]] {
         let item = json!({"queue": "q", "partition": partition, "payload": 1});
         let job = json!({"queue": "q", "kind": "bill", "partition": partition, "payload": 1});
         let timer = json!({"op": "schedule", "timerKey": "k", "txn": "t", "delayMs": 1});
-        let timers = json!([super::calls::with(timer, &item)]);
+        let timers = json!([with(timer, &item)]);
         for (path, body) in [
             ("push", json!({"items": [item]})),
             ("jobs/enqueue", json!({"jobs": [job]})),
