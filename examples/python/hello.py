@@ -12,7 +12,7 @@ class Order:
     number: int
 
 bill_order = JobKind("order.bill", Order, queue="sales", group="billing", partition=lambda order: order.customer)
-send_receipt = JobKind("receipt.send", Order, queue="receipts")
+send_receipt = JobKind("receipt.send", Order, queue="receipts", key=lambda order: order.customer)
 
 def bill(order: Order, job: Job) -> None:  # An exception retries the job.
     print(f"{order.customer}: order {order.number}")

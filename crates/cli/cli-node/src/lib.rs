@@ -199,14 +199,35 @@ impl Node {
     }
 
     fn over(http: Arc<Http>, runtime: Arc<Runtime>) -> Result<Self, Failure> {
-        let transport = NodeTransport { http: Arc::clone(&http), watches: http.is_list() };
+        let transport = NodeTransport {
+            http: Arc::clone(&http),
+            watches: http.is_list(),
+            prints_warnings: true,
+        };
         let client = client(transport, ClientOptions::default())?;
+        Ok(Self { client, refused: split::Refused::default(), http, runtime })
+    }
+
+    /// The same nodes, for requests that the user has not asked for. The broker's warnings about
+    /// those would mislead, so they are not printed.
+    pub fn without_warnings(&self) -> Result<Self, Failure> {
+        let http = Arc::clone(&self.http);
+        let transport = NodeTransport {
+            http: Arc::clone(&http),
+            watches: http.is_list(),
+            prints_warnings: false,
+        };
+        let client = client(transport, ClientOptions::default())?;
+        let runtime = Arc::clone(&self.runtime);
         Ok(Self { client, refused: split::Refused::default(), http, runtime })
     }
 
     /// A client of the same nodes, which begins with the one that responded last.
     pub fn client(&self, options: ClientOptions) -> Result<Client, Failure> {
-        client(NodeTransport { http: Arc::clone(&self.http), watches: false }, options)
+        client(
+            NodeTransport { http: Arc::clone(&self.http), watches: false, prints_warnings: true },
+            options,
+        )
     }
 
     /// The URL that responded last, or else the first. It has no trailing slash.

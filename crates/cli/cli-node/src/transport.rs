@@ -293,6 +293,7 @@ pub(crate) struct NodeTransport {
     pub(crate) http: Arc<Http>,
     /// Whether a request is given up when its node has frozen.
     pub(crate) watches: bool,
+    pub(crate) prints_warnings: bool,
 }
 
 impl Transport for NodeTransport {
@@ -314,7 +315,9 @@ impl Transport for NodeTransport {
                 response = http.exchange(url, request, timeout) => response?,
                 error = health::until_silent(http, url), if self.watches => return Err(error),
             };
-            http.print_warnings(response.headers()).await;
+            if self.prints_warnings {
+                http.print_warnings(response.headers()).await;
+            }
             if response.headers().contains_key("queen-forwarded") {
                 attempt.report_forwarded();
             }

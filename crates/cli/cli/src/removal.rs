@@ -4,6 +4,7 @@ mod cancel;
 mod erase;
 mod export;
 mod import;
+mod keyless;
 
 use std::process::ExitCode;
 use std::time::Duration;

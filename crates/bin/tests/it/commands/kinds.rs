@@ -166,6 +166,38 @@ fn a_customer_is_erased_in_every_queue_that_has_keys() {
 }
 
 #[test]
+fn an_erasure_or_an_export_of_a_key_names_each_queue_with_jobs_without_one() {
+    let rig = Fresh::new(&[]);
+    for line in [
+        "enqueue waiting receipt 1",
+        "enqueue unique receipt 1 --unique n",
+        "enqueue delayed receipt 1 --in 1h",
+        "enqueue recurring receipt 1 --schedule n --cron @yearly",
+        "enqueue plain receipt 1 --key acme",
+        "push plain 1",
+        "enqueue keyed receipt 1 --key acme",
+        "enqueue keyed receipt 1 --key spread-shop",
+        "enqueue keyed receipt 1 --partition globex",
+    ] {
+        rig.cli(line).printed();
+    }
+    let named = |line: &str| -> Vec<String> {
+        let done = rig.cli(line);
+        assert_eq!(done.code, Some(0), "{done:?}");
+        let warnings = done.said.lines().filter_map(|it| it.split_once(" has jobs without a"));
+        warnings.map(|(start, _)| start.rsplit(' ').next().unwrap().to_owned()).collect()
+    };
+    rig.cli("erase keyed --key acme --dry-run").printed();
+    for flag in ["--dry-run", "-y"] {
+        let queues = named(&format!("erase --key acme --all-queues {flag}"));
+        assert_eq!(queues, ["delayed", "plain", "recurring", "unique", "waiting"]);
+    }
+    assert_eq!(named("erase waiting --key acme -y"), ["waiting"]);
+    assert_eq!(named("export waiting --key acme"), ["waiting"]);
+    assert!(named("erase waiting --partition acme -y").is_empty());
+}
+
+#[test]
 fn a_key_is_erased_in_queues_that_do_not_exist() {
     let rig = Fresh::new(&[]);
     let result_of = |partition: &str| {

@@ -6,7 +6,7 @@ use clap::builder::NonEmptyStringValueParser;
 use queen_shell::command_line;
 use serde::Deserialize;
 
-use super::{Counts, Removal, Request, show_erasure};
+use super::{Counts, Removal, Request, keyless, show_erasure};
 use crate::failure::Failure;
 use crate::node::{Call, Connection, Node};
 use crate::output::print_line;
@@ -41,6 +41,9 @@ pub struct Erase {
 pub(super) fn run(args: &Erase) -> Result<(), Failure> {
     let node = Node::new(&args.removal.connection)?;
     let Some(queue) = &args.queue else { return erase_everywhere(&node, args) };
+    if args.scope.key.is_some() {
+        keyless::warn(&node, queue, "erase")?;
+    }
     let request = args.request(&node, queue);
     if !request.confirm(&args.removal, "erase")? {
         return Ok(());
@@ -58,6 +61,7 @@ impl Erase {
 fn erase_everywhere(node: &Node, args: &Erase) -> Result<(), Failure> {
     let key = args.scope.key.as_deref().unwrap_or_default();
     let queues = queues_with_keys(node, &args.removal.connection, key)?;
+    queues.iter().try_for_each(|queue| keyless::warn(node, queue, "erase"))?;
     let Removal { dry_run, confirmation, .. } = &args.removal;
     if *dry_run || !confirmation.yes {
         for queue in &queues {

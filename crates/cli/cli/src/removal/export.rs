@@ -68,6 +68,9 @@ impl Export {
     pub fn run(&self) -> Result<(), Failure> {
         let node = Node::for_tenant_routes(&self.connection)?;
         self.scope.partitions.require_key_support(&node)?;
+        if self.scope.partitions.key.is_some() {
+            super::keyless::warn(&node, &self.scope.queue, "export")?;
+        }
         self.write(|cursor| {
             let call = Call::post(&["api", "v1", "export"], &self.scope.body("cursor", cursor))?
                 .repeatable();
