@@ -5,6 +5,7 @@
 mod ids;
 mod interrupt;
 pub(crate) mod job;
+mod replacements;
 mod tally;
 
 use std::collections::BTreeMap;
@@ -28,6 +29,7 @@ use crate::output::print_line;
 use crate::{counted, names, note, payload, queue};
 use ids::Ids;
 use interrupt::Ledger;
+use replacements::Replacements;
 use tally::{Answer, Tally};
 
 /// Messages of one request.
@@ -160,7 +162,6 @@ fn store(queue: &str, args: &Messages, form: Form<'_>) -> Result<(), Failure> {
         separator = job.separator(&node);
     }
     let ledger = Ledger::start(form.verb())?;
-    let (spellings, ids) = Default::default();
     let mut push = Push {
         node: &node,
         queue,
@@ -169,8 +170,10 @@ fn store(queue: &str, args: &Messages, form: Form<'_>) -> Result<(), Failure> {
         args,
         headers,
         ledger: &ledger,
-        spellings,
-        ids,
+        keys: Spellings::of("customer key"),
+        partitions: Spellings::of("partition"),
+        ids: Ids::default(),
+        replacements: Replacements::default(),
     };
     let pushed = match &args.payload {
         Some(payload) => push.one(payload),
@@ -245,8 +248,10 @@ struct Push<'a> {
     args: &'a Messages,
     headers: &'a BTreeMap<&'a str, &'a str>,
     ledger: &'a Ledger,
-    spellings: Spellings,
+    keys: Spellings,
+    partitions: Spellings,
     ids: Ids,
+    replacements: Replacements,
 }
 
 impl<'a> Push<'a> {
@@ -269,6 +274,8 @@ impl<'a> Push<'a> {
             let verb = self.form.verb();
             let refused = |error| Failure::said(format!("{error} (nothing was {verb})"));
             self.check(input, format).map_err(refused)?;
+            // The rows are read again, and none of them replaces itself.
+            self.replacements.forget_rows();
             input.seek(SeekFrom::Start(start)).map_err(InputError::Io)?;
         }
         let mut batches = Batches::open(input, format)?;
@@ -309,8 +316,12 @@ impl<'a> Push<'a> {
             let key = item.job.as_ref().and_then(|job| job.key.as_deref());
             let partition =
                 item.partition.as_deref().filter(|_| self.args.partition_field.is_some());
-            let Some(name) = partition.or(key) else { continue };
-            self.spellings.check(name, item.line.unwrap_or(1)).iter().for_each(|it| note(it));
+            let line = item.line.unwrap_or(1);
+            let warnings = [
+                key.and_then(|key| self.keys.check(key, line)),
+                partition.and_then(|partition| self.partitions.check(partition, line)),
+            ];
+            warnings.iter().flatten().for_each(|it| note(it));
         }
         if !items.is_empty() {
             self.send(&items)?;
@@ -359,6 +370,11 @@ impl<'a> Push<'a> {
         let item = Item { queue, partition, transaction_id, payload, headers, job, line };
         if id_field.is_some() && !item.job.as_ref().is_some_and(job::Fields::replaces) {
             self.ids.check(&item)?;
+        }
+        if let Form::Job(job) = self.form
+            && let Some(name) = job.shared_name()
+        {
+            self.replacements.check(name, &item)?;
         }
         Ok(item)
     }
@@ -414,6 +430,7 @@ impl<'a> Push<'a> {
                 self.form.verb()
             ));
         }
+        self.replacements.warning().iter().for_each(|it| note(it));
         // Checked afterwards, and only for a new partition, so that other pushes stay one request.
         if first_offset == Some(0)
             && let Some(advice) = names::suggest_queue(self.node, queue)

@@ -49,8 +49,8 @@ fn delimiter(text: &str) -> Result<u8, &'static str> {
     }
 }
 
-/// The column that a flag means: the one with that name, or else the only one that differs in case or surrounding white space.
-/// The error is advice, if there is any.
+/// The column that a flag means: the one with that name, or else the only one that differs in case,
+/// Unicode form or surrounding white space. The error is advice, if there is any.
 pub fn column_named<'a>(
     wanted: &str,
     names: impl Iterator<Item = &'a str> + Clone,
@@ -58,7 +58,7 @@ pub fn column_named<'a>(
     if let Some(exact) = names.clone().find(|name| *name == wanted) {
         return Ok(exact);
     }
-    let folded = |name: &str| name.trim().to_lowercase();
+    let folded = |name: &str| crate::spellings::folded(name.trim());
     let similar: Vec<&str> = names.clone().filter(|name| folded(name) == folded(wanted)).collect();
     match *similar {
         [only] => Ok(only),

@@ -198,6 +198,48 @@ fn an_erasure_or_an_export_of_a_key_names_each_queue_with_jobs_without_one() {
 }
 
 #[test]
+fn rows_that_replace_each_other_are_refused_or_get_a_warning() {
+    let (rig, directory) = (Fresh::new(&[]), tempfile::tempdir().unwrap());
+    let path = directory.path().join("rows.json");
+    let enqueue = |queue: &str, rows: &Value, flags: &str| {
+        std::fs::write(&path, rows.to_string()).unwrap();
+        rig.cli(&format!("enqueue {queue} digest --format array --file {} {flags}", path.display()))
+    };
+    let schedule =
+        |rows, flags| enqueue("q", rows, &format!("--schedule n --cron @yearly {flags}"));
+    let timers = || rig.node.get("/api/v1/timers/q")["rows"].as_array().unwrap().len();
+    let rows = json!([{"tenant": "acme", "report": "a"}, {"tenant": "globex", "report": "a"},
+        {"tenant": "acme", "report": "b"}]);
+    for (flags, place) in [
+        ("--key-field tenant", r#"the customer key "acme""#),
+        ("--partition-field tenant", r#"the partition "acme""#),
+    ] {
+        let done = schedule(&rows, flags);
+        assert!(done.failed().contains(&format!("has {place}, as line 1 does")), "{done:?}");
+    }
+    assert_eq!(timers(), 0);
+    let both = schedule(&rows, "--key-field tenant --partition-field report");
+    assert_eq!((both.printed(), timers()), ("enqueued 3, duplicates 0\n", 3));
+
+    enqueue("other", &rows, "--key-field tenant --unique n").warned("use --unique-field");
+    enqueue("other", &rows, "--debounce n --in 1h").warned("use --debounce-field");
+    enqueue("other", &rows, "--key-field tenant --unique-field report").printed();
+    enqueue("other", &json!([rows[0], rows[1]]), "--key-field tenant --unique n").printed();
+}
+
+#[test]
+fn customer_keys_that_look_alike_get_a_warning() {
+    let rig = Fresh::new(&[]);
+    // The name of the first column has a combining accent too.
+    let rows = "socie\u{301}te\u{301},order\nCaf\u{e9},1\nCafe\u{301},2\n";
+    for flags in ["", " --partition-field order"] {
+        let line = format!("enqueue q bill --format csv --key-field soci\u{e9}t\u{e9}{flags}");
+        let done = run(&rig.url(), &line.split(' ').collect::<Vec<_>>(), rows.as_bytes());
+        done.warned("and customer key \"Caf\u{e9}\" on line 2 differ only");
+    }
+}
+
+#[test]
 fn a_key_is_erased_in_queues_that_do_not_exist() {
     let rig = Fresh::new(&[]);
     let result_of = |partition: &str| {

@@ -5,6 +5,7 @@ use clap::{ArgGroup, ValueEnum};
 use queen_input::durations::millis;
 use serde::Serialize;
 
+use super::replacements::SharedName;
 use super::{Form, Messages};
 use crate::failure::Failure;
 use crate::limits;
@@ -139,6 +140,16 @@ impl Args {
         self.key_field.as_ref()?;
         // A new queue gets a slash. If the token may not read the limits, the broker decides.
         Some(limits::separator(node, &self.queue).ok()?.unwrap_or_else(|| "/".to_owned()))
+    }
+
+    /// The flag that gives all rows one name, if there is one.
+    pub(super) fn shared_name(&self) -> Option<SharedName> {
+        let flags = [
+            (&self.schedule, SharedName::Schedule),
+            (&self.unique, SharedName::Unique),
+            (&self.debounce, SharedName::Debounce),
+        ];
+        flags.into_iter().find_map(|(value, name)| value.is_some().then_some(name))
     }
 
     /// `field` returns a field of the job's payload, given its path and the flag that names it.
