@@ -146,7 +146,7 @@ impl JobTerms {
 pub struct JobTimer {
     /// Never [`JobStart::Now`].
     pub start: JobStart,
-    /// The longest time from the first job of a debounced burst. It is never shorter than the delay.
+    /// The longest time from the first job of a debounced burst.
     pub max_wait_us: Option<i64>,
     /// Its timer key.
     pub key: String,
@@ -240,12 +240,12 @@ impl NewJob<'_> {
         Ok(PlacedJob { partition, terms })
     }
 
-    /// The longest wait never shortens the job's own delay.
+    /// A job with a time has no default, which would shrink as that time comes nearer.
     fn max_wait_us(&self) -> Option<i64> {
         let (Some(_), &JobStart::After(delay_us)) = (self.debounce, &self.start) else {
-            return None;
+            return self.max_wait_us;
         };
-        Some(self.max_wait_us.unwrap_or(delay_us.saturating_mul(MAX_WAIT_DELAYS)).max(delay_us))
+        Some(self.max_wait_us.unwrap_or(delay_us.saturating_mul(MAX_WAIT_DELAYS)))
     }
 
     fn check(&self) -> Result<(), Refusal> {

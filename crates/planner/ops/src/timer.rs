@@ -59,6 +59,7 @@ pub struct TimerChange {
     /// What is stored with the timer. A cancel has `job` if a newer job replaces the timer.
     pub options: TimerOptions,
     /// A delayed timer is due at most this long after the creation of the one that it replaces.
+    /// For a job, it counts as at least the job's own delay.
     pub max_wait_us: Option<i64>,
     /// A cancel leaves a timer that has another transactionId, and reports it as absent.
     pub only_transaction_id: Option<String>,

@@ -134,6 +134,26 @@ impl TimerOverlay {
     }
 }
 
+/// Debounced timers that replace each other.
+#[derive(Clone, Copy)]
+struct Series {
+    first_set: Micros,
+    max_wait_us: i64,
+}
+
+impl Series {
+    /// When a timer is due that is set `now` for the time `asked`.
+    fn due(self, asked: Micros, now: Micros, is_job: bool) -> Micros {
+        let after_first = |wait_us: i64| Micros(self.first_set.0.saturating_add(wait_us));
+        if !is_job {
+            return asked.min(after_first(self.max_wait_us));
+        }
+        let wait_us = self.max_wait_us.max(asked.0.saturating_sub(now.0));
+        // A job's expiry counts from its due time, so the series must not move that into the past.
+        asked.min(after_first(wait_us).max(now))
+    }
+}
+
 /// Carries operations out; the keys of one call differ.
 pub fn apply(
     state: &State,
@@ -171,8 +191,9 @@ pub fn apply(
                 let now = draft.now();
                 let first_set = before.as_ref().filter(|it| it.schedule.is_none());
                 let first_set = first_set.map_or(now, |it| it.created);
-                let latest = max_wait_us.map_or(i64::MAX, |us| first_set.0.saturating_add(us));
-                let due = at.unwrap_or(Micros(now.0.saturating_add(delay_us).min(latest)));
+                let asked = at.unwrap_or(Micros(now.0.saturating_add(delay_us)));
+                let series = max_wait_us.map(|max_wait_us| Series { first_set, max_wait_us });
+                let due = series.map_or(asked, |it| it.due(asked, now, options.job.is_some()));
                 let schedule = options.schedule.clone();
                 // An occurrence keeps its id, so that registering a schedule again does not withdraw a push that has begun.
                 let same = before

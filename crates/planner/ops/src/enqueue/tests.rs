@@ -56,14 +56,15 @@ fn each_kind_customer_and_name_has_an_ordered_partition() {
 }
 
 #[test]
-fn the_longest_wait_never_shortens_a_delay() {
+fn the_longest_wait_is_ten_delays_by_default() {
     let longest = |delay_us, max_wait_us| {
         timer(&NewJob { max_wait_us, ..debounced("a", delay_us) }).max_wait_us
     };
-    assert_eq!(
-        [longest(2, None), longest(2, Some(5)), longest(3600, Some(5))],
-        [20, 5, 3600].map(Some)
-    );
+    assert_eq!([longest(2, None), longest(2, Some(5))], [20, 5].map(Some));
+    for max_wait_us in [None, Some(5)] {
+        let job = NewJob { max_wait_us, start: JobStart::At(Micros(9)), ..debounced("a", 0) };
+        assert_eq!(timer(&job).max_wait_us, max_wait_us);
+    }
 }
 
 #[test]

@@ -51,7 +51,7 @@ pub(crate) struct EnqueuedJob<'a> {
     #[serde(borrow)]
     debounce: Option<Text<'a>>,
     delay_ms: Option<f64>,
-    /// With `debounce`, the longest time from the first job of a burst. Default: ten times `delayMs`.
+    /// With `debounce`, the longest time from the first job of a burst. Default: ten times `delayMs`, and none with `deliverAt`.
     max_wait_ms: Option<f64>,
     /// When the job may start, in RFC 3339.
     #[serde(borrow)]

@@ -85,7 +85,7 @@ impl World {
         let is_debounce = self.timers.get(&key).is_some_and(|old| !old.is_recurring);
         let latest =
             created.filter(|_| is_debounce && bits.is_multiple_of(2)).map(|it| it + SECOND);
-        change.max_wait_us = latest.map(|_| SECOND);
+        change.max_wait_us = latest.and(delay).map(|_| SECOND);
         let result = self.change_timer(change)?;
         let old = self.timers.get(&key);
         let due = match old {
