@@ -110,6 +110,65 @@ impl Schedule {
         self.cron == other.cron && self.timezone() == other.timezone()
     }
 
+    /// Refuses an expression on whose days cron programs disagree.
+    ///
+    /// If a day field begins with `*/` and the other is restricted too, cronie needs both to match,
+    /// and croner either. [`Schedule::new`] accepts such an expression, because timers with one are
+    /// stored. It may therefore also replace `stored`, if that is written in the same way.
+    ///
+    /// # Errors
+    /// The expression is ambiguous. The message has a spelling for each meaning.
+    pub fn check_days(&self, stored: Option<&Self>) -> Result<(), ScheduleError> {
+        let is_stored = |it: &Self| it.cron == self.cron && it.day_spellings().is_some();
+        let Some([either, both]) = self.day_spellings().filter(|_| !stored.is_some_and(is_stored))
+        else {
+            return Ok(());
+        };
+        // The two fields may have no day in common.
+        let alternative = match Self::new(&both, self.timezone()) {
+            Ok(_) => format!(", or {both:?} for the days that match both"),
+            Err(_) => String::new(),
+        };
+        Err(ScheduleError::Cron(format!(
+            "cron {:?} is ambiguous: write {either:?} for the days that match either the day of \
+             month or the day of week{alternative}",
+            self.text
+        )))
+    }
+
+    /// If the day fields are ambiguous, the expression for the days that match either, and that for
+    /// the days that match both.
+    fn day_spellings(&self) -> Option<[String; 2]> {
+        let fields: Vec<_> = self.text.rsplitn(4, ' ').collect();
+        let &[weekday, month, day, time] = &fields[..] else { return None };
+        let is_unrestricted = |field: &str| matches!(field.split(',').next(), Some("*" | "?"));
+        let has_step = day.starts_with("*/") || weekday.starts_with("*/");
+        if !has_step || is_unrestricted(day) || is_unrestricted(weekday) || weekday.starts_with('+')
+        {
+            return None;
+        }
+        let (days, weekdays) = (day.replace("*/", "1-31/"), weekday.replace("*/", "0-7/"));
+        Some([
+            format!("{time} {days} {month} {weekdays}"),
+            format!("{time} {day} {month} +{weekday}"),
+        ])
+    }
+
+    /// The last occurrence that is later than `after`, and not later than `until`.
+    pub fn last_between(&self, after: Micros, until: Micros) -> Option<Micros> {
+        let next = |time: Micros| self.search(time).filter(|next| *next <= until);
+        let (mut last, mut end) = (next(after)?, until);
+        // A binary search, because an outage can cover very many. None lies after `end`.
+        while end.0 - last.0 >= SECOND_US {
+            let middle = Micros(last.0.midpoint(end.0));
+            match next(middle) {
+                Some(later) => last = later,
+                None => end = middle,
+            }
+        }
+        Some(last)
+    }
+
     /// The first occurrence later than `time`. It is a whole second.
     ///
     /// # Errors
@@ -357,7 +416,54 @@ mod tests {
         assert!(!monday.is_same(&of("0 9 * * MON", "UTC")));
     }
 
+    #[test]
+    fn ambiguous_days_are_refused_with_a_spelling_for_each_meaning() {
+        let of = |cron: &str| Schedule::new(cron, "UTC").unwrap();
+        let occurrences = |cron: &str| {
+            let schedule = of(cron);
+            let walk = std::iter::successors(Some(Micros(0)), |it| schedule.search(*it));
+            walk.take(400).collect::<Vec<_>>()
+        };
+        // 1 January 2027 is a Friday.
+        let cases = [
+            ("0 0 */2 * 4", "0 0 1-31/2 * 4", "0 0 */2 * +4", ["2027-01-07", "2027-01-21"]),
+            ("0 0 0 5 * */2", "0 0 0 5 * 0-7/2", "0 0 0 5 * +*/2", ["2027-01-05", "2027-06-05"]),
+            ("0 0 */9 * */7", "0 0 1-31/9 * 0-7/7", "0 0 */9 * +*/7", ["2027-01-10", "2027-02-28"]),
+        ];
+        for (cron, either, both, days_of_both) in cases {
+            let error = of(cron).check_days(None).unwrap_err().to_string();
+            assert!(
+                error.contains(&format!("{either:?} for the days that match either")),
+                "{error}"
+            );
+            assert!(error.contains(&format!("{both:?} for the days that match both")), "{error}");
+            assert_eq!([either, both].map(|it| of(it).check_days(None)), [Ok(()), Ok(())]);
+            assert_eq!(occurrences(either), occurrences(cron), "{either}");
+            assert_sequence(both, "UTC", &["2027-01-01", days_of_both[0], days_of_both[1]]);
+            assert_eq!(of(cron).check_days(Some(&of(cron))), Ok(()));
+            assert!(of(cron).check_days(Some(&of(either))).is_err(), "{either} is stored");
+        }
+        let error = of("0 0 */31 * 4#2").check_days(None).unwrap_err().to_string();
+        assert!(!error.contains("both"), "{error}");
+        for cron in ["0 0 */2 * *", "0 0 ? * */2", "*/5 */2 1 */2 4", "0 0 2,*/2 * 4", "@daily"] {
+            assert_eq!(of(cron).check_days(None), Ok(()), "{cron}");
+        }
+    }
+
     proptest::proptest! {
+        #[test]
+        fn the_last_occurrence_is_that_of_a_walk(
+            cron in "(0|\\*/20) (0|30|\\*/7) (2|1-3|\\*) \\* \\* \\*",
+            after in 1_804_900_000_000_000..1_805_100_000_000_000_i64,
+            length in 0..200_000_000_000_i64,
+        ) {
+            let schedule = Schedule::new(&cron, NEW_YORK).unwrap();
+            let (after, until) = (Micros(after), Micros(after + length));
+            let walk = std::iter::successors(schedule.search(after), |it| schedule.search(*it));
+            let expected = walk.take_while(|it| *it <= until).last();
+            proptest::prop_assert_eq!(schedule.last_between(after, until), expected);
+        }
+
         #[test]
         fn any_expression_is_refused_or_moves_forward(
             cron in "((\\*|[0-9]{1,2}|[-0-9*/,#LW+?é]{1,5}) ){5,6}",

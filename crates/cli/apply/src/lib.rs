@@ -291,6 +291,7 @@ mod tests {
             ("options.leaseTim = 1", "did you mean leaseTime?"),
             ("options.leaseTime = '30s'", "leaseTime must be a number"),
             ("options.leaseTime = 0", "leaseTime must be at least 1"),
+            ("timers.k = { cron = '0 0 */2 * 4', payload = '1' }", "0 0 */2 * +4"),
             ("options.dedupWindowSeconds = -1", "dedupWindowSeconds must be at least 0"),
             ("options.retryJitter = nan", "retryJitter"),
             ("limits.ratePerSecond = nan", "ratePerSecond must be from"),

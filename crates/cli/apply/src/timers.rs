@@ -169,7 +169,8 @@ impl Timer {
         // Another spelling of the same schedule is not a change.
         let spelled = stored.cron.as_ref().zip(stored.timezone.as_ref());
         let current = spelled.and_then(|(cron, zone)| Schedule::new(cron, zone).ok());
-        let schedule = current.filter(|it| it.is_same(&wanted)).unwrap_or(wanted);
+        let schedule = current.clone().filter(|it| it.is_same(&wanted)).unwrap_or(wanted);
+        schedule.check_days(current.as_ref()).map_err(|error| error.to_string())?;
         if let Some(Err(error)) = self.payload.as_deref().map(serde_json::from_str::<&RawValue>) {
             return Err(format!("the payload is not JSON: {error}"));
         }

@@ -74,13 +74,16 @@ pub(super) enum Undecided {
 /// Refuses jobs that the cluster cannot store now.
 pub(super) fn check<'p>(
     round: &Round<'_>,
+    timers: &Timers,
     parts: impl Iterator<Item = &'p PushPart>,
 ) -> Result<(), CallError> {
-    let jobs = parts.flat_map(|part| &part.jobs).flatten();
-    for timer in jobs.filter_map(|job| job.timer.as_deref()) {
+    let jobs = parts.flat_map(|part| part.jobs.iter().flatten().map(move |job| (part, job)));
+    for (part, job) in jobs {
+        let Some(timer) = &job.timer else { continue };
         flags::check_flag(round, Flag::TimersSchedule, false)?;
         if let JobStart::Recurring(schedule) = &timer.start {
-            crate::timers::check_schedule(round, schedule)?;
+            let replaced = timers::replaced_by(round, timers, (part, job), timer);
+            crate::timers::check_schedule(round, schedule, replaced)?;
         }
     }
     Ok(())

@@ -124,7 +124,7 @@ impl Pushes {
         parts: Vec<PushPart>,
         reply: PushReply,
     ) {
-        let allowed = jobs::check(round, parts.iter());
+        let allowed = jobs::check(round, senders.timers, parts.iter());
         let mut push = PendingPush::new(parts, Some(reply));
         push.failed = allowed.err();
         if push.failed.is_some() {

@@ -145,6 +145,7 @@ impl Timers {
         let fits = if bytes > max { Err(Refusal::TooLarge { bytes, max }.into()) } else { Ok(()) };
         let allowed = flags::check_timers(round, &ops)
             .and(fits)
+            .and_then(|()| self.check_schedules(round, tenant, &ops))
             .and_then(|()| self.resolve(round, tenant, &mut ops));
         let results = match (requests.arrives(request), allowed) {
             (Arrival::New, Err(refused)) => {
@@ -167,6 +168,23 @@ impl Timers {
             (Arrival::Unsure(error), _) => Err(error),
         };
         round.respond(reply, results);
+    }
+
+    /// Refuses the schedules that a client may not set. An import is not checked, because its
+    /// timers have been stored before.
+    pub(super) fn check_schedules(
+        &self,
+        round: &Round<'_>,
+        tenant: Tenant,
+        changes: &[TimerChange],
+    ) -> Result<(), CallError> {
+        for TimerChange { op, options, .. } in changes {
+            if let Some(schedule) = &options.schedule {
+                let replaced = self.pending(round.state, tenant, &op.queue, &op.key);
+                check_schedule(round, schedule, replaced)?;
+            }
+        }
+        Ok(())
     }
 
     /// Refuses invalid schedules, and chooses the occurrence of each recurring timer. It adds no

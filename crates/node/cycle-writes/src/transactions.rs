@@ -188,7 +188,11 @@ impl Transactions {
         // Here, as something may be switched off while the log is asked.
         let allowed = flags::check_keys(round, pending.prepared.tenant, &pending.prepared.kv)
             .and(flags::check_timers(round, &pending.prepared.timers))
-            .and(jobs::check(round, pending.parts.iter().map(|(part, _)| part)))
+            .and(jobs::check(round, participants.timers, pending.parts.iter().map(|it| &it.0)))
+            .and_then(|()| {
+                let PreparedTransaction { tenant, timers, .. } = &pending.prepared;
+                participants.timers.check_schedules(round, *tenant, timers)
+            })
             .and_then(|()| {
                 participants.timers.resolve(
                     round,

@@ -6,6 +6,7 @@ use queen_model::TimerOptions;
 use queen_ops::enqueue::{JobStart, JobTerms, JobTimer, TimerVerdict};
 use queen_ops::timer::{TimerAction, TimerChange, TimerOp, TimerResult};
 use queen_planner_ingest::push::PushPart;
+use queen_planner_ingest::timer::Pending;
 use queen_record::hash::KindHash;
 use queen_record::headers::own;
 
@@ -33,6 +34,18 @@ fn holder(
         job.timer.as_ref().is_some_and(|it| matches!(it.start, JobStart::Recurring(_)));
     let has_kind = timer.job.is_some_and(|it| KindHash::of(&it.kind) == job.kind);
     if has_kind && timer.schedule.is_some() == is_recurring { Holder::Own } else { Holder::Other }
+}
+
+/// The pending timer whose place the job's timer takes.
+pub(super) fn replaced_by(
+    round: &Round<'_>,
+    timers: &Timers,
+    (part, job): (&PushPart, &JobTerms),
+    timer: &JobTimer,
+) -> Option<Pending> {
+    let mut keys = timer.second_key.iter().chain([&timer.key]).chain(&job.replaced_keys);
+    let key = keys.find(|key| holder(round, timers, (part, job), key) == Holder::Own)?;
+    timers.pending(round.state, part.tenant, &part.queue, key)
 }
 
 /// The key that the job's timer gets, and whether that is its second key.

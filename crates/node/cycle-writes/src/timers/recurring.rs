@@ -92,10 +92,19 @@ pub(super) fn resolve(
     Ok(())
 }
 
-/// Refuses a schedule that [`resolve`] would refuse.
-pub(crate) fn check_schedule(round: &Round<'_>, schedule: &TimerSchedule) -> Result<(), Refusal> {
-    let next = parse(schedule).and_then(|it| it.next_after(calendar(round).trusted));
-    next.map(drop).map_err(|error| Refusal::BadRequest(error.to_string()))
+/// Refuses a schedule that [`resolve`] would refuse, and one with ambiguous days unless it is the
+/// schedule of `replaced`.
+pub(crate) fn check_schedule(
+    round: &Round<'_>,
+    schedule: &TimerSchedule,
+    replaced: Option<Pending>,
+) -> Result<(), Refusal> {
+    let invalid = |error: ScheduleError| Refusal::BadRequest(error.to_string());
+    let schedule = parse(schedule).map_err(invalid)?;
+    schedule.next_after(calendar(round).trusted).map_err(invalid)?;
+    // A stored schedule that this release cannot parse differs from the new one.
+    let stored = replaced.and_then(|timer| parse(&timer.schedule?).ok());
+    schedule.check_days(stored.as_ref()).map_err(invalid)
 }
 
 /// Moves a timer whose occurrence this draft pushes to the next one (R1, R2).

@@ -34,3 +34,25 @@ fn imported_jobs_stay_unique_debounced_and_scheduled() {
     assert_eq!(again, [false, false, false, true, true, false]);
     assert_eq!(rows(&target.node.get("/api/v1/timers/q")["rows"]).count(), 3);
 }
+
+#[test]
+fn schedules_with_ambiguous_days_are_imported_and_can_be_set_again() {
+    const AMBIGUOUS: &str = "0 0 */2 * 4";
+    let (source, target) = (Fresh::new(&[]), Fresh::new(&[]));
+    let set = |rig: &Fresh, cron: &str| {
+        let schedule = ["enqueue", "q", "report", "1", "--schedule", "nightly", "--cron", cron];
+        [rig.run(&schedule).code, rig.run(&["timer", "set", "q", "k", "1", "--cron", cron]).code]
+    };
+    assert_eq!(set(&source, AMBIGUOUS), [Some(1); 2]);
+    assert_eq!(set(&source, "0 0 1-31/2 * 4"), [Some(0); 2]);
+    let export = source.cli("export q --all").out.replace("0 0 1-31/2 * 4", AMBIGUOUS);
+    assert_eq!(target.import("--timers", &export).code, Some(0));
+
+    assert_eq!(set(&target, AMBIGUOUS), [Some(0); 2]);
+    assert_eq!(set(&target, "0 0 */2 * 5"), [Some(1); 2]);
+    let timers = |rig: &Fresh| {
+        let listed = rig.node.get("/api/v1/timers/q");
+        rows(&listed["rows"]).map(|it| it["deliverAt"].clone()).collect::<Vec<_>>()
+    };
+    assert_eq!(timers(&target), timers(&source));
+}
