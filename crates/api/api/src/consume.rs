@@ -235,6 +235,8 @@ pub struct PopAnswer {
     pub is_suspect: bool,
     /// Whether the worker has asked to lease jobs before it has slots for them, and may.
     pub allows_spares: bool,
+    /// The time after which no job of the lease may start, because one of them has expired by then.
+    pub start_within_us: Option<i64>,
     /// The queues on which the pop has created a group that repeats the work of another.
     pub second_runs: Vec<SecondRun>,
     /// The claimed partitions whose jobs are leased and settled independently of each other.

@@ -33,6 +33,8 @@ pub enum Feature {
     /// A part of a batch is identified by the whole name of an ordered partition such as
     /// `bedspread-1`.
     WholePartNames,
+    /// The header that says how late a job's timer has fired, which a replay must remove.
+    LateJobs,
 }
 
 impl Feature {
@@ -45,7 +47,7 @@ impl Feature {
             Self::LeasedCancels | Self::LinkedClusters => 10,
             Self::RewoundCancels => 12,
             Self::Jobs => 15,
-            Self::WholePartNames => 16,
+            Self::WholePartNames | Self::LateJobs => 16,
         }
     }
 }

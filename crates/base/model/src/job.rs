@@ -92,8 +92,25 @@ pub fn celery_task_of(id: &str) -> Option<&str> {
     (unique.len() == 32 && unique.bytes().all(|byte| byte.is_ascii_hexdigit())).then_some(task)
 }
 
-/// The expiry of a job for a consumer group, in microseconds from its append.
-pub fn expiry_us(headers: HeaderBlock<'_>, group: &str) -> Option<i64> {
-    let millis: i64 = headers.get(own::EXPIRY)?.parse().ok()?;
-    (headers.get(own::GROUP) == Some(group)).then_some(millis.saturating_mul(1000))
+/// The time within which a job must start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Expiry {
+    /// Its whole length, from when the job became ready.
+    pub length_us: i64,
+    /// The part of it that had passed when the job was appended.
+    late_us: i64,
+}
+
+impl Expiry {
+    /// The expiry that a job has for a consumer group.
+    pub fn of(headers: HeaderBlock<'_>, group: &str) -> Option<Self> {
+        let micros = |name| Some(headers.get(name)?.parse::<i64>().ok()?.saturating_mul(1000));
+        let length_us = micros(own::EXPIRY).filter(|_| headers.get(own::GROUP) == Some(group))?;
+        Some(Self { length_us, late_us: micros(own::LATE).unwrap_or(0) })
+    }
+
+    /// The time that is left `age_us` after the job's append. It is negative if the job has expired.
+    pub fn left_us(self, age_us: i64) -> i64 {
+        self.length_us.saturating_sub(self.late_us).saturating_sub(age_us)
+    }
 }

@@ -24,8 +24,11 @@ pub mod own {
     pub const GROUP: &str = "queen-group";
     /// The kind of the job that follows a dead letter of this one.
     pub const ON_FAILURE: &str = "queen-on-failure";
-    /// The milliseconds from its append within which the job must start.
+    /// The milliseconds within which the job must start, once it is ready.
     pub const EXPIRY: &str = "queen-expiry";
+    /// The milliseconds for which a job with an expiry had been ready when its timer appended it.
+    /// It needs cluster version 16.
+    pub const LATE: &str = "queen-late";
     /// The ID of the batch of which the job is a part.
     pub const PART_OF: &str = "queen-part-of";
     /// When a delayed job was enqueued, in microseconds.

@@ -46,6 +46,8 @@ pub struct PopGranted {
     pub chosen: Option<Chosen>,
     /// See [`queen_api::PopAnswer::allows_spares`].
     pub allows_spares: bool,
+    /// See [`queen_api::PopAnswer::start_within_us`].
+    pub start_within_us: Option<i64>,
 }
 
 impl PopGranted {

@@ -10,6 +10,7 @@
 
 mod ended;
 mod hidden;
+mod lateness;
 mod own;
 mod realign;
 mod recurring;
@@ -318,15 +319,17 @@ impl Timers {
                 let (key, id) = (timer.view.key, timer.view.id);
                 self.in_flight.firing.insert(id, ());
                 match timer.options.schedule.as_ref().map(recurring::parse).transpose() {
-                    Ok(schedule) if add(&mut part, &timer, sealing) => {
-                        fired.push(Fired {
-                            key: key.to_owned(),
-                            id,
-                            schedule: schedule.map(Box::new),
-                            only_for: own::addressee(&timer).map(str::to_owned),
-                        });
+                    Ok(schedule) => {
+                        let timer = lateness::recorded(round, timer, schedule.as_ref());
+                        if add(&mut part, &timer, sealing) {
+                            fired.push(Fired {
+                                key: key.to_owned(),
+                                id,
+                                schedule: schedule.map(Box::new),
+                                only_for: own::addressee(&timer).map(str::to_owned),
+                            });
+                        }
                     }
-                    Ok(_) => {}
                     // A later release may know time zones that this one does not.
                     Err(error) => tracing::error!(queue, key, "cannot push a due timer: {error}"),
                 }

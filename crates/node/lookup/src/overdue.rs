@@ -1,7 +1,7 @@
 //! What expiry by age would delete at once, although no consumer has finished it. After a restore, that is the backlog that
 //! was saved.
 
-use queen_model::expiry_us;
+use queen_model::Expiry;
 use queen_planner::retention::{Cutoffs, RetentionTerms, holds};
 use queen_planner_ingest::overlay::Overlay;
 use queen_qlog::{Qlog, ReadError, ReadLimit};
@@ -120,7 +120,7 @@ pub fn expired_jobs(
                 let expired = all.filter(|(offset, frame)| {
                     let group = frame.headers.get(own::GROUP).unwrap_or_default();
                     *offset >= from
-                        && expiry_us(frame.headers, group).is_some_and(|us| age_us > us)
+                        && Expiry::of(frame.headers, group).is_some_and(|it| it.left_us(age_us) < 0)
                         && would_expire(state, queue, (id, *offset), group)
                 });
                 count += expired.count() as u64;

@@ -181,15 +181,22 @@ impl<N: Node> Service<N> {
         Copies { is_group_only, is_repaired, is_fresh }: Copies,
         deadline: Duration,
     ) -> Result<Option<ReplayEnd>, CallError> {
+        // A copy is ready when it is stored, so it has its whole expiry.
+        let headers: Vec<_> = letters
+            .iter()
+            .map(|(_, metadata)| metadata.as_ref().map(|it| it.headers.block()).unwrap_or_default())
+            .map(|block| block.without(|name| name == own::LATE))
+            .collect();
         let items: Vec<_> = letters
             .iter()
-            .map(|(found, metadata)| NewMessage {
+            .zip(&headers)
+            .map(|((found, metadata), headers)| NewMessage {
                 queue,
                 partition: &found.partition,
                 transaction_id: Some(&found.letter.transaction_id),
                 payload: &found.letter.payload,
                 producer_sub: metadata.as_ref().and_then(|it| it.producer_sub.as_deref()),
-                headers: metadata.as_ref().map(|it| it.headers.block()).unwrap_or_default(),
+                headers: headers.block(),
                 trace_id: metadata.as_ref().and_then(|it| it.trace_id),
                 ..NewMessage::default()
             })

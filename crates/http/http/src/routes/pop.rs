@@ -352,6 +352,9 @@ fn own_keys<'j>(json: &'j mut Json, answer: &PopAnswer, policy: Policy) -> &'j m
     if policy.allows_spares {
         json.field("spareLeases").bool(true);
     }
+    if let Some(micros) = answer.start_within_us {
+        json.field("startWithinMs").u64(micros.unsigned_abs().div_ceil(1000));
+    }
     if answer.is_suspect {
         json.field("suspect").bool(true);
     }

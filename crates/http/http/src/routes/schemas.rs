@@ -69,6 +69,8 @@ pub(crate) struct Popped {
     suspect: Option<bool>,
     /// True if the request has asked, and the worker may take [spare leases](worker-reference.md#spare-leases).
     spare_leases: Option<bool>,
+    /// Present if a job has an [expiry](job-reference.md#expiry). Start no job later than this after the response, and release the rest.
+    start_within_ms: Option<u64>,
     autopilot: Option<Autopilot>,
 }
 

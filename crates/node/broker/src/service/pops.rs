@@ -186,6 +186,7 @@ impl Broker {
             _ => false,
         });
         let allows_spares = granted.as_ref().is_ok_and(|granted| granted.allows_spares);
+        let start_within_us = granted.as_ref().ok().and_then(|granted| granted.start_within_us);
         let mut unordered = Vec::new();
         for claim in granted.as_ref().map_or(&[][..], |granted| &granted.claims) {
             let partition = (claim.partition, &*claim.name);
@@ -221,6 +222,7 @@ impl Broker {
         }?;
         (consumed.is_filtered, consumed.is_suspect) = (filtered.is_some(), is_suspect);
         consumed.allows_spares = allows_spares;
+        consumed.start_within_us = start_within_us;
         for new_group in new_groups.drain(..) {
             new_group.report_once(&self.shared.data.views, group, second_runs);
         }

@@ -23,7 +23,7 @@ use smallvec::SmallVec;
 
 use super::claims::{Attempt, PendingClaim, json_weight, view_of};
 use super::waiters::Place;
-use super::{PendingPop, Pops, declared};
+use super::{PendingPop, Pops, declared, expiry};
 
 /// What a plan appends to one partition.
 struct Appended {
@@ -65,7 +65,7 @@ struct Response {
 
 impl Response {
     /// Adds a claim, and returns the number of its messages. `None` if the response or the plan's
-    /// allowance has no room for it, or if it is unreadable, which its next claim reports.
+    /// allowance has no room for it, or if it is unreadable or expired, which its next claim finds.
     fn add(
         &mut self,
         round: &Round<'_>,
@@ -91,6 +91,12 @@ impl Response {
         let mut read = ClaimRead::of(&claim, records.to_vec(), weight, &mut self.room).ok()??;
         if is_encrypted {
             read = round.reader.try_decrypt(&claim, read, allowance)?.ok()?;
+        }
+        // An expired job is given up from the log, which does not have it yet.
+        let key = (claim.partition, to.group);
+        if !expiry::apply(round, key, &mut read.delivered, &read.records, false).expired.is_empty()
+        {
+            return None;
         }
         let count = read.delivered.hashes.len();
         self.claims.push(PendingClaim::read_already(to.group, claim, read, is_encrypted));

@@ -12,7 +12,8 @@ use queen_planner_ingest::consume::{Claim, ClaimFrom, Start};
 use queen_planner_ingest::overlay::QueueView;
 use queen_qlog::{Damage, StoredRecord};
 
-use super::{PendingPop, Pops, conflates, expiry, is_recommended, start_of};
+use super::expiry::{self, Expiries};
+use super::{PendingPop, Pops, conflates, is_recommended, start_of};
 
 /// Partitions of one pop at most, where each gives one message.
 const CONFLATED_MAX: u32 = 1000;
@@ -384,8 +385,8 @@ impl Pops {
                 None => LeaseTerms::Commit,
             };
             let terms = (now, delay_us, terms);
-            let expired =
-                expiry::leading(round, (claim.partition, group), &mut delivered, &records);
+            let Expiries { expired, start_within_us } =
+                expiry::apply(round, (claim.partition, group), &mut delivered, &records, !commits);
             let taken = round.engine.grant_unless_expired(
                 state,
                 (group, token),
@@ -396,6 +397,8 @@ impl Pops {
             );
             if let Taken::Granted(grant) = taken {
                 granted.sealed |= sealed;
+                granted.start_within_us =
+                    granted.start_within_us.into_iter().chain(start_within_us).min();
                 if let ClaimFrom::Newest { .. } = claim.from {
                     granted.has_newest = true;
                     granted.conflates |= conflates(round, group, &pop.request);

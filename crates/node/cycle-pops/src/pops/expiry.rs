@@ -1,24 +1,46 @@
-//! Finds the jobs of a claim that are past their expiry. Only partitions with such jobs pay for it.
+//! Applies the expiries of the jobs in a claim. Only partitions with such jobs pay for it.
+//!
+//! - X1: an expired job is not delivered.
+//! - X2: a job with a short expiry is not leased behind another, whose handler could outlast it.
+//!   That depends on the whole expiry and not on what is left of it, because a backlog near its
+//!   expiry would otherwise lose its batches just when it needs them.
+//! - X3: the response says within what time the jobs of the lease must start. A worker releases
+//!   the rest then, and the next pop applies X1.
 
 use queen_cycle_core::Round;
-use queen_model::expiry_us;
+use queen_model::Expiry;
 use queen_planner::consume::{Delivered, EngineGroup};
 use queen_qlog::StoredRecord;
 use queen_record::frame::FrameReader;
 use queen_record::ids::{Offset, PartitionId};
 use queen_state::internal::{JobNoteTable, NoteKey, NoteKind};
 
-/// Returns the expired jobs with which a claim begins. If there are none, it ends the claim before
-/// the first expired job.
-pub(super) fn leading(
+/// An expiry below this is short (X2).
+const SHORT_US: i64 = 30_000_000;
+/// A worker always gets this time to start its jobs (X3). The oldest job of a backlog can have
+/// almost none left, and would make it release every lease.
+const START_MIN_US: i64 = 1_000_000;
+
+/// What the expiries of its jobs mean for a claim.
+#[derive(Default)]
+pub(super) struct Expiries {
+    /// The expired jobs with which it begins. If there are any, nothing is delivered.
+    pub(super) expired: Vec<Offset>,
+    /// The time within which the delivered jobs must start, if any of them can expire.
+    pub(super) start_within_us: Option<i64>,
+}
+
+/// Unless a claim begins with expired jobs, ends it before the first job that may not be part of it.
+pub(super) fn apply(
     round: &Round<'_>,
     (partition, group): (PartitionId, EngineGroup),
     delivered: &mut Delivered,
     records: &[StoredRecord],
-) -> Vec<Offset> {
-    let state = round.state;
+    is_leased: bool,
+) -> Expiries {
+    let (state, mut found) = (round.state, Expiries::default());
     let Some(row) = state.partition(partition).filter(|row| row.traits.expires) else {
-        return Vec::new();
+        return found;
     };
     let (_, _, name) = round.engine.names(group);
     let number =
@@ -27,7 +49,7 @@ pub(super) fn leading(
         let key = |group| NoteKey { partition, group, offset, kind: NoteKind::Checkpoint };
         number.is_some_and(|group| round.row::<JobNoteTable>(key(group)).is_some())
     };
-    let mut jobs = Vec::with_capacity(delivered.hashes.len());
+    let mut admitted = 0;
     for record in records {
         let age_us = round.now.0 - state.real_time(record.created).0;
         // A record that does not decode fails the response.
@@ -36,17 +58,30 @@ pub(super) fn leading(
             (record.base.0..).map(Offset).zip(FrameReader::new(&frames).map_while(Result::ok));
         let claimed = all
             .filter(|(offset, _)| *offset >= delivered.first)
-            .take(delivered.hashes.len() - jobs.len());
-        jobs.extend(claimed.map(|(offset, frame)| {
-            (
-                offset,
-                expiry_us(frame.headers, &name).is_some_and(|us| age_us > us)
-                    && !has_checkpoint(offset),
-            )
-        }));
+            .take(delivered.hashes.len() - admitted - found.expired.len());
+        for (offset, frame) in claimed {
+            let expiry = Expiry::of(frame.headers, &name);
+            // The checkpoint is looked up only if it changes which jobs are delivered.
+            let is_expired = expiry.is_some_and(|it| it.left_us(age_us) < 0);
+            let is_short = is_leased && expiry.is_some_and(|it| it.length_us < SHORT_US);
+            let is_exempt = (is_expired || is_short) && has_checkpoint(offset);
+            if admitted > 0 && (is_expired || is_short) && !is_exempt {
+                delivered.hashes.truncate(admitted);
+                return found;
+            }
+            if is_expired && !is_exempt {
+                found.expired.push(offset);
+                continue;
+            }
+            if !found.expired.is_empty() {
+                return found;
+            }
+            admitted += 1;
+            if let Some(expiry) = expiry.filter(|_| is_leased && !is_exempt) {
+                let left_us = expiry.left_us(age_us).max(START_MIN_US);
+                found.start_within_us = found.start_within_us.into_iter().chain([left_us]).min();
+            }
+        }
     }
-    if let Some(later @ 1..) = jobs.iter().position(|(_, is_expired)| *is_expired) {
-        delivered.hashes.truncate(later);
-    }
-    jobs.iter().take_while(|(_, is_expired)| *is_expired).map(|(offset, _)| *offset).collect()
+    found
 }

@@ -4,6 +4,7 @@
 mod model;
 mod operators;
 mod script;
+mod times;
 mod world;
 
 use std::collections::BTreeSet;

@@ -51,6 +51,8 @@ pub(super) struct Job {
     /// `None` until its message has been seen.
     pub(super) place: Option<(PartitionId, Offset)>,
     pub(super) created: i64,
+    /// The time from which its expiry counts.
+    pub(super) ready: i64,
     pub(super) state: JobState,
     pub(super) first_ending: Option<Ending>,
     pub(super) failures: u32,
@@ -121,6 +123,7 @@ impl Model {
             part_of: None,
             place: None,
             created: self.now,
+            ready: self.now,
             state: JobState::Waiting,
             first_ending: None,
             failures: 0,
@@ -196,7 +199,7 @@ impl Model {
     /// Why a waiting job becomes a dead letter when a pop reaches it.
     pub(super) fn doom_of(&self, job: &Job) -> Option<Case> {
         let is_limited = job.spec.name.queue == super::script::QUEUES[0];
-        if job.spec.expires && self.now > job.created + EXPIRY_MS * 1000 {
+        if job.spec.expires && self.now > job.ready + EXPIRY_MS * 1000 {
             Some(Case::Expired)
         } else {
             (is_limited && job.deliveries >= DELIVERIES_MAX).then_some(Case::OutOfDeliveries)

@@ -38,6 +38,8 @@ pub(super) enum Write {
     Commit(u64, Vec<Spec>),
     /// A job outside any batch.
     Enqueue(Spec),
+    /// The same, with a time that lies this even number of seconds in the past.
+    EnqueueLate(Spec, i64),
 }
 
 /// A number chooses among the jobs, partitions or batches that suit the step.
@@ -99,7 +101,8 @@ fn write(rng: &mut Rng) -> Write {
             Write::Fill { batch: name(rng, &["1", "1", "2"]), parts, seals: rng.below(2) == 0 }
         }
         4..=6 => Write::Commit(rng.draw(), parts),
-        _ => Write::Enqueue(spec(rng)),
+        _ if rng.below(2) == 0 => Write::Enqueue(spec(rng)),
+        _ => Write::EnqueueLate(spec(rng), one_of(rng, &[2, 10, 3600])),
     }
 }
 

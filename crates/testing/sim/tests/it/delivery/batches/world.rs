@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use queen_broker::api::{
-    Ack, AckStatus, Acks, GroupAck, NewBatch, NewJob, PopTarget, QueueChange, batch_id,
+    Ack, AckStatus, Acks, GroupAck, JobStart, NewBatch, NewJob, PopTarget, QueueChange, batch_id,
 };
 use queen_broker::cycle::{Command, PreparedTransaction};
 use queen_broker::prepare::Prepared;
@@ -11,7 +11,7 @@ use queen_model::OptionValue::{Boolean, Number, Text};
 use queen_model::{BatchResult, OptionChanges, Patch, QueueOption};
 use queen_planner_ingest::push::PushVerdict;
 use queen_record::headers::{KIND_HEADER, own};
-use queen_record::ids::{Offset, PartitionId, Uuid};
+use queen_record::ids::{Micros, Offset, PartitionId, Uuid};
 use queen_sim_node::jobs::{BuiltJob, GROUP, HeaderTerms};
 use queen_sim_node::node::EPOCH;
 
@@ -45,6 +45,7 @@ pub(super) fn id_of(Name { queue, key, id }: Name) -> Uuid {
 
 fn build(
     spec: Spec,
+    start: JobStart,
     finishes: Option<NewBatch>,
     part_of: Option<(Name, bool)>,
     payload: String,
@@ -54,6 +55,7 @@ fn build(
         queue,
         kind: if finishes.is_some() { FINISH } else { WORK },
         id,
+        start,
         key: Some(key),
         partition: spec.priority.is_none().then_some("p"),
         priority: spec.priority.unwrap_or_default(),
@@ -150,11 +152,12 @@ impl World {
             sealed_by: seals.then(Uuid::default),
             message_id: None,
         };
-        let mut jobs = vec![build(Spec::plain(name), Some(call), None, payload.clone())];
+        let mut jobs =
+            vec![build(Spec::plain(name), JobStart::Now, Some(call), None, payload.clone())];
         let batch = self.model.open(name, payload);
         for spec in parts {
             let payload = self.next();
-            jobs.push(build(*spec, None, Some((name, false)), payload.clone()));
+            jobs.push(build(*spec, JobStart::Now, None, Some((name, false)), payload.clone()));
             batch.inspect(|at| self.model.add_part(*at, *spec, payload));
         }
         batch.inspect(|at| self.model.batches[*at].is_sealed = seals);
@@ -167,7 +170,7 @@ impl World {
         for spec in parts.iter().filter(|it| names.insert(it.name)) {
             let Some((name, _)) = self.model.jobs[at].part_of else { break };
             let payload = self.next();
-            jobs.push(build(*spec, None, Some((name, true)), payload.clone()));
+            jobs.push(build(*spec, JobStart::Now, None, Some((name, true)), payload.clone()));
             self.model.add_child(at, *spec, payload);
         }
         self.model.end(at, (JobState::Settled, Ending::Completed), Case::Completed);
@@ -180,18 +183,24 @@ impl World {
             Write::Commit(pick, parts) => {
                 Some(self.commit(choose(&self.model.running(), *pick)?, parts))
             }
-            // The model of enqueues has the duplicates among such jobs.
-            Write::Enqueue(spec) => {
-                let is_namesake = |job: &Job| {
-                    job.kind == WORK && job.part_of.is_none() && job.spec.name == spec.name
-                };
-                self.model.jobs_where(is_namesake).is_empty().then(|| {
-                    let payload = self.next();
-                    self.model.add(*spec, WORK, payload.clone());
-                    (vec![build(*spec, None, None, payload)], None, None)
-                })
+            Write::Enqueue(spec) => self.enqueue(*spec, None),
+            Write::EnqueueLate(spec, seconds) => {
+                self.enqueue(*spec, Some(self.model.now - seconds * SECOND))
             }
         }
+    }
+
+    fn enqueue(&mut self, spec: Spec, at: Option<i64>) -> Option<Request> {
+        // The model of enqueues has the duplicates among such jobs.
+        let is_namesake =
+            |job: &Job| job.kind == WORK && job.part_of.is_none() && job.spec.name == spec.name;
+        self.model.jobs_where(is_namesake).is_empty().then(|| {
+            let payload = self.next();
+            let job = self.model.add(spec, WORK, payload.clone());
+            job.ready = at.unwrap_or(job.ready);
+            let start = at.map_or(JobStart::Now, |at| JobStart::At(Micros(at)));
+            (vec![build(spec, start, None, None, payload)], None, None)
+        })
     }
 
     fn send(&mut self, writes: &[Write]) -> Result<(), String> {
