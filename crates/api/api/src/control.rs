@@ -1,6 +1,6 @@
 //! Requests with which an operator explains and changes deliveries, and their results.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use queen_model::{Failure, PauseScope};
@@ -220,11 +220,13 @@ pub struct LeaseRelease {
     pub filter: Option<Arc<dyn PartitionFilter>>,
     /// If set, the lease keeps all partitions but these.
     pub partitions: Option<BTreeSet<PartitionId>>,
+    /// For each partition in which a handler was interrupted, the last message that had started.
+    pub started: BTreeMap<PartitionId, Offset>,
 }
 
 impl LeaseRelease {
     /// Releases every partition of the lease.
     pub fn new(tenant: Tenant, lease: Uuid) -> Self {
-        Self { tenant, lease, filter: None, partitions: None }
+        Self { tenant, lease, filter: None, partitions: None, started: BTreeMap::new() }
     }
 }

@@ -9,7 +9,8 @@ use queen_ops::consume::{NotUnblocked, UnblockAction};
 use queen_planner::consume::{AckQuestion, DeadMessage, EngineGroup};
 use queen_planner_ingest::draft::Route;
 use queen_planner_ingest::limits::check_names;
-use queen_record::ids::{Micros, Offset, PartitionId, QueueId, Tenant};
+use queen_record::ids::{Micros, Offset, PartitionId, QueueId, Tenant, Uuid};
+use queen_state::internal::{JobNoteTable, NoteKey, NoteKind};
 
 /// Pauses of one queue, which are stored in its row. Those of the whole queue and of its existing
 /// groups do not count.
@@ -232,8 +233,25 @@ pub(super) fn release_lease(round: &mut Round<'_>, request: &LeaseRelease, reply
             .is_none_or(|filter| filter.may_consume(queue, Some(partition), group))
     };
     let (lease, partitions) = ((request.tenant, request.lease), request.partitions.as_ref());
-    let released = round.engine.release_partitions(round.state, lease, partitions, is_allowed);
+    let mut started = request.started.clone();
+    started.retain(|id, offset| !has_checkpoint(round, lease, (*id, *offset)));
+    let released =
+        round.engine.release_partitions(round.state, lease, partitions, &started, is_allowed);
     round.respond_after_entry(reply, Ok(released));
+}
+
+/// Whether a job of a lease has a checkpoint, from which its next delivery continues.
+fn has_checkpoint(
+    round: &Round<'_>,
+    (tenant, lease): (Tenant, Uuid),
+    (partition, offset): (PartitionId, Offset),
+) -> bool {
+    let key = || {
+        let (_, queue, group) = round.engine.names(round.engine.group_holding(lease, partition)?);
+        let group = round.state.queue(tenant, &queue)?.group(&group)?.number;
+        Some(NoteKey { partition, group, offset, kind: NoteKind::Checkpoint })
+    };
+    key().is_some_and(|key| round.row::<JobNoteTable>(key).is_some())
 }
 
 pub(super) fn cancel(

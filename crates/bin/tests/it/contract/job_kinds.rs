@@ -6,11 +6,13 @@ mod batches;
 mod calls;
 mod failures;
 mod identity;
+mod interruptions;
 mod limits;
 mod losses;
 mod priorities;
 mod reads;
 mod repeats;
+mod times;
 mod unique;
 mod unknown_kinds;
 

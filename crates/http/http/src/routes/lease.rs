@@ -18,7 +18,7 @@ const SECONDS_DEFAULT: i64 = 60;
 const PARTITIONS_MAX: usize = queen_api::BATCH_MAX as usize;
 
 routes! {
-    extend(lease, body).await, release(lease).await, release_partitions(lease, body).await {
+    extend(lease, body).await, release(lease, body).await, release_partitions(lease, body).await {
         access: ReadWrite, scope: Granted, effect: Changes, retry: Safe, locality: Leader, load: Light,
     }
 }
@@ -113,19 +113,44 @@ pub(crate) struct ExtendRequest {
 ///
 /// Ends the lease on every partition of a pop. Messages that were not acknowledged are delivered again at once, and this delivery
 /// counts neither as a failure nor as an attempt. Use it when the consumer stops for a reason that has nothing to do with them.
+///
+/// List the messages whose processing you have interrupted in `started`. If the queue's `maxDeliveries` is 1, their delivery
+/// [counts](retry-reference.md#interrupted-jobs). The body is optional.
 #[utoipa::path(
     post, path = "/api/v1/lease/{lease}/release", tag = "messages", operation_id = "Release",
-    responses((status = 200, body = ReleaseResponse, description = "`released` is 0 if the lease is expired, fully acknowledged or unknown")),
+    request_body = Option<ReleaseRequest>,
+    responses(
+        (status = 200, body = ReleaseResponse, description = "`released` is 0 if the lease is expired, fully acknowledged or unknown"),
+        (status = 400, body = ErrorResponse, description = "Invalid request"),
+    ),
 )]
-async fn release(call: &Call<'_>, lease: String) -> Handled {
-    release_selected(call, &lease, None).await
+async fn release(call: &Call<'_>, lease: String, body: &[u8]) -> Handled {
+    let started =
+        if read::is_empty(body) { None } else { read::body::<ReleaseRequest>(body)?.started };
+    release_selected(call, &lease, None, started).await
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(expecting = "an object with \"started\"")]
+pub(crate) struct ReleaseRequest {
+    /// For each partition in which processing was interrupted, the last message that had started.
+    #[schema(value_type = Option<Vec<StartedMessage>>, max_items = 10000)]
+    started: Option<List<StartedMessage, PARTITIONS_MAX>>,
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", expecting = "an object with \"partitionId\" and \"offset\"")]
+pub(crate) struct StartedMessage {
+    #[schema(value_type = Digits)]
+    partition_id: String,
+    offset: u64,
 }
 
 /// Release some partitions of a lease.
 ///
 /// Releases only the listed partitions, and counts neither a failure nor an attempt for them. The lease keeps its other partitions.
 /// Use it to return a job that has not started, or when the consumer stops while it cannot end a job in one of those.
-/// The released partitions are delivered before the others that wait.
+/// The released partitions are delivered before the others that wait. `started` is as in the release of a whole lease.
 ///
 /// Partitions that the token may not consume are not released.
 #[utoipa::path(
@@ -137,18 +162,18 @@ async fn release(call: &Call<'_>, lease: String) -> Handled {
     ),
 )]
 async fn release_partitions(call: &Call<'_>, lease: String, body: &[u8]) -> Handled {
-    let ReleasePartitionsRequest { partition_ids } = read::body(body)?;
+    let ReleasePartitionsRequest { partition_ids, started } = read::body(body)?;
     if partition_ids.is_too_long {
         return Err(ApiError::too_many("partitionIds", PARTITIONS_MAX));
     }
-    let parse = |id: &String| id.parse().map(PartitionId).ok();
-    let partitions =
-        partition_ids.items.iter().map(parse).collect::<Option<_>>().ok_or_else(|| {
-            ApiError::bad_request(
-                "partitionIds must be strings of digits, as in the pop's response",
-            )
-        })?;
-    release_selected(call, &lease, Some(partitions)).await
+    let partitions = partition_ids.items.iter().map(|id| partition_id(id));
+    release_selected(call, &lease, Some(partitions.collect::<Result<_, _>>()?), started).await
+}
+
+fn partition_id(text: &str) -> Result<PartitionId, ApiError> {
+    text.parse().map(PartitionId).map_err(|_| {
+        ApiError::bad_request("partitionIds must be strings of digits, as in the pop's response")
+    })
 }
 
 #[derive(Deserialize, ToSchema)]
@@ -157,17 +182,29 @@ pub(crate) struct ReleasePartitionsRequest {
     /// The `partitionId` of each, as the pop returned it.
     #[schema(value_type = Vec<Digits>, max_items = 10000)]
     partition_ids: List<String, PARTITIONS_MAX>,
+    /// For each partition in which processing was interrupted, the last message that had started.
+    #[schema(value_type = Option<Vec<StartedMessage>>, max_items = 10000)]
+    started: Option<List<StartedMessage, PARTITIONS_MAX>>,
 }
 
 async fn release_selected(
     call: &Call<'_>,
     lease: &str,
     partitions: Option<BTreeSet<PartitionId>>,
+    started: Option<List<StartedMessage, PARTITIONS_MAX>>,
 ) -> Handled {
+    if started.as_ref().is_some_and(|list| list.is_too_long) {
+        return Err(ApiError::too_many("started", PARTITIONS_MAX));
+    }
+    let started = started.iter().flat_map(|list| &list.items);
+    let started = started
+        .map(|message| Ok((partition_id(&message.partition_id)?, Offset(message.offset))))
+        .collect::<Result<_, ApiError>>()?;
     let released = match Uuid::parse(lease) {
         Some(id) => {
             let mut request = LeaseRelease::new(call.tenant, id);
             request.partitions = partitions;
+            request.started = started;
             call.api()?.release_lease(request, call.deadline()).await?
         }
         None => 0,

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use queen_model::Lease;
-use queen_record::ids::{Micros, Uuid};
+use queen_record::ids::{Micros, Offset, Uuid};
 use smallvec::SmallVec;
 
 use super::{Cursors, Part};
-use crate::consume::{EngineGroup, PartKey, PerGroup, Table, cursor_key};
+use crate::consume::{EngineGroup, PartKey, PerGroup, Table, View, cursor_key};
 
 /// The first moment at which a lease is no longer live.
 pub(super) fn over(expires: Micros) -> Micros {
@@ -139,6 +139,29 @@ impl Cursors {
         part.uncount_delivery();
         part.allow_trial();
         self.end_lease(key);
+        true
+    }
+
+    /// Ends the lease of a part whose messages up to `last` had started. If that is one message,
+    /// this was its final delivery, and the others have had none. Several count as an incomplete
+    /// batch (D1). Returns false if `last` is not an open message of the lease.
+    pub(crate) fn interrupt(&mut self, view: &View<'_>, last: Offset) -> bool {
+        let Some(part) = self.get_mut(view.key) else { return false };
+        let Some(lease) = part.lease else { return false };
+        let first =
+            if lease.conflated { lease.batch_end } else { view.log(part).first(part.wanted()) };
+        if !(first..=lease.batch_end).contains(&last) || view.log(part).skip(last).is_some() {
+            return false;
+        }
+        if last == first {
+            part.retry.redeliver_until = part.retry.redeliver_until.max(Some(last));
+            part.retry.final_delivery = Some(last);
+            part.attempt_offset = part.attempt_offset.or(Some(part.wanted()));
+            part.attempts = part.attempts.max(1);
+        } else {
+            part.note_incomplete_batch();
+        }
+        self.end_lease(view.key);
         true
     }
 

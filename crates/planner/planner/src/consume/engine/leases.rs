@@ -1,10 +1,10 @@
 //! Extends and releases leases, and ends those that have expired.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use queen_model::Failure;
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant, TxHash, Uuid};
-use queen_state::State;
+use queen_state::{NO_END, State};
 
 use super::Engine;
 use crate::consume::throttle::Ended;
@@ -48,22 +48,57 @@ impl Engine {
     /// Partitions that are released by name keep their place before the others, because a worker
     /// returns its spare jobs in that way. A whole lease goes to the end, so that a consumer which
     /// releases what it cannot process does not get the same again.
+    ///
+    /// `started` has the last message of a partition whose handler was interrupted. Its delivery
+    /// counts if `maxDeliveries` is 1, because that limit asks for no second run.
     pub fn release_partitions(
         &mut self,
         state: &State,
         (tenant, lease): (Tenant, Uuid),
         partitions: Option<&BTreeSet<PartitionId>>,
+        started: &BTreeMap<PartitionId, Offset>,
         is_allowed: impl Fn(&str, &str, &str) -> bool,
     ) -> u32 {
         let mut keys = self.holders(state).leased_where(tenant, lease, is_allowed);
         keys.retain(|key| partitions.is_none_or(|partitions| partitions.contains(&key.0)));
+        let released = u32::try_from(keys.len()).unwrap_or(u32::MAX);
+        keys.retain(|key| {
+            !started.get(&key.0).is_some_and(|last| self.end_only_delivery(state, *key, *last))
+        });
         if partitions.is_some() {
             for key in keys.iter().rev() {
                 self.limiter(state).keep_place(cursor_key(*key));
             }
         }
         self.revoke_parts(state, keys.iter().copied(), lease);
-        u32::try_from(keys.len()).unwrap_or(u32::MAX)
+        released
+    }
+
+    /// Ends the lease of a part whose messages up to `last` had started, and counts their delivery.
+    /// Returns false and changes nothing if they may have another, or if `last` is not open.
+    fn end_only_delivery(&mut self, state: &State, key: PartKey, last: Offset) -> bool {
+        let view = self.view(state, key).filter(|view| view.max_deliveries() == Some(1));
+        let Some(view) = view.filter(|view| self.cursors.interrupt(view, last)) else {
+            return false;
+        };
+        self.mark_dirty(key);
+        let mut interrupted = key;
+        let cut = Offset(last.0 + 1);
+        if key.2 != NO_END && cut < key.2 {
+            // The unordered jobs that have not started must not wait for those that have.
+            self.split(&view, &[cut]);
+            self.close_settled(&view, [key.2]);
+            interrupted.2 = cut;
+            self.mark_dirty(interrupted);
+        }
+        self.queue_if_final(interrupted);
+        self.offer_rest(state, key);
+        true
+    }
+
+    /// The group that holds a partition under a lease.
+    pub fn group_holding(&self, lease: Uuid, partition: PartitionId) -> Option<EngineGroup> {
+        self.cursors.leased_by(lease).iter().find(|key| key.0 == partition).map(|key| key.1)
     }
 
     /// Takes back a lease whose response was not delivered, without counting an attempt.

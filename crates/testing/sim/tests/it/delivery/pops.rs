@@ -7,7 +7,7 @@ use queen_broker::api::{
     QuietStatus, Subscribe, WantedFilter,
 };
 use queen_broker::cycle::{ClaimData, Command, PopGranted};
-use queen_record::ids::{Micros, Uuid};
+use queen_record::ids::{Micros, Offset, Uuid};
 use queen_state::SkipReason;
 
 use super::cases::Case;
@@ -352,6 +352,33 @@ impl World {
         self.node.ask(|reply| Command::ReleaseLease(request, reply))?;
         for key in covered {
             self.model.give_back(key);
+        }
+        Ok(())
+    }
+
+    /// Releases the lease that holds `key`, and names a message there as started.
+    pub(super) fn interrupt(&mut self, key: Key, is_batch: bool) -> Result<(), String> {
+        let Some((id, covered)) = self.lease_of(key) else { return Ok(()) };
+        let mut started = self.model.reader(key).progress.lease.clone().unwrap().messages;
+        started.retain(|offset| self.model.pending(key).contains(offset));
+        started.truncate(if is_batch { usize::MAX } else { 1 });
+        let Some(&last) = started.last() else { return self.release(key, false) };
+        let mut request = LeaseRelease::new(self.tenant, id);
+        request.started.insert(self.id_of(key.1).unwrap(), Offset(last as u64));
+        self.node.ask(|reply| Command::ReleaseLease(request, reply))?;
+        let counts = self.model.options.max_deliveries == 1
+            && self.model.reader(key).slots[last].checkpoint.is_none();
+        for other in covered.into_iter().filter(|other| !counts || *other != key) {
+            self.model.give_back(other);
+        }
+        if counts && started.len() > 1 {
+            self.model.end_lease(key);
+        } else if counts {
+            self.model.give_back(key);
+            let reader = self.model.reader_mut(key);
+            reader.slots[last].deliveries += 1;
+            reader.progress.unfinished = reader.progress.unfinished.max(Some(last));
+            reader.progress.last_chance = Some((last, 1));
         }
         Ok(())
     }

@@ -201,6 +201,8 @@ pub(super) enum Step {
     Extend(Target),
     Release(Target),
     ReleasePartition(Target),
+    /// Releases a lease whose first open message had started, or with `true` all of them.
+    Interrupt(Target, bool),
     ClaimQuiet(Target),
     /// A fetch marks the partition, which changes no delivery.
     ReadByOffset(usize),
@@ -586,6 +588,7 @@ impl Dice {
             6 => Step::AbandonPoll,
             7 => Step::Extend(self.target()),
             8 if self.chance(2) => Step::ReleasePartition(self.target()),
+            8 if self.chance(2) => Step::Interrupt(self.target(), self.chance(3)),
             8 => Step::Release(self.target()),
             9 => match self.target() {
                 Target { is_busy: false, partition, .. } => Step::ReadByOffset(partition),

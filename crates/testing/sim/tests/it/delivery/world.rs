@@ -190,6 +190,7 @@ impl World {
                 self.checkpoint(key).and_then(|()| self.extend(key))
             }
             Step::Release(target) => self.release(self.choose(target), false),
+            Step::Interrupt(target, is_batch) => self.interrupt(self.choose(target), is_batch),
             Step::ReleasePartition(target) => self.release(self.choose(target), true),
             Step::ClaimQuiet(target) => self.claim_quiet((target.group, target.partition)),
             Step::ReadByOffset(partition) => self.read_by_offset(partition),

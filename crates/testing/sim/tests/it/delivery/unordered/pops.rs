@@ -205,7 +205,33 @@ impl World {
         let mut request = LeaseRelease::new(TENANT, id);
         request.partitions = is_partial.then(|| self.id_of(key.1).into_iter().collect());
         self.node.ask(|reply| Command::ReleaseLease(request, reply))?;
-        let is_released = |it: &mut Lease| it.id == id && (!is_partial || it.key.1 == key.1);
+        self.give_back(|it| it.id == id && (!is_partial || it.key.1 == key.1));
+        Ok(())
+    }
+
+    /// Releases a lease, and names the first open job of one of its partitions as started.
+    pub(super) fn interrupt(&mut self, pick: u64) -> Result<(), String> {
+        let Some(Lease { id, key, jobs, .. }) = chosen(&self.model.leases, pick) else {
+            return Ok(());
+        };
+        let Some(first) = jobs.into_iter().find(|it| self.model.is_open(key, *it)) else {
+            return self.release(pick, false);
+        };
+        let mut request = LeaseRelease::new(TENANT, id);
+        request.started.insert(self.id_of(key.1).unwrap(), queen_record::ids::Offset(first as u64));
+        self.node.ask(|reply| Command::ReleaseLease(request, reply))?;
+        if self.model.options.max_deliveries == 1 {
+            for lease in self.model.leases.iter_mut().filter(|it| it.id == id && it.key == key) {
+                lease.jobs.retain(|offset| *offset != first);
+            }
+            self.model.exhaust(key, first);
+        }
+        self.give_back(|it| it.id == id);
+        Ok(())
+    }
+
+    /// Ends leases in the model, without counting their deliveries.
+    fn give_back(&mut self, is_released: impl FnMut(&mut Lease) -> bool) {
         for lease in self.model.leases.extract_if(.., is_released).collect::<Vec<_>>() {
             for offset in lease.jobs {
                 let job = &mut self.model.reader_mut(lease.key).jobs[offset];
@@ -214,6 +240,5 @@ impl World {
                 job.attempt = job.attempt.saturating_sub(1);
             }
         }
-        Ok(())
     }
 }

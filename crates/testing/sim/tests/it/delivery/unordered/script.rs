@@ -78,6 +78,8 @@ pub(super) enum Step {
     Extend(u64),
     Release(u64),
     ReleasePartition(u64),
+    /// Releases a lease whose first open job had started.
+    Interrupt(u64),
     Retry(Key),
     /// An unblock that makes a dead letter, of the chosen job if any.
     GiveUp(Key, Option<u64>),
@@ -235,6 +237,7 @@ impl Dice {
             6 => Step::AbandonPolls,
             7 if self.chance(3) => Step::Extend(pick),
             7 if pick % 2 == 1 => Step::ReleasePartition(pick),
+            7 if pick % 4 == 2 => Step::Interrupt(pick / 4),
             7 => Step::Release(pick),
             8 if self.chance(2) => Step::Retry(key),
             8 => Step::GiveUp(key, self.chance(2).then_some(pick)),

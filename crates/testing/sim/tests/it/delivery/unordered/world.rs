@@ -129,6 +129,7 @@ impl World {
             Step::AbandonPolls => self.abandon_polls(),
             Step::Extend(pick) => self.extend(pick),
             Step::Release(pick) => self.release(pick, false),
+            Step::Interrupt(pick) => self.interrupt(pick),
             Step::ReleasePartition(pick) => self.release(pick, true),
             Step::Retry(key) => self.retry(key),
             Step::GiveUp(key, pick) => self.give_up(key, pick),
