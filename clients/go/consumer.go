@@ -67,6 +67,7 @@ type popped struct {
 		Unordered   bool
 	}
 	Filtered, Suspect, SpareLeases bool
+	StartWithinMs                  int64
 }
 
 // A pop is a request in flight that can lease messages.
@@ -233,6 +234,7 @@ func (c *consumer) endPop(p pop, response *popped, sentAt time.Time) {
 	}
 	c.pollPacer.start()
 	lease := c.newLease(response.LeaseID, sentAt)
+	lease.startWithinMs = response.StartWithinMs
 	byID := make(map[string]*lane, min(len(response.Messages), popPartitionsMax))
 	for _, message := range response.Messages {
 		if byID[message.PartitionID] == nil {

@@ -133,7 +133,7 @@ func (l *lane) vacate() {
 func (l *lane) mayStart() bool {
 	l.confirm()
 	l.hasStarted.Store(true)
-	return l.ctx.Err() == nil && l.stopping.Err() == nil && !l.hasLeftovers.Load()
+	return l.ctx.Err() == nil && l.stopping.Err() == nil && !l.hasLeftovers.Load() && !l.isTooLate()
 }
 
 // step runs and settles the next job or batch. Each step has a new goroutine, because a handler can
@@ -211,7 +211,8 @@ func (l *lane) settle(batch []*Delivery, added writes, err error) bool {
 		return false
 	case l.ctx.Err() != nil && (err != nil || len(batch) > 1):
 		// The handler of a cancelled batch may have returned before its last job.
-		l.note("the job was cancelled, and will be delivered again", first, context.Cause(l.ctx))
+		l.note("the job was cancelled, and is returned to the broker", first, context.Cause(l.ctx))
+		l.addStarted(startedJob{l.partitionID, batch[len(batch)-1].Offset})
 		return false
 	case err != nil && first.noRoom.Load() != nil && outermost(err) == nil:
 		l.flush()

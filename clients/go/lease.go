@@ -17,6 +17,8 @@ type lease struct {
 	id         string
 	lanes      []*lane
 	receivedAt time.Time
+	// startWithinMs, unless it is 0, is the time from receivedAt after which no job starts (rule W32).
+	startWithinMs int64
 	// ctx ends when the lease is lost, or has no more lanes.
 	ctx     context.Context
 	end     context.CancelCauseFunc
@@ -34,6 +36,8 @@ type lease struct {
 	renewed chan struct{}
 	// leftovers has the IDs of the partitions that wait for a release.
 	leftovers []string
+	// started has the jobs whose handlers were cancelled (rule W33).
+	started []startedJob
 	// releasing is held during the release of some partitions.
 	releasing sync.Mutex
 }
@@ -95,6 +99,11 @@ func (l *lease) dueAt() time.Time { return l.lastSentAt().Add(l.options.Lease / 
 
 // expiry is the earliest time at which the broker can let the lease expire.
 func (l *lease) expiry() time.Time { return l.lastSentAt().Add(l.options.Lease) }
+
+// isTooLate reports whether a job of the lease has expired, so that none may start.
+func (l *lease) isTooLate() bool {
+	return l.startWithinMs > 0 && time.Since(l.receivedAt).Milliseconds() >= l.startWithinMs
+}
 
 // confirm waits for the renewal if one is due. A long poll or a slow response can use up much of a lease.
 func (l *lease) confirm() {

@@ -5,6 +5,18 @@ import "time"
 // releaseAfter is how long a partition waits for the release of its whole lease, before it is released alone (rule W26).
 const releaseAfter = time.Second
 
+// startedJob is the last job that a cancelled handler was given.
+type startedJob struct {
+	PartitionID string `json:"partitionId"`
+	Offset      uint64 `json:"offset"`
+}
+
+func (l *lease) addStarted(job startedJob) {
+	l.state.Lock()
+	defer l.state.Unlock()
+	l.started = append(l.started, job)
+}
+
 // addLeftover records that a lane has ended with messages that the broker may still hold.
 func (l *lease) addLeftover(partitionID string) {
 	l.hasLeftovers.Store(true)
@@ -27,9 +39,9 @@ func (l *lane) releaseSpare() {
 	l.releasePartitions()
 }
 
-// release returns the unacknowledged messages without counting their delivery.
+// release returns the unacknowledged messages.
 func (l *lease) release() {
-	if _, err := l.transport.call(l.requests, l.releaseCall("release")); err != nil {
+	if _, err := l.transport.call(l.requests, l.releaseCall("release", nil)); err != nil {
 		l.log.Warn("queen: cannot release a lease, so its messages return when it expires", "error", err)
 	}
 }
@@ -45,8 +57,7 @@ func (l *lease) releasePartitions() {
 	if len(partitionIDs) == 0 {
 		return
 	}
-	call := l.releaseCall("release-partitions")
-	call.body = mustEncode(map[string][]string{"partitionIds": partitionIDs})
+	call := l.releaseCall("release-partitions", partitionIDs)
 	call.isAside = true
 	if _, err := l.transport.call(l.requests, call); err != nil {
 		l.hasLeftovers.Store(true)
@@ -54,11 +65,17 @@ func (l *lease) releasePartitions() {
 	}
 }
 
-func (l *lease) releaseCall(action string) request {
+func (l *lease) releaseCall(action string, partitionIDs []string) request {
 	var response struct{ Released *int }
 	call := renewalLimits(l.transport, l.options.Lease)
 	call.path, call.failed = "/api/v1/lease/"+segment(l.id)+"/"+action, l.report
 	call.deadline = time.Now().Add(min(max(time.Until(l.expiry()), lastAttempt), l.transport.Deadline))
+	l.state.Lock()
+	defer l.state.Unlock()
+	call.body = mustEncode(struct {
+		PartitionIDs []string     `json:"partitionIds,omitempty"`
+		Started      []startedJob `json:"started,omitempty"`
+	}{partitionIDs, l.started})
 	call.accept = into(&response, func() bool { return response.Released != nil })
 	return call
 }

@@ -419,6 +419,21 @@ async def test_a_job_is_killed_at_the_stop_timeout_and_then_released(programs, c
         assert (job.attempt, were_running) == (1, [False])
 
 
+@pytest.mark.parametrize("data", ["hang", "hog"])
+async def test_with_one_delivery_a_job_that_is_killed_at_a_stop_runs_no_more(programs, connect, queue, kind, data):
+    await connect().configure(queue, {"maxDeliveries": 1})
+    for payload in data, "next":
+        await connect().push(queue, payload, partition="p")
+    runner = start(programs, kind, "--stop-timeout", "0.1", OPTIONS='{"prefetch": 2}')
+    await until(lambda: pids(runner, "start") or runner.has_ended())
+    runner.process.terminate()
+    assert await exit_code(runner) == 0
+    # A host that stalls can use up the time for the release.
+    if "cannot release" not in runner.errors():
+        [job] = await consume(connect(), queue, 1)
+        assert (job.data, job.attempt) == ("next", 1)
+
+
 @pytest.mark.parametrize("options", ["-u -OO -X utf8 -Wignore -m", "-OO -Xutf8 -W ignore -um"])
 async def test_a_process_gets_the_options_of_the_interpreter(programs, options):
     programs.write(

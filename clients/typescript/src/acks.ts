@@ -32,6 +32,7 @@ export interface Popped {
   /** Whether its only message may have ended the process of an earlier consumer. */
   suspect?: boolean;
   spareLeases?: boolean;
+  startWithinMs?: number;
   partitionsClaimed?: number;
 }
 

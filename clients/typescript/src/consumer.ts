@@ -317,12 +317,13 @@ export class Consumer<T> implements Owner {
     this.#changed();
   }
 
-  #accept({ popped: { leaseId, messages, filtered, suspect, spareLeases = false }, source, requestedAt, replaced }: Next): void {
+  #accept({ popped: { leaseId, messages, filtered, suspect, spareLeases = false, startWithinMs }, source, requestedAt, replaced }: Next): void {
     if (this.#expectsFilter && !filtered) {
       const advice = "stop its consumers before you create it again with its filter, which can repeat or skip messages";
       this.#fail(new ConflictError(`the group has no filter, because it was deleted: ${advice}`));
     }
     const [lease, lanes] = [new Lease(leaseId, this.#plan.leaseMs, requestedAt), new Map<string, Lane>()];
+    if (startWithinMs !== undefined) lease.startBy = now() + startWithinMs;
     for (let index = 0; index < messages.length; index++) {
       const message = messages[index]!;
       let lane = lanes.get(message.partition);
@@ -387,7 +388,9 @@ export class Consumer<T> implements Owner {
     if (lane === this.#suspect?.lane && !this.#suspect.isStarted) return;
     if (lane.next === lane.messages.length || !this.#mayStart(lane)) return this.#finish(lane);
     const time = now();
-    if (isTurnOverdue(time)) {
+    if (time >= lane.lease.startBy) {
+      this.#finish(lane);
+    } else if (isTurnOverdue(time)) {
       if (this.#delayed.push(lane) === 1) void this.#letAcksThrough();
     } else if (lane.lease.isDue(time)) {
       lane.lease.waiting.push(lane);
@@ -446,7 +449,10 @@ export class Consumer<T> implements Owner {
     const isUnfinished = outcome.status !== "completed" || delivery.isInterrupted || followers?.length;
     if (isUnfinished && (isWithdrawn || lane.cancellation !== undefined)) {
       if (isWithdrawn) this.#report(message, "began a batch of which a message was cancelled, so the others are released");
-      else this.#report(message, `will be redelivered: the job was cancelled, because ${lane.cancellation}`);
+      else {
+        this.#report(message, `is returned to the broker: the job was cancelled, because ${lane.cancellation}`);
+        lane.lease.addStarted(followers?.at(-1) ?? message);
+      }
       this.#finish(lane);
       return this.#changed();
     }

@@ -105,6 +105,10 @@ export class Lease {
   #leftovers: { partitionIds: string[]; since: number } | undefined;
   /** Whether a handler has outlasted the stop timeout. Its partition stays leased until the lease expires. */
   isAbandoned = false;
+  /** No job starts after this time, because one of them has expired (rule W32). */
+  startBy = Infinity;
+  /** The last job that each cancelled handler was given (rule W33). */
+  #started: { partitionId: string; offset: number }[] | undefined;
   isRenewing = false;
   isEnded = false;
   readonly #lengthMs: number;
@@ -147,6 +151,10 @@ export class Lease {
     this.#cancelAt = sentAt + this.#lengthMs * CANCEL_AFTER;
   }
 
+  addStarted({ partitionId, offset }: Message): void {
+    (this.#started ??= []).push({ partitionId, offset });
+  }
+
   addLeftover(partitionId: string): void {
     this.hasLeftovers = true;
     (this.#leftovers ??= { partitionIds: [], since: now() }).partitionIds.push(partitionId);
@@ -184,14 +192,13 @@ export class Lease {
     }
   }
 
-  /** Returns the unacknowledged messages without counting their delivery: all, or those of some partitions. */
+  /** Returns the unacknowledged messages: all, or those of some partitions. */
   async release(transport: Transport, onFailure: (reason: string) => void, signal?: AbortSignal, partitionIds?: string[]): Promise<void> {
     const end = Math.max(this.expiry, now() + ATTEMPT_TIMEOUT_MIN_MS);
-    const call = partitionIds
-      ? { ...this.#call(transport, "release-partitions"), body: JSON.stringify({ partitionIds }), isAside: true }
-      : this.#call(transport, "release");
+    const call = partitionIds ? { ...this.#call(transport, "release-partitions"), isAside: true } : this.#call(transport, "release");
+    const body = JSON.stringify({ partitionIds, started: this.#started });
     try {
-      await transport.send({ ...call, accepts: having("released"), deadline: () => end, onFailure, signal });
+      await transport.send({ ...call, body, accepts: having("released"), deadline: () => end, onFailure, signal });
     } catch (error) {
       if (!partitionIds) transport.log(`cannot release a lease, so its messages return when it expires: ${describe(error)}`);
       else transport.log(`cannot release some partitions, so they wait for the end of their lease: ${describe(error)}`);

@@ -154,10 +154,11 @@ class Keeper:
         def release(route: Route, leases: list[str]) -> None:
             with closing(route.transport()) as transport:
                 for lease_id in leases:
-                    _handover.run(transport, _lease.release(transport, lease_id, end))
+                    _handover.run(transport, _lease.release(transport, lease_id, end, started.get(lease_id, {})))
 
         end, failed = monotonic() + REQUEST_WAIT, {job.ack["leaseId"] for job in self._overdue}
         entries = [entry for entry in _lease_table.read(self.table) if entry.lease_id not in failed]
+        started = _lease_table.read_jobs(self.table)
         threads = []
         for worker, route in self._routes.items():
             leases = [entry.lease_id for entry in entries if entry.worker == worker]

@@ -7,7 +7,7 @@ sent the request, and compares no times with the broker.
 import itertools
 import math
 from collections import deque
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from time import monotonic
 from typing import Any
@@ -88,6 +88,10 @@ class Lease:
     def __init__(self, lease_id: str, length: int, requested: float) -> None:
         self.id = lease_id
         self.received_at = monotonic()
+        # No job starts after this time, because one of them has expired (rule W32).
+        self.start_by = math.inf
+        # By partition ID, the offset of the last job that a cancelled handler was given (rule W33).
+        self.started: dict[str, int] = {}
         self.claims: set[Claim] = set()
         # Claims whose next handler waits for a renewal.
         self.waiting: list[Claim] = []
@@ -228,11 +232,12 @@ class Lease:
         return True
 
     async def release(self, transport: Transport) -> None:
-        await release(transport, self.id, self._release_deadline(transport))
+        await release(transport, self.id, self._release_deadline(transport), self.started)
 
     async def release_partitions(self, transport: Transport, partition_ids: Collection[str]) -> bool:
         """Returns whether the broker has confirmed it. The lease keeps its other partitions."""
-        path, body = route("lease", self.id, "release-partitions"), encode({"partitionIds": list(partition_ids)})
+        path = route("lease", self.id, "release-partitions")
+        body = encode({"partitionIds": list(partition_ids), **_started_field(self.started)})
         request = Request("POST", path, body, lambda body: int(body["released"]))
         try:
             await transport.send(request, self._release_deadline(transport))
@@ -258,8 +263,14 @@ async def extend(
     return await transport.send(request, deadline, Backoff(longest=length / 10), progress)
 
 
-async def release(transport: Transport, lease_id: str, deadline: float) -> None:
-    request = Request("POST", route("lease", lease_id, "release"), b"", lambda body: int(body["released"]))
+def _started_field(started: Mapping[str, int]) -> dict[str, object]:
+    jobs = [{"partitionId": partition_id, "offset": offset} for partition_id, offset in started.items()]
+    return {"started": jobs} if jobs else {}
+
+
+async def release(transport: Transport, lease_id: str, deadline: float, started: Mapping[str, int]) -> None:
+    body = encode(_started_field(started))
+    request = Request("POST", route("lease", lease_id, "release"), body, lambda body: int(body["released"]))
     try:
         await transport.send(request, deadline)
     except QueenError as error:

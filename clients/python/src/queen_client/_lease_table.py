@@ -19,6 +19,9 @@ _TIME = struct.Struct("=d")
 _REQUESTED_AT, _RUNNING_AT, _LIMIT_AT = 40, 48, 56
 _SIZE = _ENTRY.size + _RENEWAL.size
 _ID_BYTES = 36
+# A slot can instead have a job that has started: the mark, its lease's ID, its partition's ID and its offset.
+_JOB = struct.Struct("=B36sQQ")
+_JOB_MARK = 1
 
 
 def create() -> int:
@@ -30,13 +33,15 @@ def create() -> int:
 
 
 class Slot:
-    __slots__ = ("_table", "_at", "_id", "_running")
+    __slots__ = ("_table", "_at", "_id", "_running", "_jobs")
 
     def __init__(self, table: "Table", at: int, lease_id: bytes) -> None:
         self._table = table
         self._at = at
         self._id = lease_id
         self._running = 0
+        # The slots of its jobs, by partition ID.
+        self._jobs: dict[str, int] = {}
 
     def renewed(self, requested: float) -> None:
         # The thread that renews for a blocked event loop can be late.
@@ -50,6 +55,22 @@ class Slot:
     def ended(self) -> None:
         self._count(-1)
 
+    def note_job(self, partition_id: str, offset: int) -> None:
+        """Shows a partition's latest job, for the release that follows if the process is killed (rule W33)."""
+        if (at := self._jobs.get(partition_id)) is None:
+            try:
+                at = self._jobs[partition_id] = self._table.free.pop()
+            except IndexError:
+                # The table has room for all slots of a worker, up to a concurrency of about 10,000.
+                return
+        _JOB.pack_into(self._table.memory, at, 0, self._id, int(partition_id), offset)
+        self._table.memory[at] = _JOB_MARK
+
+    def forget_job(self, partition_id: str) -> None:
+        if (at := self._jobs.pop(partition_id, None)) is not None:
+            self._table.memory[at] = 0
+            self._table.free.append(at)
+
     def limit(self, limit_at: float) -> None:
         """Sets the latest time limit among the lease's running jobs."""
         _TIME.pack_into(self._table.memory, self._at + _LIMIT_AT, limit_at)
@@ -60,6 +81,8 @@ class Slot:
         return float(sent_at) if lease_id[:_ID_BYTES] == self._id else 0.0
 
     def free(self) -> None:
+        for partition_id in list(self._jobs):
+            self.forget_job(partition_id)
         self._table.memory[self._at], self._id = 0, b""
         self._table.free.append(self._at)
 
@@ -103,12 +126,23 @@ class Entry(NamedTuple):
 
 def read(descriptor: int) -> Iterator[Entry]:
     data = os.pread(descriptor, os.fstat(descriptor).st_size, 0)
-    for index, is_used in enumerate(data[::_SIZE]):
-        if is_used:
+    for index, first_byte in enumerate(data[::_SIZE]):
+        if first_byte not in (0, _JOB_MARK):
             name, worker, requested, running, limit_at = _ENTRY.unpack_from(data, at := index * _SIZE)
             sent_at, renewed = _RENEWAL.unpack_from(data, at + _ENTRY.size)
             requested = max(requested, sent_at) if renewed[:_ID_BYTES] == name else requested
             yield Entry(at, name.decode(errors="replace"), worker, requested, running > 0, limit_at)
+
+
+def read_jobs(descriptor: int) -> dict[str, dict[str, int]]:
+    """The offsets of the jobs that have started, by the IDs of their leases and partitions."""
+    data = os.pread(descriptor, os.fstat(descriptor).st_size, 0)
+    jobs: dict[str, dict[str, int]] = {}
+    for index, first_byte in enumerate(data[::_SIZE]):
+        if first_byte == _JOB_MARK:
+            _, name, partition_id, offset = _JOB.unpack_from(data, index * _SIZE)
+            jobs.setdefault(name.decode(errors="replace"), {})[str(partition_id)] = offset
+    return jobs
 
 
 def record_renewal(descriptor: int, entry: Entry, sent_at: float) -> None:

@@ -1,5 +1,6 @@
 """The requests and responses of a worker's pops."""
 
+import math
 from collections import deque
 from dataclasses import dataclass
 from typing import Any
@@ -22,6 +23,8 @@ class Popped:
     # Whether its only message may have ended the process of an earlier consumer.
     is_suspect: bool
     partitions: dict[str, deque[Job]]
+    # The seconds after which no job of the lease may start (rule W32).
+    start_within: float
 
 
 class Pops:
@@ -55,4 +58,5 @@ class Pops:
                 job.attempt = 1
             partitions.setdefault(job._partition_id, deque()).append(job)
         lease_id = body["leaseId"] if partitions else ""
-        return Popped(lease_id, bool(body.get("filtered")), bool(body.get("suspect")), partitions)
+        start_within = body.get("startWithinMs", math.inf) / 1000
+        return Popped(lease_id, bool(body.get("filtered")), bool(body.get("suspect")), partitions, start_within)

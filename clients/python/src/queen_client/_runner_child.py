@@ -85,7 +85,9 @@ class _Process:
         self._loop_beat: float | None = None
         self._reporter = reporter
         self._ended: set[Worker | AsyncWorker] = set()
-        table = Table(descriptor, sum(min(it._settings.concurrency + PARTITIONS_MAX, _LEASES_MAX) for it in workers))
+        leases = sum(min(it._settings.concurrency + PARTITIONS_MAX, _LEASES_MAX) for it in workers)
+        # Each lease takes a slot, and so does the latest job of each of its partitions.
+        table = Table(descriptor, 2 * leases)
         for index, worker in enumerate(workers):
             worker._supervision = Supervision(index, table, reporter, self._replace)
 

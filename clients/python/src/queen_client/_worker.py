@@ -299,6 +299,7 @@ class Consumer:
             message = f"the group {self._settings.group!r} has lost its filter, or the broker does not support filters"
             self.fail(Conflict(message, code="where_mismatch"))
         lease = Lease(popped.lease_id, self._settings.lease, requested)
+        lease.start_by = lease.received_at + popped.start_within
         if self._supervision:
             lease.slot = self._supervision.add(self._core, self._settings.lease, lease.id, requested)
         claims = [Claim(partition_id, lease, jobs) for partition_id, jobs in popped.partitions.items()]
@@ -336,7 +337,7 @@ class Consumer:
         """Runs the handler for the claim's first job."""
         while self._runtime.is_overdue():
             await self._let_acks_through()
-        if claim.is_cancelled or self.is_stopping():
+        if claim.is_cancelled or self.is_stopping() or monotonic() >= claim.lease.start_by:
             self._finish(claim)
             self._offer_slots()
             return
@@ -364,6 +365,7 @@ class Consumer:
                 self._supervision.allow_blocking()
         if claim.lease.slot:
             claim.lease.slot.started(_latest_limit(claim.lease.claims if self._settings.time_limits else [claim]))
+            claim.lease.slot.note_job(claim.partition_id, _last_offset(job))
         RUNNING.set(job)
         outcome = await self._invoke(job)
         # Decided here, because a cancellation during the wait below does not undo a finished job.
@@ -408,6 +410,8 @@ class Consumer:
             outcome.__context__ = None if isinstance(cause, TimeLimitExceeded) else cause
         # The handler of a cancelled batch may have returned before its last job.
         if (outcome is not None or job._followers) and (claim.is_cancelled or is_withdrawn):
+            if not is_withdrawn:
+                claim.lease.started[claim.partition_id] = _last_offset(job)
             if is_withdrawn:
                 warn(self._runtime, "a message of the batch from %r was cancelled, so the others are released", job)
             elif self._timed_out:
@@ -580,6 +584,8 @@ class Consumer:
             self._suspect = None
             self._has_room.set()
         lease.claims.discard(claim)
+        if lease.slot and not lease.is_left_to_supervisor:
+            lease.slot.forget_job(claim.partition_id)
         if claim.jobs:
             lease.add_leftover(claim.partition_id)
         if not lease.claims:
@@ -603,6 +609,10 @@ class Consumer:
 def _latest_limit(claims: Iterable[Claim]) -> float:
     """When the last running job reaches its time limit. One without a limit must not excuse a runaway job."""
     return max((it.limit_at() for it in claims if it.running and it.time_limit < math.inf), default=math.inf)
+
+
+def _last_offset(job: Job) -> int:
+    return job._followers[-1].offset if job._followers else job.offset
 
 
 def _exceeded(claim: Claim) -> TimeLimitExceeded:

@@ -42,6 +42,7 @@ A job includes all processes that the command starts; outside Linux, only those 
 that remain two seconds after it exits are ended. If the lease cannot be renewed, all of them are ended before it expires.
 
 SIGINT or SIGTERM lets running commands finish. A second signal, or --stop-timeout, ends them and releases their messages.
+If the queue's maxDeliveries is 1, those become dead letters.
 
 With --post, each payload is the body of a request that is signed by the Standard Webhooks scheme. A 2xx response
 completes the message. 429 and 503 with Retry-After postpone it. Anything else fails it, including a redirect."#)]

@@ -186,10 +186,10 @@ impl Program {
             }
             // A program that handles the signal of a service stop can exit with any code.
             End::Exited(code) if is_signalled || is_stop(code - SIGNAL_CODE_BASE) => {
-                return Err(JobError::Released);
+                return Err(JobError::Cancelled);
             }
             End::Killed(signal) if control.is_stopping() || is_stop(signal) => {
-                return Err(JobError::Released);
+                return Err(JobError::Cancelled);
             }
             End::Exited(code) => format!("the command exited with code {code}"),
             End::Killed(signal) => format!("the command was killed by signal {signal}"),

@@ -24,7 +24,8 @@ pub enum JobError {
     DeadLetter(String),
     /// Redeliver the message, without counting this delivery.
     Released,
-    /// The handler stopped because the job was cancelled. The message is released.
+    /// The handler stopped because the job was cancelled. The message is released, which makes it a
+    /// dead letter if `maxDeliveries` is 1 and the job has no checkpoint.
     Cancelled,
     /// The handler cannot work, through no fault of the message. The message is released, and the worker stops with
     /// this error.

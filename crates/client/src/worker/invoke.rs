@@ -76,7 +76,7 @@ pub(super) async fn run(
     if job.is_cancelled() {
         return Err(JobError::Cancelled);
     }
-    if worker.control.is_stopping() {
+    if worker.control.is_stopping() || job.lease().start_by.is_some_and(Moment::has_passed) {
         return Err(JobError::Released);
     }
     let chosen = match worker.options.route(&job) {

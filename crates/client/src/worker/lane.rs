@@ -7,6 +7,7 @@ use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
 
 use futures_util::FutureExt;
 
@@ -45,8 +46,9 @@ pub(super) fn start(
     }
     let names = partitions.keys().cloned().collect();
     let group = worker.options.group.clone();
-    let lease =
-        Arc::new(Lease::new(id, group, (requested, worker.options.lease), names, lacks_filter));
+    let mut lease = Lease::new(id, group, (requested, worker.options.lease), names, lacks_filter);
+    lease.start_by = popped.start_within_ms.map(|ms| Moment::now().plus(Duration::from_millis(ms)));
+    let lease = Arc::new(lease);
     let is_admitted = worker.gate.admit(popped.suspect);
     if !is_admitted {
         lease.close();
@@ -129,17 +131,16 @@ async fn run_lease(worker: &Arc<Running>, lease: &Arc<Lease>, lanes: Vec<(String
         leftovers = &mut finished => leftovers,
         () = lease.keep(worker) => finished.await,
     };
-    let jobs: Vec<&Job> =
-        leftovers.iter().filter(|leftover| !leftover.is_released).map(|it| &it.job).collect();
+    let leased: Vec<&Leftover> = leftovers.iter().filter(|it| !it.is_released).collect();
     // Once the worker has given up, a handler of this lease may still run.
     let mut released = None;
     if !*worker.has_given_up.borrow() {
-        let mut release = Box::pin(settle::release(worker, &jobs));
+        let mut release = Box::pin(settle::release(worker, &leased));
         released = stop::unless_given_up(worker, release.as_mut()).await;
     }
     let released = released.unwrap_or_else(|| {
-        for job in &jobs {
-            stop::report_left(worker, job);
+        for leftover in &leased {
+            stop::report_left(worker, &leftover.job);
         }
         Ok(false)
     });
@@ -246,10 +247,13 @@ async fn run_lane<'a>(
             Err(JobError::Cancelled) => {
                 if worker.control.is_timed_out() {
                     worker.emit(&Event::StopTimedOut { message: job.message() });
-                } else if !worker.control.is_aborted() {
+                } else if !worker.control.is_aborted()
+                    && (job.is_lease_ending() || !worker.control.is_stopping())
+                {
                     worker.emit(&Event::LeaseLost { message: job.message() });
                 }
-                return Some(Leftover::new(job, None));
+                let is_interrupted = job.locks().is_job_started();
+                return Some(Leftover { is_interrupted, ..Leftover::new(job, None) });
             }
             Err(JobError::Fault(reason)) => {
                 // Before the release, so that no other lane starts on this message.

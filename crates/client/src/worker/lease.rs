@@ -36,6 +36,8 @@ pub(crate) struct Lease {
     length: Duration,
     /// The group should have a filter, but the broker has applied none.
     pub(super) lacks_filter: bool,
+    /// No job starts after this time, because one of them has expired (rule W32).
+    pub(super) start_by: Option<Moment>,
     state: watch::Sender<State>,
 }
 
@@ -72,7 +74,7 @@ impl Lease {
     ) -> Self {
         let (lost, cancelled) = Default::default();
         let state = State { requested, attempts: 0, held, lost, cancelled, is_closing: false };
-        Self { id, group, length, lacks_filter, state: watch::Sender::new(state) }
+        Self { id, group, length, lacks_filter, start_by: None, state: watch::Sender::new(state) }
     }
 
     /// A lease that no broker has granted, for a test.

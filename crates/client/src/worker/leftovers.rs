@@ -15,6 +15,7 @@ const RELEASE_AFTER: Duration = Duration::from_secs(1);
 const SPARES_AFTER: Duration = Duration::from_millis(1);
 
 /// The first message of a partition that is still leased when its lane ends.
+#[derive(Clone)]
 pub(super) struct Leftover {
     pub(super) job: Job,
     /// The reason for which the worker ends.
@@ -22,11 +23,13 @@ pub(super) struct Leftover {
     pub(super) is_released: bool,
     /// Whether it got no slot. It is released at once, and the lease's other lanes continue.
     pub(super) is_spare: bool,
+    /// Whether its handler had started, and was cancelled (rule W33).
+    pub(super) is_interrupted: bool,
 }
 
 impl Leftover {
     pub(super) fn new(job: Job, fault: Option<String>) -> Self {
-        Self { job, fault, is_released: false, is_spare: false }
+        Self { job, fault, is_released: false, is_spare: false, is_interrupted: false }
     }
 }
 
@@ -55,16 +58,16 @@ async fn release_early(
     let has_spare = leftovers.iter().skip(first).any(|it| it.is_spare);
     let pause = if has_spare { SPARES_AFTER } else { RELEASE_AFTER };
     beside_lanes(lanes, leftovers, sleep(pause)).await;
-    let jobs: Vec<Job> = leftovers.iter().skip(first).map(|it| it.job.clone()).collect();
+    let due: Vec<Leftover> = leftovers.iter().skip(first).cloned().collect();
     // Once the worker has given up, a leftover's handler may still run.
     if !lanes.is_empty() && !*worker.has_given_up.borrow() {
-        let release = settle::release_partitions(worker, &jobs);
+        let release = settle::release_partitions(worker, &due);
         let is_released = beside_lanes(lanes, leftovers, release).await == Some(true);
-        for leftover in leftovers.iter_mut().skip(first).take(jobs.len()) {
+        for leftover in leftovers.iter_mut().skip(first).take(due.len()) {
             leftover.is_released = is_released;
         }
     }
-    first + jobs.len()
+    first + due.len()
 }
 
 /// Returns `None` if all lanes end before `work` does.

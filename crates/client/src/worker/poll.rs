@@ -53,6 +53,8 @@ pub(super) struct Popped {
     pub(super) suspect: bool,
     #[serde(default, rename = "spareLeases")]
     pub(super) allows_spares: bool,
+    #[serde(rename = "startWithinMs")]
+    pub(super) start_within_ms: Option<u64>,
     #[serde(default, rename = "partitionsClaimed")]
     pub(super) partitions: usize,
     /// The group's filter has not seen every message, so its lag may be incomplete.

@@ -16,6 +16,7 @@ use super::commit::{self, Uncommitted};
 use super::event::Event;
 use super::handler::JobError;
 use super::job::Job;
+use super::leftovers::Leftover;
 use super::line::{self, Item, Line};
 use super::routes::Route;
 use super::slots::Slot;
@@ -190,11 +191,21 @@ pub(super) async fn pass_cancelled(
     acked.map_err(|error| worker.fail(error)).is_ok_and(|acked| acked.is_some_and(|it| it.success))
 }
 
-/// Ends the lease of these jobs without counting their delivery. Returns whether the broker has confirmed that.
-pub(super) async fn release(worker: &Running, jobs: &[&Job]) -> Result<bool, Error> {
-    let Some(first) = jobs.first() else { return Ok(false) };
+/// The field `started` of a release.
+fn started<'l>(leftovers: impl Iterator<Item = &'l Leftover>) -> Vec<serde_json::Value> {
+    let place = |job: Job| {
+        let message = job.message();
+        json!({"partitionId": message.partition_id, "offset": message.offset})
+    };
+    leftovers.filter(|it| it.is_interrupted).map(|it| place(it.job.last())).collect()
+}
+
+/// Ends the lease of these jobs. Returns whether the broker has confirmed that.
+pub(super) async fn release(worker: &Running, leftovers: &[&Leftover]) -> Result<bool, Error> {
+    let Some(Leftover { job: first, .. }) = leftovers.first() else { return Ok(false) };
     let mut retries = Retries::new(worker, first, Duration::ZERO);
-    let request = Request::post(&["lease", &first.lease().id, "release"]);
+    let body = json!({"started": started(leftovers.iter().copied())});
+    let request = Request::post(&["lease", &first.lease().id, "release"]).json(&body);
     loop {
         retries.ready().await;
         match worker.attempt(&request, attempt_timeout(worker)).await {
@@ -209,11 +220,11 @@ pub(super) async fn release(worker: &Running, jobs: &[&Job]) -> Result<bool, Err
 }
 
 /// Releases only the partitions of these jobs. Returns whether the broker has confirmed that.
-pub(super) async fn release_partitions(worker: &Running, jobs: &[Job]) -> bool {
-    let Some(lease) = jobs.first().map(|job| &job.lease().id) else { return false };
-    let ids: Vec<_> = jobs.iter().map(|job| &job.message().partition_id).collect();
-    let request =
-        Request::post(&["lease", lease, "release-partitions"]).json(&json!({"partitionIds": ids}));
+pub(super) async fn release_partitions(worker: &Running, leftovers: &[Leftover]) -> bool {
+    let Some(lease) = leftovers.first().map(|it| &it.job.lease().id) else { return false };
+    let ids: Vec<_> = leftovers.iter().map(|it| &it.job.message().partition_id).collect();
+    let body = json!({"partitionIds": ids, "started": started(leftovers.iter())});
+    let request = Request::post(&["lease", lease, "release-partitions"]).json(&body);
     let mut backoff = Backoff::default();
     loop {
         match worker.attempt(&request, attempt_timeout(worker)).await {

@@ -1,17 +1,24 @@
 //! The rules for a kind's failure job, expiry, priority and time limit, and for what its handler knows.
 
+use std::time::{SystemTime, UNIX_EPOCH};
+
 use anyhow::{Context, Result, ensure};
 use queen_testkit::wait::until;
 use serde_json::{Value, json};
 
 use super::kinds::{enqueue, mail_worker, reaches, store};
 use super::lookups::mentions;
-use super::{Case, Check, has, same};
+use super::{Case, Check, has, same, starts, with};
 use crate::driver::{Driver, is, number};
 
 pub(super) const CASES: &[(&str, Check)] = &[
     ("failure job", failure_job),
     ("expired job", expired_job),
+    ("short expiry behind a job", |case| expires_behind_a_job(case, 3, json!({}))),
+    ("long expiry behind a job", |case| expires_behind_a_job(case, 600, json!({}))),
+    ("long expiry in a pipeline", |case| {
+        expires_behind_a_job(case, 600, json!({"style": "pipelined"}))
+    }),
     ("job priority", priority),
     ("time limit of a kind", time_limit),
     ("time limit beyond the worker's", longer_time_limit),
@@ -59,6 +66,22 @@ fn expired_job(case: &mut Case<'_>) -> Result<()> {
     has(&start_of(&mut worker, "mail.failed")?["failure"], &failure)?;
     same(worker.of("start").count(), 1)?;
     same(sent(case, "expiryMs"), [1])
+}
+
+/// The second job of a partition has three seconds of its expiry left, and the first runs for longer.
+fn expires_behind_a_job(case: &mut Case<'_>, expiry_s: u64, options: Value) -> Result<()> {
+    const LEFT_S: u64 = 3;
+    let due = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs() + LEFT_S - expiry_s;
+    let job = json!({"queue": case.queue, "kind": "mail.send", "partition": "p",
+        "consumerGroup": "workers", "expiryMs": expiry_s * 1000, "deliverAt": due.to_string()});
+    case.store("p", 1, json!({"sleepMs": (LEFT_S + 1) * 1000}))?;
+    case.post("jobs/enqueue", json!({"jobs": [with(job, json!({"payload": {"n": 2}}))]}))?;
+    until("the delayed job", || Ok(case.stored("", "p")?.len() == 2))?;
+    case.store("p", 3, json!({}))?;
+    let mut worker = case.worker(with(json!({"prefetch": 10}), options))?;
+    worker.event("start", 3)?;
+    same(starts(&mut worker)?, [[1, 1], [3, 1]])?;
+    same(case.letters()?.iter().map(|it| &it["errorMessage"]).collect::<Vec<_>>(), ["expired"])
 }
 
 fn priority(case: &mut Case<'_>) -> Result<()> {

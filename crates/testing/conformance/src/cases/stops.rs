@@ -1,4 +1,4 @@
-//! Rules W25 and W26: the stop timeout, and the release of some partitions of a lease.
+//! Rules W25, W26 and W33: the stop timeout, and the release of some partitions of a lease.
 
 use anyhow::{Result, ensure};
 use queen_testkit::wait::until;
@@ -18,6 +18,10 @@ pub(super) const CASES: &[(&str, Check)] = &[
     ("return without a renewal", return_without_a_renewal),
     ("shared lease at the stop timeout", shared_lease_at_the_stop_timeout),
     ("shared lease at a stop", shared_lease_at_a_stop),
+    ("only delivery at a stop", only_delivery),
+    ("only delivery beside a running handler", only_delivery_beside_a_running_handler),
+    ("only delivery with a checkpoint", only_delivery_with_a_checkpoint),
+    ("only delivery of a batch", only_delivery_of_a_batch),
 ];
 
 fn worker(case: &mut Case<'_>) -> Result<Driver> {
@@ -139,4 +143,64 @@ fn shared_lease_at_a_stop(case: &mut Case<'_>) -> Result<()> {
     case.create_file()?;
     driver.stop()?;
     same(case.pop_rest()?, json!([]))
+}
+
+/// The first job of the partition is completed, the second is cancelled, and the third never starts.
+fn only_delivery(case: &mut Case<'_>) -> Result<()> {
+    case.configure(&json!({"maxDeliveries": 1}))?;
+    for (first, style) in [(1, json!({})), (4, json!({"style": "pipelined"}))] {
+        let partition = format!("p{first}");
+        case.store(&partition, first, json!({}))?;
+        case.store(&partition, first + 1, json!({"waitFor": case.file()}))?;
+        case.store(&partition, first + 2, json!({}))?;
+        let mut driver = case.worker(with(json!({"prefetch": 3, "stopTimeoutMs": 200}), style))?;
+        driver.event("start", first + 1)?;
+        driver.stop()?;
+        same(next_delivery(case)?, [[first + 2, 1]])?;
+    }
+    let letters = case.letters()?;
+    same(letters.iter().map(|it| &it["data"]["n"]).collect::<Vec<_>>(), [2, 5])
+}
+
+/// The cancelled job's partition is released alone, because the lease's other handler continues.
+fn only_delivery_beside_a_running_handler(case: &mut Case<'_>) -> Result<()> {
+    case.configure(&json!({"maxDeliveries": 1}))?;
+    for n in [1, 2] {
+        case.store(&format!("p{n}"), n, json!({"waitFor": case.file(), "ignoreCancel": n == 2}))?;
+    }
+    let mut driver = worker(case)?;
+    (1..=2).try_for_each(|n| driver.event("start", n).map(drop))?;
+    driver.end_input();
+    driver.wait_for("stopped")?;
+    same(case.pop_rest()?, json!([]))?;
+    until("a dead letter", || Ok(case.letters()?.iter().any(|it| it["data"]["n"] == 1)))
+}
+
+fn only_delivery_with_a_checkpoint(case: &mut Case<'_>) -> Result<()> {
+    case.configure(&json!({"maxDeliveries": 1}))?;
+    case.store("p", 1, json!({"steps": 2, "pauseAt": 1}))?;
+    let mut driver = worker(case)?;
+    driver.event("paused", 1)?;
+    driver.stop()?;
+    same(case.pop_rest()?, [[1, 1]])
+}
+
+/// The delivery counts, and the batch is split as after a crash.
+fn only_delivery_of_a_batch(case: &mut Case<'_>) -> Result<()> {
+    case.configure(&json!({"maxDeliveries": 1}))?;
+    (1..=2).try_for_each(|n| case.store("p", n, json!({"waitFor": case.file()})))?;
+    let mut driver = case.worker(json!({"style": "batch", "stopTimeoutMs": 200}))?;
+    has(&driver.event("start", 1)?, &json!({"batch": 2}))?;
+    driver.stop()?;
+    same(case.pop_rest()?, [[1, 2]])
+}
+
+/// Waits until a pop gets something, as it does once the dead letter before it is stored.
+fn next_delivery(case: &mut Case<'_>) -> Result<Value> {
+    let mut popped = json!([]);
+    until("a delivery", || {
+        popped = case.pop_rest()?;
+        Ok(popped != json!([]))
+    })?;
+    Ok(popped)
 }

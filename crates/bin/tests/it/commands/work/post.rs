@@ -79,18 +79,22 @@ fn requests_are_signed_and_retried_in_order_under_one_id() {
 #[test]
 fn the_stop_timeout_ends_a_request() {
     let fresh = Fresh::new(&[]);
+    fresh.cli("queue create q --max-deliveries 1").printed();
     fresh.push("q", "p", &["1"]);
     let secret = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&secret, secrets()).unwrap();
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", silent.local_addr().unwrap());
     let post = ["--post", &url, "--secret-file", secret.path().to_str().unwrap()];
-    let limits = ["--timeout", "1h", "--stop-timeout", "1s"];
+    let limits = ["--timeout", "1h", "--stop-timeout", "1s", "--lease", "1h"];
     let work = Running::start(&fresh.url(), &[&WORK[..], &post, &limits].concat());
     let _request = silent.accept().unwrap();
     work.child.signal(rustix::process::Signal::TERM).unwrap();
     remark_with(&work, "the stop timeout");
     remark_with(&work, "completed 0, failed 0");
+    // The endpoint may have acted on the request.
+    let is_dead = || fresh.cli("dlq q").printed().contains("maxDeliveries");
+    crate::cluster::trio::wait_or("no dead letter", is_dead);
 }
 
 #[test]

@@ -78,11 +78,27 @@ fn a_failed_start_counts_no_delivery() {
     assert_uncounted(&fresh);
 }
 
+/// A queue on which one counted failure makes a dead letter.
+fn queue_with_deliveries(max_deliveries: u32) -> Fresh {
+    let fresh = strict_queue(&["1"]);
+    fresh.cli(&format!("queue configure q --max-deliveries {max_deliveries}")).printed();
+    fresh
+}
+
+#[track_caller]
+fn assert_interrupted(fresh: &Fresh, max_deliveries: u32) {
+    if max_deliveries == 1 {
+        wait_or("no dead letter", || fresh.cli("dlq q").printed().contains("maxDeliveries"));
+    } else {
+        assert_uncounted(fresh);
+    }
+}
+
 #[test]
 fn a_service_stop_that_reaches_the_command_is_no_failure() {
     // The order in which a service manager signals the processes is not defined.
-    for is_worker_first in [true, false] {
-        let fresh = strict_queue(&["1"]);
+    for (is_worker_first, max_deliveries) in [(true, 2), (false, 2), (true, 1)] {
+        let fresh = queue_with_deliveries(max_deliveries);
         let script = "trap 'exit 143' TERM; cut -d' ' -f5 /proc/$$/stat; sleep 40 & wait";
         let work = Running::start(&fresh.url(), &arguments(&[], script));
         let group = Pid::from_raw(work.line().parse().unwrap()).unwrap();
@@ -95,15 +111,24 @@ fn a_service_stop_that_reaches_the_command_is_no_failure() {
             work.child.signal(Signal::TERM).unwrap();
         }
         assert!(work.end().0.success());
-        assert_uncounted(&fresh);
+        assert_interrupted(&fresh, max_deliveries);
     }
 }
 
 #[test]
 fn the_stop_timeout_kills_a_command_and_then_releases_its_message() {
+    check_stop_timeout(2);
+}
+
+#[test]
+fn with_one_delivery_the_stop_timeout_makes_a_dead_letter() {
+    check_stop_timeout(1);
+}
+
+fn check_stop_timeout(max_deliveries: u32) {
     // The release has two seconds, so a run on a stalled host is repeated.
     wait_or("no stop has succeeded", || {
-        let fresh = strict_queue(&["1"]);
+        let fresh = queue_with_deliveries(max_deliveries);
         let script = "trap '' TERM; echo $$; exec sleep 600";
         let work = Running::start(&fresh.url(), &arguments(&["--stop-timeout", "1s"], script));
         let command = Pid::from_raw(work.line().parse().unwrap()).unwrap();
@@ -114,7 +139,7 @@ fn the_stop_timeout_kills_a_command_and_then_releases_its_message() {
         if is_released {
             assert!(rustix::process::test_kill_process(command).is_err());
             assert!(work.end().0.success());
-            assert_uncounted(&fresh);
+            assert_interrupted(&fresh, max_deliveries);
         }
         is_released
     });
