@@ -168,7 +168,7 @@ impl Scheduler {
 
     fn place(&mut self, slot: Slot, now: Micros) {
         let (terms, shares_time) = (self.terms(self.keys[slot].id), self.shares_time());
-        let lacks_rate = self.message_us().is_some();
+        let message_us = self.message_us();
         let before = self.keys.place_of(slot);
         let key = &mut self.keys[slot];
         let (waiting, priority) = (key.waiting(), Reverse(priority(&terms)));
@@ -198,7 +198,7 @@ impl Scheduler {
             if demand == Demand::Waiting && held > 0 && !self.shortage.has_slots_for(held) {
                 leases = clock.level(held, weight(&terms), self.durations.slots());
             }
-            if !(lacks_rate || key.skips_estimate) {
+            if message_us.is_none() && !key.skips_estimate {
                 estimate = cost(key.usage.lease_us, weight(&terms));
             }
         }
@@ -216,10 +216,13 @@ impl Scheduler {
             Place::Turn(turn, waiting)
         } else {
             let was_ready = matches!(before, Place::Turn(turn, _) if turn.priority == priority);
-            let counts_time = shares_time && !lacks_rate;
-            if !(counts_time && was_ready) {
-                let credit =
-                    if counts_time { self.durations.credit_max(weight(&terms)) } else { 0 };
+            if !(shares_time && was_ready) || message_us.is_some() {
+                let credit = match message_us {
+                    // A ready key can have fallen behind by an estimate that its turn now omits.
+                    Some(message_us) if was_ready => cost(message_us, weight(&terms)),
+                    None if shares_time => self.durations.credit_max(weight(&terms)),
+                    _ => 0,
+                };
                 key.tag = key.tag.max(clock_of(&self.clocks, &terms).saturating_sub(credit));
             }
             self.arrivals += 1;
