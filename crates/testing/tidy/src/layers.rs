@@ -17,7 +17,8 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("ops", &["state"]),
     ("planner-ingest", &["ops"]),
     ("planner-ack", &["model"]),
-    ("planner", &["planner-ingest", "planner-ack"]),
+    ("scheduler", &["ops"]),
+    ("planner", &["planner-ingest", "planner-ack", "scheduler"]),
     ("ephemeral", &["model"]),
     ("members", &[]),
     ("cluster-types", &["model"]),
@@ -107,6 +108,7 @@ const CORE: &[&str] = &[
     "ops",
     "planner-ingest",
     "planner-ack",
+    "scheduler",
     "planner",
     "ephemeral",
 ];

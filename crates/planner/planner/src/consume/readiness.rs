@@ -7,7 +7,6 @@ mod arrivals;
 #[cfg(feature = "invariants")]
 mod check;
 mod fill;
-mod list;
 mod offers;
 mod waits;
 
@@ -16,13 +15,13 @@ use std::sync::Arc;
 
 use queen_planner_ingest::names::Name;
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant};
+use queen_scheduler::ReadyList;
 
 use super::{
     CursorKey, EngineGroup, GroupName, GroupSet, Groups, PartKey, PerGroup, Table, cursor_key,
 };
 use arrivals::Arrivals;
 pub(super) use fill::Walk;
-pub(super) use list::ReadyList;
 use waits::Waits;
 
 /// No partition has this number. It wakes a pop that takes any.

@@ -7,38 +7,24 @@
 
 #[cfg(feature = "invariants")]
 mod check;
-mod gate;
-mod heap;
-mod key;
-mod keys;
-mod levels;
 mod limiter;
-mod lines;
-mod paged;
 mod reached;
-mod scheduler;
-mod sharded;
 #[cfg(test)]
 mod tests;
-mod time_share;
-mod usage;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::hash::Hash;
 use std::sync::Arc;
 
 use queen_model::KeyLimits;
 use queen_ops::consume::Throttle;
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant, TxHash};
+use queen_scheduler::{Ended, IDLE_KEYS_MAX, Lane, Offer, Scheduler};
 use queen_state::State;
 
 use super::readiness::Readiness;
-use super::{Cursors, EngineGroup, GroupName, Groups, Part, PartKey, PerGroup, Table};
-use key::Lane;
+use super::{Cursors, EngineGroup, GroupName, Groups, Part, PartKey, PerGroup};
 pub(super) use limiter::Limiter;
 pub use reached::{KeyUsage, LimitScan, ReachedLimits, WorkerUsage};
-use scheduler::{Offer, Scheduler};
-use usage::IDLE_KEYS_MAX;
 
 /// Which waiting pop of a limited group goes next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,27 +61,12 @@ struct LimitsChange {
     keys: Option<(String, KeyChanges)>,
 }
 
-/// What the end of a claim says about the time that it took.
-#[derive(Clone, Copy)]
-pub(super) enum Ended {
-    /// Nothing: it was given back or taken away.
-    Unmeasured,
-    /// Its messages were completed on delivery.
-    WithoutLease,
-    /// A worker has spent this long on it.
-    After { lease_us: i64 },
-    /// It is its job's first expired lease, so its worker may have crashed.
-    Expired { lease_us: i64 },
-}
-
-impl Ended {
-    /// For a part whose lease has just been counted as expired.
-    pub(super) fn by_expiry(part: &Part) -> Self {
-        let lease_us = part.lease.map_or(0, |lease| lease.expires.0 - lease.acquired.0);
-        match part.retry.expired_leases {
-            1 => Self::Expired { lease_us },
-            _ => Self::After { lease_us },
-        }
+/// How a part has ended whose lease has just been counted as expired.
+pub(super) fn ended_by_expiry(part: &Part) -> Ended {
+    let lease_us = part.lease.map_or(0, |lease| lease.expires.0 - lease.acquired.0);
+    match part.retry.expired_leases {
+        1 => Ended::Expired { lease_us },
+        _ => Ended::After { lease_us },
     }
 }
 
@@ -129,13 +100,6 @@ pub(crate) struct Throttles {
     /// The Raft groups of this node, which share [`IDLE_KEYS_MAX`].
     raft_groups: usize,
     is_memory_short: bool,
-}
-
-/// Returns the memory of a table that has lost most of its entries.
-fn shrink<K: Eq + Hash, V>(table: &mut Table<K, V>) {
-    if table.capacity() > 1024 && table.len() < table.capacity() / 8 {
-        table.shrink_to(table.len() * 2);
-    }
 }
 
 fn key_of(scheduler: &Scheduler, state: &State, id: PartitionId) -> Option<Offer> {

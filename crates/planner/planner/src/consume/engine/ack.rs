@@ -8,6 +8,7 @@ use queen_planner_ingest::consume::Start;
 use queen_planner_ingest::draft::Draft;
 use queen_planner_ingest::overlay::QueueView;
 use queen_record::ids::{Micros, Offset, PartitionId, TxHash, Uuid};
+use queen_scheduler::Ended;
 use queen_state::State;
 
 use super::Engine;
@@ -17,7 +18,6 @@ use crate::consume::settling::{
     AckContext, Acks, Backoff, Bundle, FailureRules, Settlement, Undecided, completed_ids, decide,
     unsettled_among,
 };
-use crate::consume::throttle::Ended;
 use crate::consume::{
     AckFacts, AckOutcome, AckQuestion, AckResult, BatchDecision, BundleStep, BundleVerdict,
     CursorMove, CursorParts, EngineGroup, GroupAcks, ItemResult, PartitionAcks, Unsettled, View,

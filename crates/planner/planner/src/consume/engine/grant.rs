@@ -4,11 +4,11 @@ use queen_model::Lease;
 use queen_ops::consume::QuietStatus;
 use queen_planner_ingest::consume::{Claim, ClaimFrom, Start};
 use queen_record::ids::{Micros, Offset, PartitionId, Uuid};
+use queen_scheduler::Ended;
 use queen_state::{NO_END, State};
 
 use super::Engine;
 use crate::consume::claiming::{Read, Reading, quiet_start, start_probe};
-use crate::consume::throttle::Ended;
 use crate::consume::{Delivered, EngineGroup, Grant, LeaseTerms, Taken, View, head};
 
 impl Engine {

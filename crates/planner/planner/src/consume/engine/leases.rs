@@ -7,7 +7,7 @@ use queen_record::ids::{Micros, Offset, PartitionId, Tenant, TxHash, Uuid};
 use queen_state::{NO_END, State};
 
 use super::Engine;
-use crate::consume::throttle::Ended;
+use crate::consume::throttle::ended_by_expiry;
 use crate::consume::{CursorParts, EngineGroup, PartKey, cursor_key, holds};
 
 /// Whether a lease holds a job.
@@ -129,7 +129,7 @@ impl Engine {
     pub(super) fn expire_lease(&mut self, key: PartKey) {
         if let Some(part) = self.cursors.count_expiry(key) {
             self.events.lease_expired(key.0, &self.groups.get(key.1).name, part);
-            self.throttles.release(key, Ended::by_expiry(part));
+            self.throttles.release(key, ended_by_expiry(part));
             if let Some(lease) = part.lease.filter(|_| part.retry.trial.is_some()) {
                 let took_us = lease.expires.0 - lease.acquired.0;
                 self.readiness.pause_trials((key.0, key.1), took_us, lease.expires);

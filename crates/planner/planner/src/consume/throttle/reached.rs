@@ -101,7 +101,7 @@ impl ReachedLimits {
         partitions: &[String],
         now: Micros,
     ) -> Self {
-        let total = scheduler.and_then(|it| it.reached(None, now));
+        let total = scheduler.and_then(|it| it.reached(now));
         let mut found = Self { group, total, keys: Vec::new(), free_keys: Vec::new() };
         let Some(scheduler) = scheduler else { return found };
         for key in partitions.iter().map(|name| scheduler.key_of(name)) {
@@ -119,7 +119,7 @@ impl LimitScan {
     fn copy_shard(&mut self, scheduler: &Scheduler, now: Micros) -> Option<usize> {
         let (group, mut visited) = (self.groups.last()?, None);
         if let Some(shard) = scheduler.reached_in(self.shard, now) {
-            let (total, visited) = (scheduler.reached(None, now), visited.insert(0));
+            let (total, visited) = (scheduler.reached(now), visited.insert(0));
             let own = shard.inspect(|_| *visited += 1).filter(|(_, limit)| *limit != total);
             let keys = own.filter_map(|(key, limit)| Some((key, limit?))).collect();
             self.found.push(ReachedLimits {

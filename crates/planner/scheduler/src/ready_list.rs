@@ -5,31 +5,34 @@ use std::collections::VecDeque;
 use hashbrown::hash_map::Entry;
 use queen_record::ids::PartitionId;
 
-use crate::consume::Table;
+use crate::Table;
 
 /// Partitions in order, each at most once.
 #[derive(Default)]
-pub(crate) struct ReadyList {
+pub struct ReadyList {
     order: VecDeque<PartitionId>,
     queued: SparseBitmap,
 }
 
 impl ReadyList {
+    /// Adds a partition at the end, unless the list has it.
     #[inline]
-    pub(crate) fn push_back(&mut self, partition: PartitionId) {
+    pub fn push_back(&mut self, partition: PartitionId) {
         if self.queued.insert(partition) {
             self.order.push_back(partition);
         }
     }
 
-    pub(super) fn push_front(&mut self, partition: PartitionId) {
+    /// Adds a partition at the start, unless the list has it.
+    pub fn push_front(&mut self, partition: PartitionId) {
         if self.queued.insert(partition) {
             self.order.push_front(partition);
         }
     }
 
+    /// Removes the first partition.
     #[inline]
-    pub(crate) fn pop_front(&mut self) -> Option<PartitionId> {
+    pub fn pop_front(&mut self) -> Option<PartitionId> {
         let partition = self.order.pop_front()?;
         self.queued.remove(partition);
         // A burst of a million ready partitions must not be paid for ever after.
@@ -40,11 +43,13 @@ impl ReadyList {
         Some(partition)
     }
 
-    pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = PartitionId> {
+    /// The partitions in their order.
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = PartitionId> {
         self.order.iter().copied()
     }
 
-    pub(crate) fn bytes(&self) -> usize {
+    /// The memory that it has allocated.
+    pub fn bytes(&self) -> usize {
         self.order.capacity() * size_of::<PartitionId>() + self.queued.0.allocation_size()
     }
 }

@@ -14,7 +14,7 @@ const SMOOTHING: f32 = 0.25;
 
 /// An exponential moving average of a number of leases.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Load {
+pub struct Load {
     average: f64,
     at: Micros,
 }
@@ -22,7 +22,7 @@ pub(super) struct Load {
 impl Load {
     /// The average, if there have been so many leases since the last update.
     #[expect(clippy::cast_precision_loss, reason = "an average")]
-    pub(super) fn average(self, leases: u32, now: Micros) -> f64 {
+    pub fn average(self, leases: u32, now: Micros) -> f64 {
         let elapsed_us = now.0.saturating_sub(self.at.0).max(0) as f64;
         let leases = f64::from(leases);
         leases + (self.average - leases) * (-elapsed_us / LOAD_US).exp()
@@ -38,8 +38,9 @@ impl Load {
 
 /// What has been measured of one key.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Usage {
-    pub(super) load: Load,
+pub struct Usage {
+    /// The average number of its leases.
+    pub load: Load,
     /// The expected duration of its next lease.
     pub(super) lease_us: f32,
     /// The same for one message; 0 until a lease has been measured.
@@ -47,12 +48,13 @@ pub(super) struct Usage {
 }
 
 impl Usage {
-    pub(super) fn job_us(self) -> Option<f32> {
+    /// The expected time for one of its messages; `None` until a lease has been measured.
+    pub fn job_us(self) -> Option<f32> {
         (self.job_us > 0.0).then_some(self.job_us)
     }
 
     /// Whether the key has ever had a lease.
-    pub(super) fn is_known(self) -> bool {
+    pub fn is_known(self) -> bool {
         self.load.at != Micros(0)
     }
 
@@ -74,7 +76,7 @@ pub(super) struct IdleKey {
 }
 
 /// The idle keys that a node remembers.
-pub(super) const IDLE_KEYS_MAX: usize = 200_000;
+pub const IDLE_KEYS_MAX: usize = 200_000;
 
 // A table that has just grown is 7/16 full, and has a control byte for each entry.
 const _: () = assert!(IDLE_KEYS_MAX * (size_of::<(KeyId, IdleKey)>() + 1) * 16 / 7 < 23_000_000);
@@ -82,7 +84,7 @@ const _: () = assert!(IDLE_KEYS_MAX * (size_of::<(KeyId, IdleKey)>() + 1) * 16 /
 /// The idle keys of a group, in two generations. Entries leave only with their generation, so the
 /// number of entries bounds the memory.
 #[derive(Default)]
-pub(super) struct IdleKeys {
+pub struct IdleKeys {
     young: Sharded<KeyId, IdleKey>,
     old: Sharded<KeyId, IdleKey>,
     /// When the young generation becomes the old one; `None` without entries.
@@ -90,7 +92,9 @@ pub(super) struct IdleKeys {
 }
 
 impl IdleKeys {
-    pub(super) fn len(&self) -> usize {
+    /// The number of keys in both generations.
+    #[expect(clippy::len_without_is_empty, reason = "only the count is needed")]
+    pub fn len(&self) -> usize {
         self.young.len() + self.old.len()
     }
 
@@ -98,7 +102,8 @@ impl IdleKeys {
         self.young.bytes() + self.old.bytes()
     }
 
-    pub(super) fn young_len(&self) -> usize {
+    /// The number of keys in the young generation.
+    pub fn young_len(&self) -> usize {
         self.young.len()
     }
 
@@ -117,7 +122,7 @@ impl IdleKeys {
     }
 
     /// Forgets the old generation.
-    pub(super) fn age(&mut self, now: Micros) {
+    pub fn age(&mut self, now: Micros) {
         self.old = std::mem::take(&mut self.young);
         self.due = (self.old.len() > 0).then(|| now.plus_seconds(PERIOD_S));
     }

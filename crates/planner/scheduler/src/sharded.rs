@@ -6,7 +6,7 @@ use foldhash::fast::FixedState;
 use hashbrown::hash_map::Entry;
 
 use super::shrink;
-use crate::consume::Table;
+use crate::Table;
 
 /// A table with this many entries is split.
 const SPLIT_AT: usize = 1 << 14;

@@ -9,7 +9,7 @@ use queen_record::ids::Micros;
 use super::{Lane, Offer, Scheduler};
 
 /// So many keys that are not named can have a turn.
-pub(in super::super) const WINDOW: usize = 4096;
+pub(crate) const WINDOW: usize = 4096;
 
 impl Scheduler {
     fn is_window_full(&self) -> bool {
@@ -17,12 +17,12 @@ impl Scheduler {
     }
 
     /// Whether so many new partitions need [`Scheduler::offer_sparingly`] while memory is short.
-    pub(in super::super) fn must_spare(&self, unsorted: usize) -> bool {
+    pub fn must_spare(&self, unsorted: usize) -> bool {
         unsorted > WINDOW || self.overflow.iter().len() > 0
     }
 
     /// Queues a partition for any pop while memory is short.
-    pub(in super::super) fn offer_sparingly(&mut self, offer: impl Into<Offer>, now: Micros) {
+    pub fn offer_sparingly(&mut self, offer: impl Into<Offer>, now: Micros) {
         let offer = offer.into();
         // A partition that has just been served goes behind those in the list, even if its key is
         // in memory. A key with two busy partitions would otherwise never leave the window.
@@ -35,7 +35,7 @@ impl Scheduler {
     }
 
     /// Whether a partition of the list must join its key before the next pop is served.
-    pub(in super::super) fn lacks_keys(&self) -> bool {
+    pub fn lacks_keys(&self) -> bool {
         self.overflow.iter().len() > 0 && !self.is_window_full()
     }
 }

@@ -5,8 +5,8 @@
 use queen_record::ids::{Micros, Offset, PartitionId};
 
 use super::{KeyId, LANES, Scheduler, priority, stride, weight};
-use crate::consume::throttle::time_share::{CHARGE_MIN_US, Lease, Mark, cost};
-use crate::consume::throttle::{Ended, shrink};
+use crate::time_share::{CHARGE_MIN_US, Lease, Mark, cost};
+use crate::{Ended, shrink};
 
 /// A partition, and the end of one of its parts.
 pub(super) type PartId = (PartitionId, Offset);
@@ -32,12 +32,7 @@ fn times(message_us: f32, messages: u32) -> f32 {
 
 impl Scheduler {
     /// Counts a part as in flight, and takes the tokens for the messages that it may deliver.
-    pub(in super::super) fn charge(
-        &mut self,
-        (id, part): (KeyId, PartId),
-        messages: u32,
-        now: Micros,
-    ) {
+    pub fn charge(&mut self, (id, part): (KeyId, PartId), messages: u32, now: Micros) {
         self.release(part, Ended::Unmeasured, now);
         let (terms, shares_time) = (self.terms(id), self.shares_time());
         let message_us = self.message_us();
@@ -72,14 +67,15 @@ impl Scheduler {
         self.remembers_until = self.remembers_until.max(refilled).max(total);
     }
 
-    pub(in super::super) fn move_claim(&mut self, part: PartId, end: Offset) {
+    /// The claim of a part has become the span that ends at `end`.
+    pub fn move_claim(&mut self, part: PartId, end: Offset) {
         if let Some(taken) = self.taken.remove(&part) {
             self.taken.insert((part.0, end), taken);
         }
     }
 
     /// A reserved part has delivered so many messages. The other tokens are returned.
-    pub(in super::super) fn delivered(&mut self, part: PartId, messages: u32, now: Micros) {
+    pub fn delivered(&mut self, part: PartId, messages: u32, now: Micros) {
         let Some(taken) = self.taken.get_mut(&part) else { return };
         taken.messages = taken.messages.max(messages);
         let (id, unused) = (taken.key, std::mem::take(&mut taken.advance).saturating_sub(messages));
@@ -99,7 +95,7 @@ impl Scheduler {
     }
 
     /// Counts a leased part as if it had delivered only so many messages.
-    pub(in super::super) fn refund(&mut self, part: PartId, started: u32, now: Micros) {
+    pub fn refund(&mut self, part: PartId, started: u32, now: Micros) {
         let Some(taken) = self.taken.get_mut(&part) else { return };
         taken.advance = std::mem::take(&mut taken.messages);
         let started = started.min(taken.advance);
@@ -107,7 +103,7 @@ impl Scheduler {
     }
 
     /// A part is no longer in flight. Returns whether it was.
-    pub(in super::super) fn release(&mut self, part: PartId, ended: Ended, now: Micros) -> bool {
+    pub fn release(&mut self, part: PartId, ended: Ended, now: Micros) -> bool {
         self.delivered(part, 0, now);
         let Some(taken) = self.taken.remove(&part) else { return false };
         shrink(&mut self.taken);

@@ -5,19 +5,14 @@ use queen_record::hash::tx_hash;
 use queen_record::ids::{Micros, PartitionId};
 
 use super::{Demand, KeyId, LANES, Scheduler, clock_of, priority, weight};
-use crate::consume::Table;
-use crate::consume::throttle::lines::Line;
-use crate::consume::throttle::shrink;
-use crate::consume::throttle::usage::{IdleKeys, Load, Usage};
+use crate::Table;
+use crate::lines::Line;
+use crate::shrink;
+use crate::usage::{IdleKeys, Load, Usage};
 
 impl Scheduler {
     /// Sets or removes the settings of one named key. Returns whether that changes anything.
-    pub(in super::super) fn set_key(
-        &mut self,
-        id: KeyId,
-        own: Option<KeyLimits>,
-        now: Micros,
-    ) -> bool {
+    pub fn set_key(&mut self, id: KeyId, own: Option<KeyLimits>, now: Micros) -> bool {
         let new = own.map(|own| own.inheriting(self.limits.per_key));
         let old = match new {
             Some(new) => self.named.insert(id, new),
@@ -43,7 +38,7 @@ impl Scheduler {
     }
 
     /// Whether the limits set nothing.
-    pub(in super::super) fn is_unlimited(&self) -> bool {
+    pub fn is_unlimited(&self) -> bool {
         self.named.is_empty() && self.limits == DeliveryLimits::default()
     }
 
@@ -71,7 +66,7 @@ impl Scheduler {
     ///
     /// With another separator, returns the queued partitions. The caller must queue them again, and
     /// count the leases again.
-    pub(in super::super) fn set_limits(
+    pub fn set_limits(
         &mut self,
         mut limits: DeliveryLimits,
         now: Micros,
@@ -141,7 +136,7 @@ impl Scheduler {
     }
 
     /// Removes the queued partitions, oldest first. The places of the keys are invalid afterwards.
-    pub(in super::super) fn take_partitions(&mut self) -> Vec<PartitionId> {
+    pub fn take_partitions(&mut self) -> Vec<PartitionId> {
         let lines = std::mem::take(&mut self.lines);
         let mut partitions: Vec<_> = std::mem::take(&mut self.overflow).iter().collect();
         for lane in LANES {

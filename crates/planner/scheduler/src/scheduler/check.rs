@@ -1,11 +1,19 @@
 //! The invariants of one scheduler.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Debug;
 
 use queen_record::ids::PartitionId;
 
 use super::{Key, LANES, Lane, PartId, Scheduler};
-use crate::consume::engine::check::{Checked, same};
+
+/// Fails the check unless what the scheduler keeps equals what has been counted.
+fn same<T: PartialEq + Debug>(what: &str, kept: &T, counted: &T) -> Result<(), String> {
+    if kept == counted {
+        return Ok(());
+    }
+    Err(format!("{what}: the scheduler has {kept:?} instead of {counted:?}"))
+}
 
 impl Scheduler {
     fn all_keys(&self) -> impl Iterator<Item = &Key> {
@@ -17,12 +25,12 @@ impl Scheduler {
     }
 
     /// The parts that it counts as in flight.
-    pub(in super::super) fn slots(&self) -> BTreeSet<PartId> {
+    pub fn slots(&self) -> BTreeSet<PartId> {
         self.taken.keys().copied().collect()
     }
 
     /// The partitions in its lines and its overflow.
-    pub(in super::super) fn queued(&self) -> BTreeSet<PartitionId> {
+    pub fn queued(&self) -> BTreeSet<PartitionId> {
         let lines = self
             .all_keys()
             .flat_map(|key| LANES.into_iter().flat_map(|lane| self.lined_up(key, lane)));
@@ -30,7 +38,10 @@ impl Scheduler {
     }
 
     /// Compares the counts of the group and of each key with the slots and the lines.
-    pub(in super::super) fn check(&self) -> Checked {
+    ///
+    /// # Errors
+    /// The first count that differs.
+    pub fn check(&self) -> Result<(), String> {
         same("the slots of a group", &(self.total.in_flight as usize), &self.taken.len())?;
         let mut expected = BTreeMap::new();
         for taken in self.taken.values() {

@@ -17,7 +17,6 @@
 
 mod changes;
 mod charges;
-#[cfg(feature = "invariants")]
 mod check;
 pub(super) mod overflow;
 mod rate_share;
@@ -25,18 +24,18 @@ mod rate_share;
 use std::cmp::Reverse;
 
 use queen_model::{DeliveryLimits, KeyLimits, Limit, Priority, Share};
+use queen_ops::consume::Throttle;
 use queen_record::hash::tx_hash;
 use queen_record::ids::{Micros, PartitionId};
 
-use super::Throttle;
 use super::gate::Gate;
 use super::key::{ByLane, Demand, Key, KeyId, LANES, Lane, Place, Slot, Turn};
 use super::keys::Keys;
 use super::lines::{Line, Lines};
 use super::time_share::{Clock, Durations, cost};
 use super::usage::{IdleKey, IdleKeys, Load, Usage};
-use crate::consume::Table;
-use crate::consume::readiness::ReadyList;
+use crate::ReadyList;
+use crate::Table;
 use charges::{PartId, Taken};
 use rate_share::Shortage;
 
@@ -46,8 +45,9 @@ const STRIDE: i64 = 1 << 20;
 const FIRED_MAX: usize = 4096;
 const SECOND_US: i64 = 1_000_000;
 
+/// The limits, the keys and the ready partitions of one consumer group.
 #[derive(Default)]
-pub(super) struct Scheduler {
+pub struct Scheduler {
     /// Without the named keys.
     limits: DeliveryLimits,
     /// What applies to the named keys, and to all others.
@@ -62,13 +62,14 @@ pub(super) struct Scheduler {
     lines: ByLane<Lines>,
     taken: Table<PartId, Taken>,
     /// Ready partitions that have not joined their keys (`overflow.rs`).
-    pub(super) overflow: ReadyList,
+    pub overflow: ReadyList,
     /// By priority.
     clocks: Table<i32, Clock>,
     durations: Durations,
     shortage: Shortage,
     load: Load,
-    pub(super) idle: IdleKeys,
+    /// The keys that have no work, with their job times.
+    pub idle: IdleKeys,
     arrivals: u64,
     /// Until then, some bucket is not full or some key is delayed.
     remembers_until: Micros,
@@ -78,9 +79,11 @@ pub(super) struct Scheduler {
 
 /// A ready partition.
 #[derive(Clone, Copy)]
-pub(super) struct Offer {
-    pub(super) key: KeyId,
-    pub(super) partition: PartitionId,
+pub struct Offer {
+    /// The hash of its customer key.
+    pub key: KeyId,
+    /// Its number.
+    pub partition: PartitionId,
     /// Its level among the partitions of its key.
     level: Priority,
     /// Its level among other keys, if it is the only partition of its key.
@@ -98,11 +101,13 @@ fn is_gated(limit: &Limit) -> bool {
 }
 
 impl Scheduler {
-    pub(super) fn key_of(&self, partition: &str) -> KeyId {
+    /// The hash of the customer key of the partition with this name.
+    pub fn key_of(&self, partition: &str) -> KeyId {
         tx_hash(self.limits.key_of(partition))
     }
 
-    pub(super) fn offer_of(&self, partition: PartitionId, name: &str, level: Priority) -> Offer {
+    /// A partition with its key and its level.
+    pub fn offer_of(&self, partition: PartitionId, name: &str, level: Priority) -> Offer {
         let key = self.limits.key_of(name);
         let plain = Offer::from((tx_hash(key), partition));
         if key.len() == name.len() {
@@ -232,7 +237,7 @@ impl Scheduler {
     }
 
     /// Queues a partition behind the others of its key, unless it is in that lane.
-    pub(super) fn offer(&mut self, lane: Lane, offer: impl Into<Offer>, now: Micros) {
+    pub fn offer(&mut self, lane: Lane, offer: impl Into<Offer>, now: Micros) {
         if lane == Lane::Named {
             self.announced.named = false;
         }
@@ -241,13 +246,13 @@ impl Scheduler {
     }
 
     /// Queues a partition before the others of its key.
-    pub(super) fn offer_first(&mut self, offer: impl Into<Offer>, now: Micros) {
+    pub fn offer_first(&mut self, offer: impl Into<Offer>, now: Micros) {
         let slot = self.line_up(Lane::Any, offer.into(), Lines::push_front);
         self.place(slot, now);
     }
 
     /// Returns the partition that was taken last, so that it is also taken next.
-    pub(super) fn put_back(&mut self, offer: impl Into<Offer>, now: Micros) {
+    pub fn put_back(&mut self, offer: impl Into<Offer>, now: Micros) {
         let offer @ Offer { key: id, .. } = offer.into();
         // With shared time, the refund of its reservation restores the tag.
         let tag = (!self.shares_time()).then(|| clock_of(&self.clocks, &self.terms(id)));
@@ -271,7 +276,7 @@ impl Scheduler {
     }
 
     /// The lane whose turn it is. Without `has_any_waiter`, only [`Lane::Named`] is considered.
-    pub(super) fn next_lane(&self, has_any_waiter: bool, now: Micros) -> Option<Lane> {
+    pub fn next_lane(&self, has_any_waiter: bool, now: Micros) -> Option<Lane> {
         let any = self.keys.first_turn(Lane::Any).filter(|_| has_any_waiter);
         match (any, self.keys.first_turn(Lane::Named)) {
             (None, None) => None,
@@ -283,7 +288,7 @@ impl Scheduler {
     }
 
     /// Removes the next partition of a lane that the limits allow. It need not have a deliverable message.
-    pub(super) fn take(&mut self, lane: Lane, now: Micros) -> Option<PartitionId> {
+    pub fn take(&mut self, lane: Lane, now: Micros) -> Option<PartitionId> {
         while self.is_open(now)
             && let Some(slot) = self.keys.first_turn(lane).map(|turn| turn.slot)
         {
@@ -305,7 +310,7 @@ impl Scheduler {
     }
 
     /// The messages that one more partition of a key may deliver now.
-    pub(super) fn allowance(&self, id: KeyId, now: Micros) -> u32 {
+    pub fn allowance(&self, id: KeyId, now: Micros) -> u32 {
         let (limit, key) = (self.terms(id).limit, self.keys.by_id(id));
         let gate = key.map(|key| key.gate).unwrap_or_default();
         if self.total.is_full(&self.limits.total)
@@ -318,18 +323,18 @@ impl Scheduler {
     }
 
     /// Sets the end of a key's delay.
-    pub(super) fn delay(&mut self, id: KeyId, until: Micros, now: Micros) {
+    pub fn delay(&mut self, id: KeyId, until: Micros, now: Micros) {
         self.remembers_until = self.remembers_until.max(until);
         self.change(id, now, |key| key.rare_mut().not_before = until);
     }
 
     /// The end of a key's delay, if it has one.
-    pub(super) fn delay_of(&self, id: KeyId, now: Micros) -> Option<Micros> {
+    pub fn delay_of(&self, id: KeyId, now: Micros) -> Option<Micros> {
         self.keys.by_id(id).map(|key| key.rare().not_before).filter(|until| *until > now)
     }
 
     /// Handles the keys whose time has come.
-    pub(super) fn fire(&mut self, now: Micros) {
+    pub fn fire(&mut self, now: Micros) {
         if self.idle.due().is_some_and(|at| at <= now) {
             self.idle.age(now);
         }
@@ -357,7 +362,7 @@ impl Scheduler {
     }
 
     /// When [`Scheduler::fire`] or [`Scheduler::has_opened`] has something to do.
-    pub(super) fn next_due(&self, now: Micros) -> Option<Micros> {
+    pub fn next_due(&self, now: Micros) -> Option<Micros> {
         let limit = &self.limits.total;
         let has_turns = LANES.iter().any(|lane| self.has_turns(*lane));
         let refill = (has_turns && self.total.tokens(limit, now) == 0)
@@ -368,7 +373,7 @@ impl Scheduler {
     }
 
     /// Whether a lane can be served that could not at the last call, or that has refused a pop since.
-    pub(super) fn has_opened(&mut self, now: Micros) -> bool {
+    pub fn has_opened(&mut self, now: Micros) -> bool {
         let (is_open, mut has_opened) = (self.is_open(now), false);
         for lane in LANES {
             let is_served = is_open && self.has_turns(lane);
@@ -378,29 +383,35 @@ impl Scheduler {
         has_opened
     }
 
-    pub(super) fn is_strict(&self) -> bool {
+    /// Whether it has a rate, a `maxInFlight` or priorities.
+    pub fn is_strict(&self) -> bool {
         self.priorities + self.gated > 0
             || is_gated(&self.limits.total)
             || is_gated(&self.limits.per_key)
     }
 
     /// Whether a new message may go to a waiting pop without passing a key that should be served first.
-    pub(super) fn allows_overtaking(&self) -> bool {
+    pub fn allows_overtaking(&self) -> bool {
         self.priorities == 0 && !LANES.iter().any(|lane| self.has_turns(*lane))
     }
 
     /// The limit that keeps a key waiting.
-    pub(super) fn throttle_of(&self, id: KeyId, now: Micros) -> Option<Throttle> {
+    pub fn throttle_of(&self, id: KeyId, now: Micros) -> Option<Throttle> {
         (self.delay_of(id, now).map(Throttle::KeyDelay)).or_else(|| self.reached_by(id, now))
     }
 
     /// The same without its delay.
-    pub(super) fn reached_by(&self, id: KeyId, now: Micros) -> Option<Throttle> {
-        self.reached(self.keys.by_id(id).map(|key| (key.gate, self.terms(id).limit)), now)
+    pub fn reached_by(&self, id: KeyId, now: Micros) -> Option<Throttle> {
+        self.reached_with(self.keys.by_id(id).map(|key| (key.gate, self.terms(id).limit)), now)
+    }
+
+    /// The limit that the whole group has reached.
+    pub fn reached(&self, now: Micros) -> Option<Throttle> {
+        self.reached_with(None, now)
     }
 
     /// The limit that the whole group has reached, or a key with this gate.
-    pub(super) fn reached(&self, key: Option<(Gate, Limit)>, now: Micros) -> Option<Throttle> {
+    fn reached_with(&self, key: Option<(Gate, Limit)>, now: Micros) -> Option<Throttle> {
         let gates = || key.into_iter().chain([(self.total, self.limits.total)]);
         if gates().any(|(gate, limit)| gate.is_full(&limit)) {
             return Some(Throttle::MaxInFlight);
@@ -410,21 +421,18 @@ impl Scheduler {
     }
 
     /// The keys of one shard, each with the limit that it has reached; `None` after the last shard.
-    pub(super) fn reached_in(
+    pub fn reached_in(
         &self,
         shard: usize,
         now: Micros,
     ) -> Option<impl Iterator<Item = (KeyId, Option<Throttle>)>> {
         Some(self.keys.shard(shard)?.map(move |key| {
-            (key.id, self.reached(Some((key.gate, self.terms(key.id).limit)), now))
+            (key.id, self.reached_with(Some((key.gate, self.terms(key.id).limit)), now))
         }))
     }
 
     /// The usage of the keys of one shard, each with its leases; `None` after the last shard.
-    pub(super) fn usage_in(
-        &self,
-        shard: usize,
-    ) -> Option<impl Iterator<Item = (KeyId, Usage, u32)>> {
+    pub fn usage_in(&self, shard: usize) -> Option<impl Iterator<Item = (KeyId, Usage, u32)>> {
         let (keys, idle) = (self.keys.shard(shard), self.idle.shard(shard));
         let has_shard = keys.is_some() || idle.is_some();
         let keys = keys.into_iter().flatten().map(|key| (key.id, key.usage, key.gate.in_flight));
@@ -433,31 +441,32 @@ impl Scheduler {
     }
 
     /// The recent average of the group's leases.
-    pub(super) fn load(&self, now: Micros) -> f64 {
+    pub fn load(&self, now: Micros) -> f64 {
         self.load.average(self.total.in_flight, now)
     }
 
-    pub(super) fn separator(&self) -> Option<&str> {
+    /// What ends the customer key in the name of a partition.
+    pub fn separator(&self) -> Option<&str> {
         self.limits.separator.as_deref()
     }
 
     /// Whether forgetting this scheduler would lift a limit.
-    pub(super) fn remembers(&self, now: Micros) -> bool {
+    pub fn remembers(&self, now: Micros) -> bool {
         self.remembers_until > now
     }
 
     /// The partitions that are queued for any pop.
-    pub(super) fn ready_count(&self) -> usize {
+    pub fn ready_count(&self) -> usize {
         self.lines.any.len() + self.overflow.iter().len()
     }
 
     /// The most partitions that can be leased at once.
-    pub(super) fn width(&self) -> usize {
+    pub fn width(&self) -> usize {
         self.limits.total.max_in_flight.map_or(usize::MAX, |max| max as usize)
     }
 
     /// The memory that it has allocated.
-    pub(super) fn bytes(&self) -> usize {
+    pub fn bytes(&self) -> usize {
         let partitions = self.lines.any.bytes() + self.lines.named.bytes() + self.overflow.bytes();
         let tables = self.named.allocation_size()
             + self.taken.allocation_size()
@@ -466,7 +475,7 @@ impl Scheduler {
     }
 
     /// The keys in memory.
-    pub(super) fn key_count(&self) -> usize {
+    pub fn key_count(&self) -> usize {
         self.keys.len()
     }
 }

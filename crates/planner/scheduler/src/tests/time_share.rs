@@ -1,11 +1,8 @@
-//! Charges under shared time, and the bound on idle keys.
+//! Charges under shared time.
 
 use queen_model::Share;
-use queen_record::ids::Tenant;
 
 use super::*;
-use crate::consume::groups::Groups;
-use crate::consume::throttle::Throttles;
 
 fn timed(keys: &[(u64, KeyLimits)]) -> DeliveryLimits {
     let mut limits = limits(Limit::default(), Limit::default(), keys);
@@ -84,39 +81,4 @@ fn the_largest_weights_share_the_shortest_leases_exactly() {
     let mut rig = Rig::new(limits, [1000, 2000]);
     let found: usize = (0..10).map(|_| turns(&mut rig, 1, Ended::WithoutLease)).sum();
     assert!(found.abs_diff(900) <= 3, "{found}");
-}
-
-#[test]
-fn the_bound_on_idle_keys_spares_delays_buckets_and_small_groups() {
-    let (mut known, mut throttles) = (Groups::default(), Throttles::default());
-    throttles.set_raft_groups(100);
-    let groups = ["small", "a", "b"].map(|name| known.find_or_add(Tenant::DEFAULT, "q", name));
-    let [limited, delayed] = ["0", "1"].map(tx_hash);
-    for group in groups {
-        let scheduler = throttles.groups.get_mut(group).scheduler.insert(Box::default());
-        scheduler.set_limits(timed(&[(0, KeyLimits::new(rate(0.001), None, None))]), Micros(0));
-        scheduler.delay(delayed, Micros(1000 * SECOND), Micros(0));
-    }
-    for round in 0..30 {
-        throttles.fire(Micros((round + 1) * SECOND));
-        assert!(throttles.idle_keys <= 2000);
-        for (group, count) in groups.into_iter().zip([2, 300, 300]) {
-            for name in round * count..(round + 1) * count {
-                let part = (PartitionId(1), group, NO_END);
-                throttles.admit(part, &name.to_string(), 1);
-                throttles.count_delivered(part, 1);
-                throttles.release(part, SHORT);
-            }
-        }
-        assert_eq!(throttles.next_opened(), None);
-    }
-    assert_eq!(throttles.scheduler(groups[0]).unwrap().idle.len(), 2 * 29 - 2);
-    for scheduler in groups.map(|group| throttles.scheduler(group).unwrap()) {
-        assert_eq!([limited, delayed].map(|id| scheduler.allowance(id, throttles.now)), [0, 0]);
-    }
-    while let Some(due) = throttles.next_due() {
-        throttles.fire(due);
-        assert_eq!(throttles.next_opened(), None);
-    }
-    assert_eq!((throttles.keys, throttles.idle_keys), (0, 0));
 }

@@ -1,0 +1,55 @@
+//! Decides which customer key of a limited group is served next, and how many messages it may get.
+//!
+//! [`Scheduler`] is the entry point. It knows partitions only by their numbers, and reads no state:
+//! the planner offers it the ready ones, and reports the start and the end of each lease.
+#![forbid(unsafe_code)]
+
+mod gate;
+mod heap;
+mod key;
+mod keys;
+mod levels;
+mod lines;
+mod paged;
+mod ready_list;
+mod scheduler;
+mod sharded;
+#[cfg(test)]
+mod tests;
+mod time_share;
+mod usage;
+
+use std::hash::Hash;
+
+pub use key::Lane;
+pub use ready_list::ReadyList;
+pub use scheduler::{Offer, Scheduler};
+pub use usage::{IDLE_KEYS_MAX, IdleKeys, Load, Usage};
+
+type Table<K, V> = hashbrown::HashMap<K, V, foldhash::fast::FixedState>;
+
+/// What the end of a claim says about the time that it took.
+#[derive(Clone, Copy)]
+pub enum Ended {
+    /// Nothing: it was given back or taken away.
+    Unmeasured,
+    /// Its messages were completed on delivery.
+    WithoutLease,
+    /// A worker has spent this long on it.
+    After {
+        /// The length of the lease.
+        lease_us: i64,
+    },
+    /// It is its job's first expired lease, so its worker may have crashed.
+    Expired {
+        /// The length of the lease.
+        lease_us: i64,
+    },
+}
+
+/// Returns the memory of a table that has lost most of its entries.
+fn shrink<K: Eq + Hash, V>(table: &mut Table<K, V>) {
+    if table.capacity() > 1024 && table.len() < table.capacity() / 8 {
+        table.shrink_to(table.len() * 2);
+    }
+}
