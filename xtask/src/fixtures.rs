@@ -6,6 +6,7 @@
 
 mod checks;
 mod content;
+mod deliveries;
 mod generate;
 mod installation;
 mod refused;
