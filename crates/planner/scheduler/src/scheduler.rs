@@ -200,7 +200,10 @@ impl Scheduler {
             let clock = self.clocks.entry(priority.0).or_default();
             clock.set_demand(key, weight(&terms), demand, now);
             let held = key.gate.in_flight;
-            if demand == Demand::Waiting && held > 0 && !self.shortage.has_slots_for(held) {
+            if demand == Demand::Waiting
+                && held > 0
+                && !self.shortage.has_spare_slots(self.total.in_flight)
+            {
                 leases = clock.level(held, weight(&terms), self.durations.slots());
             }
             if message_us.is_none() && !key.skips_estimate {

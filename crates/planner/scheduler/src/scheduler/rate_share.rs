@@ -26,10 +26,11 @@ pub(super) struct Shortage {
 }
 
 impl Shortage {
-    /// Whether a key with so many leases may take another without regard to them. A key whose jobs
-    /// hang thus leaves as many slots free as it holds.
-    pub(super) fn has_slots_for(&self, leases: u32) -> bool {
-        leases < self.free_slots
+    /// Whether keys may take leases without regard to those that they hold, while the group has so
+    /// many in all. That ends at a quarter of the slots, so that keys whose jobs hang leave the rest
+    /// to the keys without a lease.
+    pub(super) fn has_spare_slots(&self, leases: u32) -> bool {
+        leases.saturating_mul(3) < self.free_slots
     }
 
     /// The part of a lease that has passed since the group last lacked its rate.

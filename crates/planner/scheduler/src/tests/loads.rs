@@ -538,20 +538,26 @@ fn under_a_rate_a_long_job_does_not_delay_the_next_one_of_its_key() {
 fn under_a_rate_a_running_job_does_not_delay_the_next_one_of_its_key() {
     for scale in SCALES {
         let mut pool = under_a_rate(scale, &[]);
-        pool.backlog(11, 4, HANGS, 0);
+        pool.backlog(11, 3, HANGS, 0);
         pool.run(10);
-        assert_eq!(pool.leases_of(11), 4);
+        assert_eq!(pool.leases_of(11), 3);
     }
 }
 
 #[test]
-fn under_a_rate_a_key_that_hangs_leaves_half_of_the_slots() {
-    for scale in SCALES {
-        let mut pool = under_a_rate(scale, &[]);
-        pool.backlog(11, 64, HANGS, 0);
-        pool.run(300);
-        assert!((7..=9).contains(&pool.leases_of(11)), "{}", pool.leases_of(11));
-        assert!(pool.customers[&1].longest_gap < 3 * SECOND);
+fn under_a_rate_keys_that_hang_leave_slots_to_a_healthy_one() {
+    for (workers, hanging, apart_s) in [(4, 3, 3), (8, 4, 3), (8, 7, 0), (16, 10, 4)] {
+        let mut pool = Pool::with_workers(workers, 1, &[]);
+        pool.set_rate(5.0);
+        pool.backlog(HEALTHY, 64, 50 * MS, 0);
+        pool.run(3);
+        for key in 1..=hanging {
+            pool.backlog(key, 20, HANGS, 0);
+            pool.run(apart_s);
+        }
+        pool.run(10);
+        pool.run(60);
+        assert!(pool.customers[&HEALTHY].longest_gap < SECOND, "{hanging} on {workers} workers");
     }
 }
 
