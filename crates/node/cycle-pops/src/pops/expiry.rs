@@ -1,10 +1,7 @@
 //! Applies the expiries of the jobs in a claim. Only partitions with such jobs pay for it.
 //!
 //! - X1: an expired job is not delivered.
-//! - X2: a job with a short expiry is not leased behind another, whose handler could outlast it.
-//!   That depends on the whole expiry and not on what is left of it, because a backlog near its
-//!   expiry would otherwise lose its batches just when it needs them.
-//! - X3: the response says within what time the jobs of the lease must start. A worker releases
+//! - X2: the response says within what time the jobs of the lease must start. A worker releases
 //!   the rest then, and the next pop applies X1.
 
 use queen_cycle_core::Round;
@@ -15,9 +12,7 @@ use queen_record::frame::FrameReader;
 use queen_record::ids::{Offset, PartitionId};
 use queen_state::internal::{JobNoteTable, NoteKey, NoteKind};
 
-/// An expiry below this is short (X2).
-const SHORT_US: i64 = 30_000_000;
-/// A worker always gets this time to start its jobs (X3). The oldest job of a backlog can have
+/// A worker always gets this time to start its jobs (X2). The oldest job of a backlog can have
 /// almost none left, and would make it release every lease.
 const START_MIN_US: i64 = 1_000_000;
 
@@ -30,7 +25,7 @@ pub(super) struct Expiries {
     pub(super) start_within_us: Option<i64>,
 }
 
-/// Unless a claim begins with expired jobs, ends it before the first job that may not be part of it.
+/// Unless a claim begins with expired jobs, ends it before the first expired job.
 pub(super) fn apply(
     round: &Round<'_>,
     (partition, group): (PartitionId, EngineGroup),
@@ -61,11 +56,9 @@ pub(super) fn apply(
             .take(delivered.hashes.len() - admitted - found.expired.len());
         for (offset, frame) in claimed {
             let expiry = Expiry::of(frame.headers, &name);
-            // The checkpoint is looked up only if it changes which jobs are delivered.
             let is_expired = expiry.is_some_and(|it| it.left_us(age_us) < 0);
-            let is_short = is_leased && expiry.is_some_and(|it| it.length_us < SHORT_US);
-            let is_exempt = (is_expired || is_short) && has_checkpoint(offset);
-            if admitted > 0 && (is_expired || is_short) && !is_exempt {
+            let is_exempt = is_expired && has_checkpoint(offset);
+            if admitted > 0 && is_expired && !is_exempt {
                 delivered.hashes.truncate(admitted);
                 return found;
             }

@@ -80,13 +80,13 @@ fn the_run_that_makes_up_for_an_outage_counts_from_the_newest_occurrence() {
 }
 
 #[test]
-fn only_a_job_with_a_long_expiry_is_leased_behind_another() {
+fn the_jobs_of_a_lease_must_start_within_the_shortest_expiry() {
     let cases = [
         ([None, None, None], (3, None)),
         ([Some(HOUR), Some(MINUTE), None], (3, Some(60))),
-        ([Some(5 * SECOND), None, Some(5 * SECOND)], (2, Some(5))),
-        ([None, Some(29 * SECOND), None], (1, None)),
-        ([Some(TENTH), Some(TENTH), None], (1, Some(1))),
+        ([Some(5 * SECOND), None, Some(5 * SECOND)], (3, Some(5))),
+        ([None, Some(29 * SECOND), None], (3, Some(29))),
+        ([Some(TENTH), Some(TENTH), None], (3, Some(1))),
     ];
     for (expiries, expected) in cases {
         let mut node = node();
