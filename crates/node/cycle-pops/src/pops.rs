@@ -7,6 +7,7 @@ mod expiry;
 mod filtered;
 mod groups;
 mod lease_ids;
+mod only_delivery;
 mod rotation;
 mod waiters;
 

@@ -13,7 +13,7 @@ use queen_planner_ingest::overlay::QueueView;
 use queen_qlog::{Damage, StoredRecord};
 
 use super::expiry::{self, Expiries};
-use super::{PendingPop, Pops, conflates, is_recommended, start_of};
+use super::{PendingPop, Pops, conflates, is_recommended, only_delivery, start_of};
 
 /// Partitions of one pop at most, where each gives one message.
 const CONFLATED_MAX: u32 = 1000;
@@ -385,6 +385,9 @@ impl Pops {
                 None => LeaseTerms::Commit,
             };
             let terms = (now, delay_us, terms);
+            if !commits {
+                only_delivery::isolate_job(round, claim.partition, &mut delivered, &records);
+            }
             let Expiries { expired, start_within_us } =
                 expiry::apply(round, (claim.partition, group), &mut delivered, &records, !commits);
             let taken = round.engine.grant_unless_expired(

@@ -8,12 +8,13 @@ use crate::cluster::trio::eventually;
 
 const ALL: &str = "consumerGroup=g&subscriptionMode=all&batch=10&wait=true&timeout=60000";
 
-/// Leases the jobs 1, 2 and 3 of one partition.
+/// Leases the plain messages 1, 2 and 3 of one partition.
 fn leased(max_deliveries: u32) -> (Rig, Vec<Value>) {
     let mut rig = with_jobs(&[]);
     rig.configure("q", &json!({"maxDeliveries": max_deliveries}));
     for id in ["1", "2", "3"] {
-        rig.enqueue("acme/1", id, &json!({}));
+        let item = json!({"queue": "q", "partition": "acme/1", "transactionId": id, "payload": {}});
+        rig.client.post("/api/v1/push", &json!({"items": [item]}));
     }
     let jobs = rig.pop("q", ALL);
     (rig, jobs)
@@ -66,4 +67,16 @@ fn an_interrupted_batch_is_split() {
     let (mut rig, jobs) = leased(1);
     rig.interrupt("release", &jobs[2]);
     assert_eq!(rig.next_attempts(), json!([["1", 2]]));
+}
+
+#[test]
+fn a_job_with_one_delivery_is_leased_alone_and_so_does_not_run_again() {
+    let mut rig = with_jobs(&[]);
+    rig.configure("q", &json!({"maxDeliveries": 1, "leaseTime": 1}));
+    for id in ["1", "2"] {
+        rig.enqueue("acme/1", id, &json!({}));
+    }
+    assert_eq!(rig.next_attempts(), json!([["1", 1]]));
+    // The first lease expires, as that of a handler does which ignores its cancellation.
+    assert_eq!(rig.next_attempts(), json!([["2", 1]]));
 }
