@@ -409,6 +409,15 @@ async def test_a_row_with_a_kind_is_a_job_in_the_order_of_its_key(rig, client, u
     assert created["options"]["unorderedSpread"]
 
 
+async def test_a_job_whose_key_asks_for_no_order_is_sent(rig, url):
+    insert = "INSERT INTO outbox (queue, key, kind, payload) VALUES (%s, %s, 'bill', '1')"
+    for key in ["spread-3", "acme/spread-3"]:
+        rig.database.execute(insert, [rig.queue, key])
+    rig.start(url)
+    await rig.drained()
+    assert sorted(name.rstrip("0123456789") for name in await rig.arrived()) == ["acme/spread-", "spread-"]
+
+
 async def test_numbers_keep_their_digits(rig, proxy):
     insert = "INSERT INTO outbox (queue, key, payload) VALUES (%s, 'a', %s)"
     rig.database.execute(insert, [rig.queue, '{"n": 1e4300, "price": 0.10000000000000000001}'])

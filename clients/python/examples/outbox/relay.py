@@ -5,6 +5,7 @@ It reads DATABASE_URL, QUEEN_URL (one or more URLs, separated by commas), QUEEN_
 
 import logging
 import os
+import re
 import sys
 import time
 from collections.abc import Iterator, Sequence
@@ -92,7 +93,9 @@ def add(writes: Transaction, row: Row) -> None:
     if kind is None:
         writes.push(queue, Json(payload), partition=key, headers=headers)
     else:
-        writes.enqueue(JobKind(kind, object, queue=queue, partition=lambda _: key), Json(payload), headers=headers)
+        # Such a key asks for no order. A kind says that by having no partition.
+        partition = None if re.fullmatch("spread-[0-9]+", key) else lambda _: key
+        writes.enqueue(JobKind(kind, object, queue=queue, partition=partition), Json(payload), headers=headers)
 
 
 def send(queen: Client, rows: list[Row], name: str, claimed: dict[str, Any], version: int, pauses: Pauses) -> list[int]:
