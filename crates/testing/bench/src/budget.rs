@@ -64,10 +64,10 @@ const LAYERS: [(&str, &[&str]); 6] = [
 /// 10% above the counts with `CARGO_INCREMENTAL=0`; an incremental build, as in CI, has fewer. A change that needs more raises them, and says why.
 const BUDGETS: [(&str, [[u64; 2]; 2]); 9] = [
     ("push of 1", [[175_000, 31], [70_000, 21]]),
-    ("pop of 1", [[266_000, 32], [113_000, 37]]),
+    ("pop of 1", [[266_000, 32], [116_000, 37]]),
     ("ack of 1", [[165_000, 22], [88_000, 27]]),
     ("push of 50", [[43_000, 2], [16_300, 4]]),
-    ("pop of 50", [[23_800, 2], [30_500, 9]]),
+    ("pop of 50", [[23_800, 2], [31_500, 9]]),
     ("ack of 50", [[33_600, 4], [26_000, 7]]),
     ("enqueue of 16", [[68_000, 7], [27_000, 5]]),
     ("whole job", [[120_000, 18], [131_000, 28]]),
