@@ -164,8 +164,9 @@ fn only_a_pending_part_adds_to_a_sealed_batch() {
 #[test]
 fn a_handler_makes_a_batch_across_its_checkpoints() {
     let mut rig = with_jobs(&[]);
-    rig.add(&json!({}));
-    rig.add(&json!({}));
+    // These IDs are in different partitions, so that both jobs can be leased.
+    rig.add(&json!({"transactionId": "a"}));
+    rig.add(&json!({"transactionId": "order-1"}));
     let [first, rerun] = [rig.take(), rig.take()];
     let jobs = [finishing(&json!({"parts": parts(0..2, &json!({}))}))];
     rig.note(
