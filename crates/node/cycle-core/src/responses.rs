@@ -8,6 +8,9 @@ use queen_qlog::StoredRecord;
 use queen_record::ids::{Offset, PartitionId, Uuid};
 use tokio::sync::oneshot;
 
+/// The error of a call under a lease that has ended. Clients match on this text.
+pub const LEASE_LOST: &str = "invalid or expired lease";
+
 /// The channel of a command's response.
 pub type Reply<T> = oneshot::Sender<Result<T, CallError>>;
 

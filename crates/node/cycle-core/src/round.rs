@@ -4,7 +4,7 @@ use queen_api::CallError;
 use queen_clock::Calendar;
 use queen_lookup::Reader;
 use queen_model::Features;
-use queen_model::{Entry, Flags};
+use queen_model::{Entry, Flag, Flags};
 use queen_planner::consume::Engine;
 use queen_planner_ingest::catalog::Catalog;
 use queen_planner_ingest::draft::{Draft, Route};
@@ -84,6 +84,14 @@ impl<'r> Round<'r> {
     /// What this plan may use. Its entry raises the cluster version if that is needed.
     pub fn features(&self) -> Features {
         Features::of(self.plans.cluster_version(self.state))
+    }
+
+    /// Checks a switch, as this plan leaves it.
+    ///
+    /// # Errors
+    /// It is turned off.
+    pub fn require(&self, flag: Flag) -> Result<(), CallError> {
+        if self.flags.is_on(flag) { Ok(()) } else { Err(CallError::Disabled(flag)) }
     }
 
     /// Whether the draft has reached the size at which a plan takes no further work.

@@ -7,9 +7,19 @@ use queen_model::INTERNAL_TENANT;
 use queen_ops::kv::{KvAction, KvOp, KvRead, KvResult};
 use queen_planner_ingest::kv;
 use queen_record::ids::Tenant;
+use queen_state::State;
 use queen_state::internal::{InternalTable, ListedTable, Prefix, RowChange};
 
 use crate::Round;
+
+/// The memory of a row besides its key and value.
+const ROW_OVERHEAD_BYTES: u64 = 128;
+
+/// The memory that the stored outcomes of one owner's idempotency keys and enqueues take.
+pub fn bytes_of_outcomes(state: &State, owner: Tenant) -> u64 {
+    let stored = state.kv_totals(owner);
+    stored.bytes + stored.rows * ROW_OVERHEAD_BYTES
+}
 
 /// A row as this plan leaves it. It has not expired.
 pub struct PlannedRow<T> {

@@ -3,11 +3,9 @@
 mod appended;
 mod claims;
 mod declared;
-mod expiry;
 mod filtered;
 mod groups;
 mod lease_ids;
-mod only_delivery;
 mod rotation;
 mod waiters;
 

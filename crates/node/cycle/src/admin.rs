@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use queen_api::{Configured, Extended, GroupDeleted, LeaseExtension, QueueChange, Renewed};
 use queen_cycle_core::{Reply, Round};
+use queen_cycle_jobs::notes::JobNotes;
 use queen_cycle_pops::filters::{self, GroupName};
 use queen_cycle_pops::{Scans, consumption};
-use queen_cycle_writes::{JobNotes, delete_kafka_rows, remove_letter};
+use queen_cycle_transactions::{delete_kafka_rows, remove_letter};
 use queen_model::OptionChanges;
 use queen_model::{PassReason, Refusal};
 use queen_planner::consume::Place;

@@ -2,7 +2,7 @@
 
 use queen_cycle_core::Round;
 use queen_cycle_pops::{filters, groups};
-use queen_cycle_writes::{AckFact, Fact, PushReply, claim_quiet, request_digest, set_flags};
+use queen_cycle_transactions::{AckFact, Fact, PushReply, claim_quiet, request_digest, set_flags};
 use queen_lookup::{Answer, FilterAnswer, Found};
 
 use crate::planners::Planners;

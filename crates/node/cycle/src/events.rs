@@ -6,7 +6,7 @@ use std::task::Waker;
 
 use parking_lot::Mutex;
 use queen_cycle_core::{Ready, Reply, Round};
-use queen_cycle_writes::{PartAnswer, PushReply, Writer};
+use queen_cycle_transactions::{PartAnswer, PushReply, Writer};
 use queen_planner::consume::DeliveryEvent;
 use queen_planner_ingest::push::PushPart;
 use queen_record::ids::{PartitionId, Tenant};

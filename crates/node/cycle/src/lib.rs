@@ -59,12 +59,15 @@ use planners::Planners;
 pub use throttle::EncodedPatched;
 pub use upkeep::RetentionDone;
 // This crate is the cycle's only entry point, so it has the types of its commands and responses.
-pub use queen_cycle_core::{ClaimData, CycleLimits, PopGranted, Reply, hash_window_s};
+pub use queen_cycle_core::{
+    ClaimData, CycleLimits, PopGranted, Reply, codec, hash_window_s, note_leaders,
+};
+pub use queen_cycle_jobs::batches::{BatchCommand, ImportedBatches, ImportedPart};
 pub use queen_cycle_pops::FilterStats;
-pub use queen_cycle_writes::{
-    AckDoneItem, BatchCommand, FlagsCommand, ImportStep, ImportedBatches, ImportedPart, KvCommand,
-    Missing, PartAnswer, PreparedTransaction, Pushed, RegisterCommand, ReplayedLetter,
-    TimerChanges, TransactionOutcome, Writes, codec, note_leaders, take_spare_parts, wants_digest,
+pub use queen_cycle_transactions::{
+    AckDoneItem, FlagsCommand, ImportStep, KvCommand, Missing, PartAnswer, PreparedTransaction,
+    Pushed, RegisterCommand, ReplayedLetter, TimerChanges, TransactionOutcome, Writes,
+    take_spare_parts, wants_digest,
 };
 pub use queen_tallies::{Tallies, TimersFired};
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use queen_cycle_core::{Context, Plans, is_rise_to_floor};
 use queen_cycle_pops::Pops;
-use queen_cycle_writes::Writer;
+use queen_cycle_transactions::Writer;
 use queen_model::{Entry, Flags};
 use queen_planner_ingest::ephemeral::EphemeralOverlay;
 use queen_record::ids::{EntryIndex, Micros};

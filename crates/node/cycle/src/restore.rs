@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 
 use queen_cycle_core::Round;
-use queen_cycle_writes::Writer;
+use queen_cycle_transactions::Writer;
 use queen_lookup::{Reader, overdue};
 use queen_model::{Effect, Entry, LinkEffect};
 use queen_ops::kv::KvOp;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use queen_api::Ack;
 use queen_cycle_core::{Round, Table};
-use queen_cycle_writes::default_group_of_query;
+use queen_cycle_transactions::default_group_of_query;
 use queen_lookup::{ClaimAnswer, ClaimLookup, ClaimRoom, Lookup, Weight};
 use queen_planner_ingest::consume::{Claim, ClaimFrom};
 use queen_record::ids::{PartitionId, Tenant};

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use queen_api::PopTarget;
 use queen_cycle_core::Round;
+use queen_cycle_jobs::expiry;
 use queen_lookup::{ClaimRead, ClaimRoom, Reader, Weight};
 use queen_model::{Append, AppendPayload, Effect};
 use queen_model::{DeliveryEffect, ExtensionEffect};
@@ -23,7 +24,7 @@ use smallvec::SmallVec;
 
 use super::claims::{Attempt, PendingClaim, json_weight, view_of};
 use super::waiters::Place;
-use super::{PendingPop, Pops, declared, expiry};
+use super::{PendingPop, Pops, declared};
 
 /// What a plan appends to one partition.
 struct Appended {

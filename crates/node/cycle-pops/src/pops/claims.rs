@@ -5,6 +5,8 @@ use queen_api::{
     escaped_len,
 };
 use queen_cycle_core::{ClaimData, LastOf, PopGranted, Ready, Round};
+use queen_cycle_jobs::expiry::{self, Expiries};
+use queen_cycle_jobs::only_delivery;
 use queen_lookup::{ClaimAnswer, ClaimLookup, ClaimRead, ClaimRoom, FilterRead, Lookup, Weight};
 use queen_planner::consume::{ClaimRequest, Delivered, EngineGroup, LeaseTerms, Taken};
 use queen_planner_ingest::catalog::Catalog;
@@ -12,8 +14,7 @@ use queen_planner_ingest::consume::{Claim, ClaimFrom, Start};
 use queen_planner_ingest::overlay::QueueView;
 use queen_qlog::{Damage, StoredRecord};
 
-use super::expiry::{self, Expiries};
-use super::{PendingPop, Pops, conflates, is_recommended, only_delivery, start_of};
+use super::{PendingPop, Pops, conflates, is_recommended, start_of};
 
 /// Partitions of one pop at most, where each gives one message.
 const CONFLATED_MAX: u32 = 1000;

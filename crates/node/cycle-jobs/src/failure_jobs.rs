@@ -1,0 +1,88 @@
+//! Enqueues the failure job of a dead letter, as a timer in the entry that files the letter.
+
+use queen_cycle_core::Round;
+use queen_model::{DlqInsert, PartitionTraits, TimerOptions};
+use queen_ops::timer::TimerAction;
+use queen_planner::consume::FailedJob;
+use queen_record::headers::{HeaderError, Headers, KIND_HEADER, is_reserved, own};
+use queen_state::{Queue, State};
+
+use crate::timers::Timers;
+
+/// Whether a header stays when there is no room for all.
+pub(crate) fn is_essential(name: &str) -> bool {
+    name == KIND_HEADER || is_reserved(name)
+}
+
+/// Enqueues the failure jobs of this plan. Call it after the last step that can file a dead letter.
+pub fn enqueue(round: &mut Round<'_>, timers: &mut Timers) {
+    for job in round.engine.take_failed_jobs() {
+        let letter = &job.letter;
+        let Some((partition, traits)) = place(round, letter) else { continue };
+        let headers = match headers(&job) {
+            Ok(headers) => headers,
+            Err(error) => {
+                tracing::error!(queue = letter.queue, letter = %letter.id, "cannot enqueue a failure job: {error}");
+                continue;
+            }
+        };
+        let FailedJob { letter, metadata, .. } = job;
+        let action = TimerAction::Set {
+            delay_us: 0,
+            partition,
+            payload: letter.payload,
+            encrypted: letter.encrypted,
+            is_raw: false,
+            transaction_id: letter.transaction_id,
+            producer_sub: metadata.producer_sub,
+        };
+        let options = TimerOptions { schedule: None, headers, job: Some(traits) };
+        timers.set_own(round, (letter.tenant, &letter.queue), (action, options), round.now);
+    }
+}
+
+/// The partition of the failure job. `None` if the job's own is being deleted, because the timer
+/// would create it again.
+fn place(round: &Round<'_>, letter: &DlqInsert) -> Option<(String, PartitionTraits)> {
+    let state = round.state;
+    round.queue_of_partition(letter.tenant, letter.partition)?;
+    let row = state.partition(letter.partition)?;
+    let (queue, name) = (state.queue_by_number(row.queue)?, state.partition_name(row));
+    let is_erased = state.erasures().any(|it| {
+        (it.erasure.tenant, &it.erasure.queue) == (letter.tenant, &letter.queue)
+            && it.erasure.partitions.is_some_and(|scope| scope.covers(name))
+    });
+    if is_erased {
+        return None;
+    }
+    if !queue.group(&letter.group).map_or(row.traits.conflates, |it| it.conflates_in(row)) {
+        return Some((name.to_owned(), row.traits));
+    }
+    // There, it would replace a newer job, or be replaced by one.
+    let own = format!(
+        "{}spread-one-{:032x}",
+        customer_prefix(state, queue, name),
+        u128::from_le_bytes(letter.id.0)
+    );
+    Some((own, PartitionTraits { conflates: true, expires: false, priority: row.traits.priority }))
+}
+
+/// The customer key of a partition with its separator, or an empty text.
+fn customer_prefix<'n>(state: &State, queue: &Queue, partition: &'n str) -> &'n str {
+    let end = state.key_rule(queue).separator.and_then(|it| Some(partition.find(&it)? + it.len()));
+    partition.get(..end.unwrap_or(0)).unwrap_or_default()
+}
+
+/// The failed job's own headers, and what the broker says about its failure.
+fn headers(FailedJob { letter, metadata, is_expired }: &FailedJob) -> Result<Headers, HeaderError> {
+    let (block, id) = (metadata.headers.block(), letter.id.to_string());
+    let mut added = vec![
+        (KIND_HEADER, block.get(own::ON_FAILURE).unwrap_or_default()),
+        (own::FAILED_KIND, block.get(KIND_HEADER).unwrap_or_default()),
+        (own::GROUP, &*letter.group),
+        (own::LETTER, &*id),
+        (own::ERROR, &*letter.error),
+    ];
+    added.extend(is_expired.then_some((own::EXPIRED, "")));
+    block.edited(|name| !is_reserved(name), &added).or_else(|_| block.edited(|_| false, &added))
+}
