@@ -58,7 +58,7 @@ impl<N: Node> Service<N> {
         let command = |reply| Command::Kv(KvCommand { tenant, ops, request, reply });
         let mut outcome = self.call(deadline, command).await?;
         if has_results {
-            queen_views::open_results(&self.data.views, outcome.values_mut())?;
+            queen_views_jobs::open_results(&self.data.views, outcome.values_mut())?;
         }
         Ok(outcome)
     }

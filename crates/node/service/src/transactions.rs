@@ -7,7 +7,7 @@ use queen_api::{
 };
 use queen_cycle::{Command, PartAnswer, PreparedTransaction, TransactionOutcome};
 use queen_record::ids::Tenant;
-use queen_views::open_results;
+use queen_views_jobs::open_results;
 
 use crate::handed::{Handed, push_answer};
 use crate::prepare::sealed;

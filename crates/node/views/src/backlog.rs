@@ -14,8 +14,9 @@ use crate::Views;
 
 /// One partition under the lock, with the start offsets of its groups.
 #[derive(Clone, Copy)]
-pub(crate) struct Backlogs<'s> {
-    pub(super) at: At<'s>,
+pub struct Backlogs<'s> {
+    /// The partition.
+    pub at: At<'s>,
     groups: &'s Groups<'s>,
     starts: &'s Starts,
 }
@@ -38,7 +39,7 @@ impl<'s> Backlogs<'s> {
     }
 
     /// `None` if the group does not read the partition.
-    pub(super) fn of_group(self, group: &Group, now: Micros) -> Option<GroupBacklog> {
+    pub fn of_group(self, group: &Group, now: Micros) -> Option<GroupBacklog> {
         let At { state, id, row, .. } = self.at;
         Some(state.backlog_at(group, (id, row), self.done(group)?, now))
     }
@@ -107,7 +108,7 @@ pub(super) fn all(
 }
 
 /// Visits these partitions of the queue under one hold of the lock.
-pub(super) fn some(
+pub fn some(
     views: &Views,
     target: &Target,
     ids: &[PartitionId],
@@ -148,7 +149,7 @@ pub(super) fn selected(
 }
 
 /// The only partition that a query and its scope can select.
-pub(super) fn only_name<'a>(partition: Option<&'a str>, scope: &'a Partitions) -> Option<&'a str> {
+pub fn only_name<'a>(partition: Option<&'a str>, scope: &'a Partitions) -> Option<&'a str> {
     match scope {
         Partitions::One(name) => partition.or(Some(name)),
         _ => partition,

@@ -2,14 +2,14 @@
 
 use std::sync::{Arc, OnceLock};
 
-use parking_lot::RwLock;
-use queen_api::{CallError, JobReport, PopRequest, ResultLog};
+use parking_lot::{RwLock, RwLockReadGuard};
+use queen_api::{CallError, JobReport, LastPoll, PopRequest, ResultLog};
 use queen_clock::LeaderClock;
 use queen_lookup::Reader;
 use queen_model::Entry;
 use queen_qlog::Damage;
-use queen_record::ids::Uuid;
-use queen_state::State;
+use queen_record::ids::{Micros, Uuid};
+use queen_state::{Queue, State};
 
 use crate::polls::{Poll, Polls};
 use crate::recent::{PageLimits, Recent};
@@ -69,6 +69,31 @@ impl Views {
         }
     }
 
+    /// Locks the applied state. No entry is applied until the guard is dropped.
+    pub fn read_state(&self) -> RwLockReadGuard<'_, State> {
+        self.state.read()
+    }
+
+    /// The reader of the queue logs.
+    pub fn reader(&self) -> &Reader {
+        &self.reader
+    }
+
+    /// The node's current time.
+    pub fn now(&self) -> Micros {
+        self.clock.now()
+    }
+
+    /// The recent results of jobs; `None` before [`Self::set_results`].
+    pub fn results(&self) -> Option<&dyn ResultLog> {
+        self.results.get().map(Arc::as_ref)
+    }
+
+    /// When a consumer of the group last polled for this partition.
+    pub fn last_poll(&self, queue: &Queue, group: &str, partition: &str) -> LastPoll {
+        self.polls.last(queue, group, Some(partition))
+    }
+
     /// Call after each applied entry, to keep the index of recent writes current.
     pub fn applied(&self, state: &State, entry: &Entry) {
         self.recent.applied(state, entry);
@@ -110,7 +135,7 @@ impl Views {
     }
 
     /// Data that cannot be served: an error to the caller, a flag in the node's health.
-    pub(crate) fn damaged_read(&self, damage: impl Into<Damage>) -> CallError {
+    pub fn damaged_read(&self, damage: impl Into<Damage>) -> CallError {
         let _fatal = queen_api::panic::fatal();
         self.storage.report_damage(damage.into())
     }

@@ -73,7 +73,7 @@ fn key_delays(cursor: &Cursor, from: Offset) -> u32 {
 }
 
 /// What a cursor knows of a message that it has not passed. `worker` took its last lease.
-pub(crate) fn attempts(views: &Views, at: At<'_>, group: &Group, offset: Offset) -> Attempts {
+pub fn attempts(views: &Views, at: At<'_>, group: &Group, offset: Offset) -> Attempts {
     let mut attempts = Attempts::default();
     let Some(cursor) = at.state.cursor_at(at.id, group.number, offset) else { return attempts };
     let log = at.state.group_log(&group.name, (at.id, at.row));

@@ -129,7 +129,7 @@ fn report(
 }
 
 /// `None` if the group does not read the partition.
-pub(crate) fn group_report(
+pub fn group_report(
     views: &Views,
     backlogs: Backlogs<'_>,
     group: &Group,

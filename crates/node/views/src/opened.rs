@@ -12,7 +12,7 @@ use crate::Views;
 ///
 /// # Errors
 /// It does not open.
-pub(crate) fn opened(
+pub fn opened(
     views: &Views,
     (data, encrypted): (&Bytes, bool),
     place: impl FnOnce() -> String,
@@ -39,6 +39,6 @@ impl Views {
 }
 
 /// A message's place as it is told to a person.
-pub(crate) fn place(queue: &str, partition: &str, offset: i64) -> String {
+pub fn place(queue: &str, partition: &str, offset: i64) -> String {
     format!("queue {queue}, partition {partition}, offset {offset}")
 }

@@ -31,9 +31,11 @@ pub(crate) fn last_claimed(at: At<'_>, group: &Group, done: i64) -> i64 {
 
 /// A range of a partition to which the delivery rule applies by itself.
 #[derive(Clone, Copy)]
-pub(crate) struct CursorPart<'s> {
-    pub(crate) log: GroupLog<'s>,
-    pub(crate) progress: Progress<'s>,
+pub struct CursorPart<'s> {
+    /// The messages of its range.
+    pub log: GroupLog<'s>,
+    /// The group's progress in its range.
+    pub progress: Progress<'s>,
     /// The row with its lease and its failures.
     pub(crate) cursor: Option<&'s Cursor>,
     pub(crate) is_head: bool,
@@ -49,7 +51,8 @@ impl<'s> CursorPart<'s> {
         self.verdict.unwrap_or_else(|| self.log.next(&self.progress, terms))
     }
 
-    pub(crate) fn first(&self) -> Offset {
+    /// The offset of its next job.
+    pub fn first(&self) -> Offset {
         self.log.first(self.progress.wanted)
     }
 
@@ -61,7 +64,8 @@ impl<'s> CursorPart<'s> {
         self.progress.failure(self.first())
     }
 
-    pub(crate) fn live_lease(&self, now: Micros) -> Option<&'s Lease> {
+    /// Its lease, unless that has expired.
+    pub fn live_lease(&self, now: Micros) -> Option<&'s Lease> {
         self.cursor?.live_lease(now)
     }
 
@@ -78,7 +82,7 @@ impl<'s> CursorPart<'s> {
 }
 
 /// All parts of one cursor at one time.
-pub(crate) struct CursorParts<'s> {
+pub struct CursorParts<'s> {
     log: GroupLog<'s>,
     spans: &'s [(Offset, Cursor)],
     /// A delivery from before `unorderedSpread` was set. The next pop makes it a span.
@@ -136,7 +140,7 @@ impl<'s> CursorParts<'s> {
     }
 
     /// For a group whose first pending message is `first`.
-    pub(crate) fn of(at: At<'s>, group: &'s Group, first: Offset, now: Micros) -> Self {
+    pub fn of(at: At<'s>, group: &'s Group, first: Offset, now: Micros) -> Self {
         Self::new(at, &group.name, Some(group.number), first.0.cast_signed() - 1, now)
     }
 
@@ -170,14 +174,14 @@ impl<'s> CursorParts<'s> {
     }
 
     /// The part that has an open job.
-    pub(crate) fn holding(&self, job: Offset) -> CursorPart<'s> {
+    pub fn holding(&self, job: Offset) -> CursorPart<'s> {
         let has_job = |part: &CursorPart<'_>| (part.progress.wanted..part.log.end()).contains(&job);
         self.iter().find(has_job).unwrap_or(self.head)
     }
 
     /// The part that an unblock would choose: of those that have failed, the oldest that is held,
     /// that waits, or that runs. Without one, it is the oldest.
-    pub(crate) fn shown(&self) -> CursorPart<'s> {
+    pub fn shown(&self) -> CursorPart<'s> {
         if self.is_ordered() {
             return self.head;
         }
@@ -195,7 +199,7 @@ impl<'s> CursorParts<'s> {
     }
 
     /// Why the partition starts no new job.
-    pub(crate) fn stop(&self) -> Option<Stop> {
+    pub fn stop(&self) -> Option<Stop> {
         if self.spans.is_empty() { None } else { self.intake().stop(self.is_unordered) }
     }
 

@@ -35,16 +35,18 @@ pub(crate) enum Urgency {
 
 /// The next message of a group in a partition.
 #[derive(Clone, Copy)]
-pub(crate) struct Head<'s> {
+pub struct Head<'s> {
     /// `None` if no group reads the partition yet.
-    pub(crate) group: Option<&'s Group>,
-    pub(crate) offset: Offset,
+    pub group: Option<&'s Group>,
+    /// Its offset in the partition.
+    pub offset: Offset,
     /// When it was appended, if the log has been asked.
-    pub(crate) appended: Option<Micros>,
+    pub appended: Option<Micros>,
 }
 
 impl<'s> Head<'s> {
-    pub(crate) fn new(group: &'s Group, offset: Offset) -> Self {
+    /// A head whose append time has not been read.
+    pub fn new(group: &'s Group, offset: Offset) -> Self {
         Self { group: Some(group), offset, appended: None }
     }
 
@@ -60,9 +62,9 @@ impl<'s> Head<'s> {
 
 /// Why a [`Head`] waits.
 #[derive(Clone, Copy)]
-pub(crate) struct Wait<'s> {
+pub struct Wait<'s> {
     /// `Ready` if a pop would get it, whether or not anybody polls.
-    pub(crate) reason: LagReason,
+    pub reason: LagReason,
     pub(crate) failure: Option<&'s Failure>,
     expired_leases: u32,
     /// Whether it is a backoff that a handler has asked for, without an error.
@@ -114,7 +116,7 @@ impl Wait<'_> {
 
 /// Explains waits at one time. It reads the limits of each group once.
 #[derive(Default)]
-pub(crate) struct Reasons {
+pub struct Reasons {
     now: Micros,
     queues: BTreeMap<QueueNumber, QueueThrottles>,
 }
@@ -127,7 +129,8 @@ struct QueueThrottles {
 }
 
 impl Reasons {
-    pub(crate) fn new(now: Micros) -> Self {
+    /// Explains the waits at `now`.
+    pub fn new(now: Micros) -> Self {
         Self { now, queues: BTreeMap::new() }
     }
 
@@ -156,7 +159,7 @@ impl Reasons {
     }
 
     /// Why the first job of a part waits. `stop` is that of its partition.
-    pub(crate) fn of_part<'s>(
+    pub fn of_part<'s>(
         &mut self,
         views: &Views,
         at: At<'s>,

@@ -5,7 +5,7 @@ use queen_api::{DeliveryStatus, QUEUE_MODE, SkipReason};
 /// Combines the statuses of the groups that read a partition. The named groups decide, and queue mode only if none of them
 /// receives the message.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Tally {
+pub struct Tally {
     named: Option<DeliveryStatus>,
     /// Whether the message is a replay that some group does not receive.
     is_addressed: bool,
@@ -16,11 +16,8 @@ pub(crate) struct Tally {
 }
 
 impl Tally {
-    pub(crate) fn add(
-        &mut self,
-        group: &str,
-        (status, reason): (DeliveryStatus, Option<SkipReason>),
-    ) {
+    /// Adds the status of one group.
+    pub fn add(&mut self, group: &str, (status, reason): (DeliveryStatus, Option<SkipReason>)) {
         let is_for_another = reason == Some(SkipReason::OtherGroup);
         self.is_addressed |= is_for_another;
         if group == QUEUE_MODE {
@@ -34,7 +31,8 @@ impl Tally {
         }
     }
 
-    pub(crate) fn status(&self, is_cancelled: bool, has_dead_letter: bool) -> DeliveryStatus {
+    /// The combined status. A cancellation or a dead letter overrides the groups.
+    pub fn status(&self, is_cancelled: bool, has_dead_letter: bool) -> DeliveryStatus {
         match (self.named, self.queue_mode) {
             _ if is_cancelled => DeliveryStatus::Cancelled,
             _ if has_dead_letter => DeliveryStatus::DeadLetter,

@@ -64,7 +64,7 @@ pub(crate) fn message_at(
 }
 
 /// A record that counts against the budget of all reads until it is dropped.
-pub(crate) struct ReservedRecord<'a> {
+pub struct ReservedRecord<'a> {
     pub(crate) record: StoredRecord,
     _reservation: Reservation<'a>,
 }
@@ -78,7 +78,7 @@ impl Deref for ReservedRecord<'_> {
 }
 
 /// The record that holds an offset, or the first one after it.
-pub(crate) fn record_at(
+pub fn record_at(
     views: &Views,
     log: LogId,
     id: PartitionId,

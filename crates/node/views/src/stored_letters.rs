@@ -61,12 +61,12 @@ pub(crate) fn load_from(
 }
 
 /// The error text of a dead letter; `None` if it has been removed meanwhile.
-pub(crate) fn load_error(views: &Views, entry: &LetterEntry) -> Result<Option<String>, CallError> {
+pub fn load_error(views: &Views, entry: &LetterEntry) -> Result<Option<String>, CallError> {
     Ok(load_rows(views, std::slice::from_ref(entry))?.pop().map(|(found, _)| found.letter.error))
 }
 
 /// The metadata of a dead letter, if it has any.
-pub(crate) fn load_metadata(
+pub fn load_metadata(
     views: &Views,
     entry: &LetterEntry,
 ) -> Result<Option<MessageMetadata>, CallError> {
@@ -74,10 +74,7 @@ pub(crate) fn load_metadata(
 }
 
 /// The position and the transaction ID of each dead letter that still exists.
-pub(crate) fn load_ids(
-    views: &Views,
-    entries: &[LetterEntry],
-) -> Result<Vec<(i64, String)>, CallError> {
+pub fn load_ids(views: &Views, entries: &[LetterEntry]) -> Result<Vec<(i64, String)>, CallError> {
     let letters = load_rows(views, entries)?.into_iter().map(|(found, _)| found.letter);
     Ok(letters.map(|letter| (letter.offset, letter.transaction_id)).collect())
 }

@@ -17,15 +17,18 @@ const PARTITIONS_PER_HOLD_MIN: usize = 8;
 
 /// A queue to walk. One of the same name that was made meanwhile is another one.
 #[derive(Clone, Debug)]
-pub(crate) struct Target {
-    pub(crate) tenant: Tenant,
-    pub(crate) name: Arc<str>,
+pub struct Target {
+    /// The queue's tenant.
+    pub tenant: Tenant,
+    /// The queue's name.
+    pub name: Arc<str>,
     number: QueueNumber,
     pub(super) focus: Focus,
 }
 
 impl Target {
-    pub(crate) fn of(queue: &Queue) -> Self {
+    /// The target for a walk over this queue and all its groups.
+    pub fn of(queue: &Queue) -> Self {
         Self {
             tenant: queue.tenant,
             name: queue.name.clone(),
@@ -40,12 +43,12 @@ impl Target {
     }
 
     /// The queue of this name, as it is now.
-    pub(crate) fn find(views: &Views, tenant: Tenant, name: &str) -> Option<Self> {
+    pub fn find(views: &Views, tenant: Tenant, name: &str) -> Option<Self> {
         views.state.read().queue(tenant, name).map(Self::of)
     }
 
     /// The queue, unless it was deleted.
-    pub(crate) fn queue<'s>(&self, state: &'s State) -> Option<&'s Queue> {
+    pub fn queue<'s>(&self, state: &'s State) -> Option<&'s Queue> {
         state.queue(self.tenant, &self.name).filter(|queue| queue.number == self.number)
     }
 
@@ -55,29 +58,34 @@ impl Target {
     }
 
     /// Routes to its logs.
-    pub(crate) fn route(&self) -> QueueId {
+    pub fn route(&self) -> QueueId {
         queue_id(self.tenant, &self.name)
     }
 }
 
 /// One partition under the lock.
 #[derive(Clone, Copy)]
-pub(crate) struct At<'s> {
-    pub(crate) state: &'s State,
-    pub(crate) queue: &'s Queue,
-    pub(crate) id: PartitionId,
-    pub(crate) row: &'s Partition,
+pub struct At<'s> {
+    /// The locked state.
+    pub state: &'s State,
+    /// The partition's queue.
+    pub queue: &'s Queue,
+    /// The partition's ID.
+    pub id: PartitionId,
+    /// The partition's row.
+    pub row: &'s Partition,
 }
 
 impl<'s> At<'s> {
-    pub(crate) fn name(&self) -> &'s str {
+    /// The partition's name.
+    pub fn name(&self) -> &'s str {
         self.state.partition_name(self.row)
     }
 }
 
 /// Where a walk stands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Walked {
+pub enum Walked {
     /// At the end, or the queue is gone.
     Ended,
     /// The hold is over; the walk goes on at this partition.
@@ -91,7 +99,7 @@ pub(super) fn partitions_per_hold(groups: usize) -> usize {
 }
 
 /// Visits partitions from `from` on under one hold of the lock, at most `max`.
-pub(crate) fn hold(
+pub fn hold(
     views: &Views,
     target: &Target,
     from: PartitionId,

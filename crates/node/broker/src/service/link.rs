@@ -54,7 +54,7 @@ impl Broker {
                 };
                 drop(state);
                 if ops.iter().any(|op| op.namespace == queen_api::RESULTS_NAMESPACE) {
-                    queen_views::open_results(&data.views, outcome.values_mut())?;
+                    queen_views_jobs::open_results(&data.views, outcome.values_mut())?;
                 }
                 Ok(outcome)
             })

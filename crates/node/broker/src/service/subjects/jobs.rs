@@ -9,7 +9,7 @@ use queen_api::{
 };
 use queen_model::Batch;
 use queen_record::ids::{Tenant, Uuid};
-use queen_views::JobReads;
+use queen_views_jobs::JobReads;
 use tokio::time::{Instant, timeout_at};
 
 use crate::service::Broker;
@@ -47,7 +47,7 @@ impl Jobs for Broker {
     async fn stalled_batches(&self, tenant: Tenant) -> Result<Vec<(Batch, BatchStall)>, CallError> {
         self.shared
             .service
-            .read(move |data| Ok(queen_views::stalled_batches(&data.views, tenant)))
+            .read(move |data| Ok(queen_views_jobs::stalled_batches(&data.views, tenant)))
             .await
     }
 

@@ -26,7 +26,7 @@ impl Lookup for Broker {
 
     async fn find_job(&self, query: JobQuery) -> Result<JobPage, CallError> {
         let step = |query: JobQuery| {
-            self.shared.service.read(move |data| views::find_job(&data.views, &query))
+            self.shared.service.read(move |data| queen_views_jobs::find_job(&data.views, &query))
         };
         let page = step(query.clone()).await?;
         // The step has explained the waits with the last copy of the limits.
@@ -40,7 +40,10 @@ impl Lookup for Broker {
         tenant: Tenant,
         queries: Vec<OutcomeQuery>,
     ) -> Result<Vec<Option<Uncompleted>>, CallError> {
-        self.shared.service.read(move |data| views::outcomes(&data.views, tenant, &queries)).await
+        self.shared
+            .service
+            .read(move |data| queen_views_jobs::outcomes(&data.views, tenant, &queries))
+            .await
     }
 
     async fn running_jobs(
@@ -56,7 +59,9 @@ impl Lookup for Broker {
         }
         let service = &self.shared.service;
         service
-            .read(move |it| views::running_jobs(&it.views, tenant, &jobs, with_checkpoints))
+            .read(move |it| {
+                queen_views_jobs::running_jobs(&it.views, tenant, &jobs, with_checkpoints)
+            })
             .await
     }
 

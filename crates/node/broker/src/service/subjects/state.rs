@@ -59,7 +59,7 @@ impl State for Broker {
             let mut page = views::kv_page(&data.views, &query);
             if query.namespace == queen_api::RESULTS_NAMESPACE {
                 let values = page.rows.iter_mut().filter_map(|row| row.value.as_mut());
-                views::open_results(&data.views, values)?;
+                queen_views_jobs::open_results(&data.views, values)?;
             }
             Ok(page)
         };

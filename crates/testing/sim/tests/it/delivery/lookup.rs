@@ -37,7 +37,7 @@ pub(super) fn find_job(node: &Node, tenant: Tenant, id: &str) -> Vec<JobMatch> {
     id.clone_into(&mut query.transaction_id);
     let mut jobs = Vec::new();
     loop {
-        let page = queen_views::find_job(&node.views, &query).unwrap();
+        let page = queen_views_jobs::find_job(&node.views, &query).unwrap();
         jobs.extend(page.jobs);
         query.cursor = page.next;
         if query.cursor.is_none() {

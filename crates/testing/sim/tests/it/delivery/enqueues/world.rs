@@ -12,7 +12,7 @@ use queen_planner_ingest::push::PushVerdict;
 use queen_record::headers::{HeaderLimits, HeadersBuilder};
 use queen_record::ids::{Offset, PartitionId, Uuid};
 use queen_sim_node::node::EPOCH;
-use queen_views::JobReads;
+use queen_views_jobs::JobReads;
 
 use super::Case;
 use super::model::{Call, Job, Model};

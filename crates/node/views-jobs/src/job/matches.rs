@@ -10,17 +10,14 @@ use queen_api::{
 };
 use queen_record::ids::{Micros, Offset, Uuid};
 use queen_state::{Group, LetterEntry};
+use queen_views::backlog::{self, Backlogs};
+use queen_views::parts::CursorParts;
+use queen_views::reasons::{Head, Reasons};
+use queen_views::walk::{At, Target};
+use queen_views::{Tally, attempts, group_report, load_error, load_metadata};
 
 use super::{Partition, Step, stamp};
-use crate::backlog::{self, Backlogs};
-use crate::control::attempts;
 use crate::job_values::note;
-use crate::message::group_report;
-use crate::parts::CursorParts;
-use crate::reasons::{Head, Reasons};
-use crate::status::Tally;
-use crate::stored_letters::{load_error, load_metadata};
-use crate::walk::{At, Target};
 
 /// Bytes that are shown of a dead letter's error.
 const ERROR_BYTES_MAX: usize = 1024;
@@ -185,7 +182,7 @@ impl Step<'_> {
         };
         let mut heads = BTreeSet::new();
         if self.with(partition.id, has_delay) == Some(true) {
-            let now = self.views.clock.now();
+            let now = self.views.now();
             backlog::some(self.views, target, &[partition.id], |backlogs| {
                 for group in self.groups(backlogs.at) {
                     let Some(left) = backlogs.of_group(group, now) else { continue };
@@ -209,7 +206,7 @@ impl Step<'_> {
         times: &HeadTimes,
     ) -> Vec<GroupReport> {
         let at = backlogs.at;
-        let now = self.views.clock.now();
+        let now = self.views.now();
         let mut reasons = Reasons::new(now);
         let report = |group: &Group| {
             let mut report = group_report(self.views, backlogs, group, &[(offset, created)], now)?;
@@ -220,7 +217,7 @@ impl Step<'_> {
                 let part = parts.holding(offset);
                 let first = part.first().clamp(first, offset);
                 let head = Head { appended: times.get(&first).copied(), ..Head::new(group, first) };
-                let last_poll = self.views.polls.last(at.queue, &group.name, Some(at.name()));
+                let last_poll = self.views.last_poll(at.queue, &group.name, at.name());
                 let reason = match reasons.of_part(self.views, at, head, &part, parts.stop()).reason
                 {
                     LagReason::Ready if !last_poll.is_polling => LagReason::NoConsumer,

@@ -12,11 +12,10 @@ use queen_model::celery_task_of;
 use queen_record::frame::FrameReader;
 use queen_record::ids::{Micros, Offset, Uuid};
 use queen_state::{LetterEntry, Queue};
+use queen_views::walk::{At, Target};
+use queen_views::{load_ids, record_at};
 
 use super::{Partition, STEP, Step};
-use crate::stored::record_at;
-use crate::stored_letters::load_ids;
-use crate::walk::{At, Target};
 
 /// The transport's consumer group, and Celery's default queue.
 const CELERY: &str = "celery";

@@ -23,11 +23,10 @@ use queen_record::headers::HeaderBlock;
 use queen_record::headers::KIND_HEADER;
 use queen_record::headers::own;
 use queen_record::ids::{EntryIndex, LogId, Micros, Offset, PartitionId, TxHash, Uuid};
+use queen_views::backlog::only_name;
+use queen_views::walk::{self, At, Target, Walked};
+use queen_views::{Views, record_at, timeline};
 
-use crate::backlog::only_name;
-use crate::stored::record_at;
-use crate::walk::{self, At, Target, Walked};
-use crate::{Views, timeline};
 use history::History;
 
 /// The work of one step, in hashes, timers and dead letters that it compares.
@@ -136,7 +135,7 @@ impl<'a> Step<'a> {
         if let Some(name) = &self.query.queue {
             return BTreeSet::from([name.clone()]);
         }
-        let state = self.views.state.read();
+        let state = self.views.read_state();
         let existing = state.catalog().queues(self.query.tenant).map(|queue| &*queue.name);
         let awaited = state.timer_queues(self.query.tenant).map(|(name, _)| name);
         existing.chain(awaited).map(str::to_owned).collect()
@@ -157,7 +156,7 @@ impl<'a> Step<'a> {
             }
         };
         if let Some(name) = only_name(None, &self.query.scope) {
-            let state = self.views.state.read();
+            let state = self.views.read_state();
             let id = target.queue(&state).and_then(|queue| state.partition_named(queue, name));
             drop(state);
             if let Some(id) = id.filter(|id| *id >= from) {
@@ -198,7 +197,7 @@ impl<'a> Step<'a> {
 
     /// Reads a partition under the lock, unless it has been deleted.
     fn with<T>(&self, id: PartitionId, read: impl FnOnce(At<'_>) -> T) -> Option<T> {
-        let state = self.views.state.read();
+        let state = self.views.read_state();
         let row = state.partition(id)?;
         Some(read(At { state: &state, queue: state.queue_by_number(row.queue)?, id, row }))
     }
@@ -206,7 +205,7 @@ impl<'a> Step<'a> {
     fn partition(&self, target: &Target, at: At<'_>) -> Partition {
         Partition {
             id: at.id,
-            log: self.views.reader.qlog().log_of(target.route(), Some(at.id)),
+            log: self.views.reader().qlog().log_of(target.route(), Some(at.id)),
             hashed: at.row.hashes_start().0..at.row.next_offset().0,
             blank: JobMatch {
                 queue: target.name.to_string(),
@@ -359,7 +358,7 @@ impl<'a> Step<'a> {
         let _fatal = queen_api::panic::fatal();
         let entries = SeqRange { from: EntryIndex(0), to: EntryIndex(u64::MAX) };
         let offsets = Offset(offsets.start)..Offset(offsets.end);
-        let qlog = self.views.reader.qlog();
+        let qlog = self.views.reader().qlog();
         let found = qlog.find_hash(partition.log, partition.id, hash, entries, offsets);
         found.map_err(|error| self.views.damaged_read(error))
     }
@@ -367,7 +366,7 @@ impl<'a> Step<'a> {
     /// When a message was appended, if the log still has it.
     fn appended(&self, partition: &Partition, offset: Offset) -> Result<Option<Micros>, CallError> {
         let _fatal = queen_api::panic::fatal();
-        let place = self.views.reader.qlog().place_of(partition.log, partition.id, offset);
+        let place = self.views.reader().qlog().place_of(partition.log, partition.id, offset);
         Ok(place.map_err(|error| self.views.damaged_read(error))?.map(|place| place.created))
     }
 

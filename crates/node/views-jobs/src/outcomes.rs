@@ -5,9 +5,7 @@ use queen_lookup::Known;
 use queen_record::hash::queue_id;
 use queen_record::ids::{Micros, Tenant, Uuid};
 use queen_state::{LetterEntry, State};
-
-use super::stored_letters::load_error;
-use crate::Views;
+use queen_views::{Views, load_error};
 
 /// One answer for each query, which is `None` if the group has completed the message or still can.
 ///
@@ -19,7 +17,7 @@ pub fn outcomes(
     queries: &[OutcomeQuery],
 ) -> Result<Vec<Option<Uncompleted>>, CallError> {
     let answer = |query: &OutcomeQuery| {
-        let found = outcome(&views.state.read(), tenant, query, views.clock.now());
+        let found = outcome(&views.read_state(), tenant, query, views.now());
         let Some((outcome, letter)) = found else { return Ok(None) };
         if let Some(wanted) = query.message_id {
             let stored = match &letter {
@@ -46,19 +44,19 @@ fn stored_id(
 ) -> Result<Option<Uuid>, CallError> {
     let _fatal = queen_api::panic::fatal();
     let known = {
-        let state = views.state.read();
+        let state = views.read_state();
         let queue = state.queue(tenant, &query.queue);
         let partition = queue.and_then(|queue| state.partition_named(queue, &query.partition));
         partition.map(|id| Known::of(&state, id)).filter(|known| query.offset >= known.from)
     };
     let Some(known) = known else { return Ok(None) };
-    let log = views.reader.qlog().log_of(queue_id(tenant, &query.queue), Some(known.partition));
+    let log = views.reader().qlog().log_of(queue_id(tenant, &query.queue), Some(known.partition));
     let mut id = None;
-    let read = views.reader.read_frames(log, known.partition, &[query.offset], |_, frame| {
+    let read = views.reader().read_frames(log, known.partition, &[query.offset], |_, frame| {
         id = Some(frame.id);
         false
     });
-    let read = known.unless_overtaken(&views.state.read(), read);
+    let read = known.unless_overtaken(&views.read_state(), read);
     read.map(|()| id).map_err(|error| views.damaged_read(&error))
 }
 

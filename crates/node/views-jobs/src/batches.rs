@@ -6,8 +6,7 @@ use queen_api::BatchStall;
 use queen_model::{Batch, BatchNumber};
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant};
 use queen_state::{Cursor, Group, State};
-
-use crate::Views;
+use queen_views::Views;
 
 /// A batch that is unsealed for so long has probably lost its producer.
 const UNSEALED_S: i64 = 3600;
@@ -17,9 +16,9 @@ const BATCHES_PER_HOLD: usize = 256;
 /// The unfinished batches of a tenant that need attention, up to a limit.
 pub fn stalled_batches(views: &Views, tenant: Tenant) -> Vec<(Batch, BatchStall)> {
     let _fatal = queen_api::panic::fatal();
-    let (mut found, mut from, now) = (Vec::new(), Some(BatchNumber(0)), views.clock.now());
+    let (mut found, mut from, now) = (Vec::new(), Some(BatchNumber(0)), views.now());
     while let Some(first) = from.filter(|_| found.len() < FOUND_MAX) {
-        let state = views.state.read();
+        let state = views.read_state();
         let mut all = state.batches().from(first);
         let own = all.by_ref().take(BATCHES_PER_HOLD).map(|(_, batch)| batch);
         let open = own.filter(|it| it.tenant == tenant && it.finished.is_none() && !it.is_stub());

@@ -13,12 +13,12 @@ use queen_record::hash::tx_hash;
 use queen_record::ids::{EntryIndex, LogId, Micros, Offset, PartitionId, Tenant, Uuid};
 use queen_state::LetterEntry;
 use queen_state::internal::{EndedTimerKey, EndedTimerTable};
+use queen_views::{Views, load_metadata};
 use serde_json::value::RawValue;
 
 use super::state::{self, Message};
 use crate::job::stamp;
-use crate::stored_letters::load_metadata;
-use crate::{Views, open_results};
+use crate::open_results;
 
 /// The hashes that one read of the log compares.
 const HASHES_PER_READ: u64 = 1 << 16;
@@ -70,7 +70,7 @@ pub(super) struct Search<'a> {
 
 impl<'a> Search<'a> {
     pub(super) fn new(views: &'a Views, tenant: Tenant, job: &'a JobRead) -> Self {
-        Self { views, tenant, job, now: views.clock.now() }
+        Self { views, tenant, job, now: views.now() }
     }
 
     pub(super) fn run(&self) -> Result<Option<Found>, CallError> {
@@ -145,7 +145,7 @@ impl<'a> Search<'a> {
     }
 
     fn timer(&self, partition: &str) -> Option<Found> {
-        let state = self.views.state.read();
+        let state = self.views.read_state();
         let timers =
             state.timers_named(self.tenant, &self.job.queue, &self.job.id, Some(partition));
         let own = timers
@@ -161,7 +161,7 @@ impl<'a> Search<'a> {
 
     /// The latest timer that was cancelled or replaced.
     fn ended_timer(&self) -> Option<Found> {
-        let (JobRead { queue, id, kind, scope, .. }, state) = (self.job, self.views.state.read());
+        let (JobRead { queue, id, kind, scope, .. }, state) = (self.job, self.views.read_state());
         let rows: Vec<_> = if let Some((partition, kind)) = scope.only().zip(kind.as_deref()) {
             Vec::from_iter(state.row::<EndedTimerTable>(EndedTimerKey::new(
                 self.tenant,
@@ -193,12 +193,12 @@ impl<'a> Search<'a> {
     }
 
     fn log(&self, partition: &str) -> Option<Log> {
-        let state = self.views.state.read();
+        let state = self.views.read_state();
         let queue = state.queue(self.tenant, &self.job.queue)?;
         let id = state.partition_named(queue, partition)?;
         let row = state.partition(id)?;
         Some(Log {
-            id: self.views.reader.qlog().log_of(queue.route, Some(id)),
+            id: self.views.reader().qlog().log_of(queue.route, Some(id)),
             known: Known::of(&state, id),
             removed: row.hashes_start()..row.log_start(),
             retained: row.log_start()..row.next_offset(),
@@ -252,8 +252,13 @@ impl<'a> Search<'a> {
     fn hashes(&self, log: &Log, offsets: Range<Offset>) -> Result<Vec<FoundHash>, CallError> {
         let (hash, entries) =
             (tx_hash(&self.job.id), SeqRange { from: EntryIndex(0), to: EntryIndex(u64::MAX) });
-        let found =
-            self.views.reader.qlog().find_hash(log.id, log.known.partition, hash, entries, offsets);
+        let found = self.views.reader().qlog().find_hash(
+            log.id,
+            log.known.partition,
+            hash,
+            entries,
+            offsets,
+        );
         found.map_err(|error| self.views.damaged_read(error))
     }
 
@@ -262,7 +267,7 @@ impl<'a> Search<'a> {
         let (partition, offset) = (log.known.partition, hit.offset);
         let message = Message { partition, offset, created: hit.created };
         let (standing, letter) = {
-            let state = self.views.state.read();
+            let state = self.views.read_state();
             let Some(standing) = state::of_message(&state, message, &self.job.group, self.now)
             else {
                 return Ok(None);
@@ -280,11 +285,11 @@ impl<'a> Search<'a> {
             (standing, (standing.state == JobState::Failed).then(letter).flatten())
         };
         let mut own = None;
-        let read = self.views.reader.read_frames(log.id, partition, &[offset], |_, frame| {
+        let read = self.views.reader().read_frames(log.id, partition, &[offset], |_, frame| {
             own = Some(stamp(Some(frame.id), frame.headers, frame.producer_sub));
             false
         });
-        let read = log.known.unless_overtaken(&self.views.state.read(), read);
+        let read = log.known.unless_overtaken(&self.views.read_state(), read);
         read.map_err(|error| self.views.damaged_read(&error))?;
         Ok(own.filter(|it| self.has_kind(it.kind.as_deref())).map(|stamp| Found {
             offset: Some(offset),
@@ -302,7 +307,7 @@ impl<'a> Search<'a> {
         let (hash, mut found) = (tx_hash(&self.job.id), Vec::new());
         let mut next = Some((id, first, Micros(i64::MIN), Uuid([0; 16])));
         while let Some(from) = next {
-            let state = self.views.state.read();
+            let state = self.views.read_state();
             let Some(queue) = state.queue(self.tenant, &self.job.queue) else { break };
             let entries = queue.letters().entries_from(Bound::Included(from));
             let mut entries =
@@ -322,7 +327,7 @@ impl<'a> Search<'a> {
         let Some(log) = log else { return Ok(None) };
         let offsets = narrowed(&log.removed, self.job.offset);
         let hit = if offsets.is_empty() { None } else { self.hashes(log, offsets)?.pop() };
-        let state = self.views.state.read();
+        let state = self.views.read_state();
         let was_cancelled = |hit: FoundHash| {
             state
                 .removals()
@@ -339,7 +344,7 @@ impl<'a> Search<'a> {
     ) -> Result<Option<Result<Bytes, String>>, CallError> {
         let stored = || {
             let (key, state) =
-                (format!("{}/{}", self.job.group, message_id?), self.views.state.read());
+                (format!("{}/{}", self.job.group, message_id?), self.views.read_state());
             let row = state.kv(self.tenant, RESULTS_NAMESPACE, &key)?;
             row.expires()
                 .is_none_or(|at| at > self.now)

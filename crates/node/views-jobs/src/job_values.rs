@@ -5,9 +5,7 @@ use queen_api::{CallError, JobPlace, JobValue, RunningState};
 use queen_ops::job::{NoteKind, StoredResult};
 use queen_record::ids::Tenant;
 use queen_state::internal::{JobNoteTable, NoteKey};
-
-use crate::Views;
-use crate::opened::{opened, place};
+use queen_views::{Views, opened, place};
 
 /// The state of each job that a worker runs, in order.
 ///
@@ -21,7 +19,7 @@ pub fn running_jobs(
 ) -> Result<Vec<RunningState>, CallError> {
     let of_job = |job: &JobPlace| {
         let is_cancelled = {
-            let state = views.state.read();
+            let state = views.read_state();
             let queue = state.queue(tenant, &job.queue);
             let id = queue.and_then(|queue| state.partition_named(queue, &job.partition));
             let offsets = job.offset..queen_record::ids::Offset(job.offset.0.saturating_add(1));
@@ -41,7 +39,7 @@ pub(crate) fn note(
     kind: NoteKind,
 ) -> Result<Option<JobValue>, CallError> {
     let stored = || {
-        let state = views.state.read();
+        let state = views.read_state();
         let queue = state.queue(tenant, &job.queue)?;
         let partition = state.partition_named(queue, &job.partition)?;
         let group = queue.group(&job.group)?.number;

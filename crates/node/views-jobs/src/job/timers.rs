@@ -11,9 +11,9 @@ use queen_record::hash::tx_hash;
 use queen_record::ids::{Micros, Offset, TxHash, Uuid};
 use queen_state::State;
 use queen_state::StoredTimer;
+use queen_views::walk::Target;
 
 use super::{MATCH_COST, Partition, ROWS_PER_HOLD, STEP, Step};
-use crate::walk::Target;
 
 /// The hashes that the timers of one step are compared with.
 const COMPARED_MAX: u64 = 4 * STEP;
@@ -46,7 +46,7 @@ impl<'a> Step<'a> {
     pub(super) fn timers_with_key(&self, queues: &BTreeSet<String>) -> Vec<(JobMatch, JobTimer)> {
         let key = &self.query.transaction_id;
         let find = |queue: &String| {
-            let state = self.views.state.read();
+            let state = self.views.read_state();
             let timer = state.stored_timer(self.query.tenant, queue, key)?;
             let shows_key =
                 self.query.filter.as_ref().is_none_or(|it| it.may_read_timer_key(queue, key));
@@ -64,7 +64,7 @@ impl<'a> Step<'a> {
     ) -> Result<Option<String>, CallError> {
         let mut found = Vec::new();
         let rest = 'scan: loop {
-            let state = self.views.state.read();
+            let state = self.views.read_state();
             let mut timers = self.timers_from(&state, queue, &from);
             for timer in timers.by_ref().take(ROWS_PER_HOLD) {
                 let view = &timer.view;
@@ -128,8 +128,8 @@ impl<'a> Step<'a> {
     ) -> Result<(), CallError> {
         found.sort_by_key(|(_, timer)| timer.due);
         let mut allowance = COMPARED_MAX;
-        let now = self.views.clock.now();
-        let held = self.views.results.get().map(|it| it.held_timers(self.query.tenant, queue, now));
+        let now = self.views.now();
+        let held = self.views.results().map(|it| it.held_timers(self.query.tenant, queue, now));
         let held = held.unwrap_or_default();
         // The time and the message ID of each timer that is not dropped, by partition and ID.
         let mut pushes = BTreeMap::<_, Vec<(Micros, Uuid)>>::new();
@@ -139,7 +139,7 @@ impl<'a> Step<'a> {
                     || matches!(cap, RefusalKind::BacklogFull { is_whole_queue: true, .. })
             });
             timer.held_by = cap.map(|(_, cap)| *cap).filter(|_| timer.due <= now);
-            let state = self.views.state.read();
+            let state = self.views.read_state();
             let stored = state.queue(self.query.tenant, queue);
             let window_s = stored.map_or_else(
                 || QueueOptions::implicit(queue).dedup_window_seconds,
@@ -158,7 +158,7 @@ impl<'a> Step<'a> {
             if window_s > 0 && origin != Origin::Accepted {
                 let fires = timer.due.max(now);
                 let since = Micros(fires.0.saturating_sub(i64::from(window_s) * 1_000_000));
-                let since = self.views.state.read().timestamp_at(since);
+                let since = self.views.read_state().timestamp_at(since);
                 let place = (job.partition.clone(), timer.transaction_id.clone());
                 let others = pushes.entry(place).or_default();
                 let earlier =

@@ -7,11 +7,10 @@ use bytes::Bytes;
 use queen_api::{CallError, JobPlace, JobRead, JobState, JobStatus, NoteKind};
 use queen_record::hash::queue_id;
 use queen_record::ids::{Tenant, Uuid};
+use queen_views::arrivals::Watched;
+use queen_views::{Views, load_error};
 
-use crate::Views;
-use crate::arrivals::Watched;
 use crate::job_values::note;
-use crate::stored_letters::load_error;
 use search::{Found, Place, Search};
 
 /// Once the values of one read have this many bytes, those of further jobs are left out.
@@ -67,7 +66,7 @@ impl JobReads {
     /// Whether a job has ended, or has ceased to be a timer, since the last read. It reads no log.
     pub fn has_news(&self, views: &Views) -> bool {
         let _fatal = queen_api::panic::fatal();
-        let (state, now) = (views.state.read(), views.clock.now());
+        let (state, now) = (views.read_state(), views.now());
         self.jobs.iter().any(|(job, place)| match *place {
             Some(Place::Timer(id)) => {
                 let mut timers =
