@@ -89,6 +89,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("sim-judge", &["sim-env"]),
     ("sim-node", &["doctor", "sim-judge"]),
     ("sim", &["sim-node"]),
+    ("transcript", &["service"]),
     ("testkit", &[]),
     ("device", &["testkit"]),
     ("faults", &["device", "testkit"]),

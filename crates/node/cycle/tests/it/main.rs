@@ -1,81 +1,16 @@
 //! Transcripts of the cycle: commands, clock readings and applied entries go in, and entries and
-//! responses come out. `transcripts/README.md` describes their format.
-#![expect(clippy::disallowed_methods, reason = "the test reads its files, and can rewrite them")]
-#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test may fail loudly")]
+//! responses come out. The `README.md` of `queen-transcript` describes their format.
 
-mod commands;
-mod names;
-mod node;
-mod words;
+use queen_transcript::check_all;
 
-use std::fmt::Write;
-use std::path::{Path, PathBuf};
-
-use node::Node;
-use words::Words;
-
+/// The rules C1 to C8.
 #[test]
 fn rules() {
-    check_all("rules");
+    check_all(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/transcripts/rules"));
 }
 
+/// The steps whose order matters.
 #[test]
 fn phases() {
-    check_all("phases");
-}
-
-fn check_all(directory: &str) {
-    let directory =
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/transcripts").join(directory);
-    let mut paths: Vec<PathBuf> =
-        directory.read_dir().unwrap().map(|it| it.unwrap().path()).collect();
-    paths.sort();
-    assert!(!paths.is_empty());
-    for path in paths {
-        check(&path);
-    }
-}
-
-fn check(path: &Path) {
-    let expected = std::fs::read_to_string(path).unwrap();
-    let found = run(&expected);
-    if std::env::var("UPDATE_EXPECT").is_ok_and(|value| value == "1") {
-        return std::fs::write(path, found).unwrap();
-    }
-    let same = expected.lines().zip(found.lines()).take_while(|(a, b)| a == b).count();
-    let excerpt = |text: &str| {
-        text.lines().skip(same.saturating_sub(4)).take(14).collect::<Vec<_>>().join("\n")
-    };
-    assert!(
-        found == expected,
-        "{}, line {}: the file has\n\n{}\n\nand the cycle does\n\n{}\n\n\
-         If that is intended, run UPDATE_EXPECT=1 cargo test -p queen-cycle",
-        path.display(),
-        same + 1,
-        excerpt(&expected),
-        excerpt(&found),
-    );
-}
-
-/// Runs the inputs of a transcript, and returns it with the outputs of this run.
-fn run(transcript: &str) -> String {
-    let mut node = Node::new();
-    let mut output = String::new();
-    let mut lines = transcript.lines().filter(|line| !line.starts_with("  ")).peekable();
-    while let Some(line) = lines.next() {
-        writeln!(output, "{line}").unwrap();
-        if line.starts_with("==") {
-            node = Node::new();
-        } else if let Some(input) = line.strip_prefix("> ").or_else(|| line.strip_prefix("+ ")) {
-            node.take(Words::new(input));
-            if !lines.peek().is_some_and(|next| next.starts_with("+ ")) {
-                for said in node.settle() {
-                    writeln!(output, "  {said}").unwrap();
-                }
-            }
-        } else {
-            assert!(line.is_empty() || line.starts_with('#'), "invalid line {line:?}");
-        }
-    }
-    output
+    check_all(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/transcripts/phases"));
 }
