@@ -49,14 +49,15 @@ async function pushedPoints(page) {
 }
 
 /**
- * Pushes 5 messages for each second that the node has run, until `isDone`. On a busy host, the
- * node has run for seconds when this begins.
+ * Pushes 5 messages for each second that the node has served, until `isDone`. On a busy host, the
+ * node has served for seconds when this begins. Its uptime is no measure: that includes the time
+ * in which it loaded its directory, which the chart leaves out.
  * @param {Node} node
  * @param {() => boolean} isDone
  */
-async function pushSteadily({ at }, isDone) {
-  const { uptime } = await api("GET", "metrics", undefined, { at });
-  const began = Date.now() - 1000 * uptime;
+async function pushSteadily(node, isDone) {
+  await eventually(() => node.servingSince !== undefined, "the node's log");
+  const { at, servingSince: began } = node;
   let pushed = 0;
   await eventually(async () => {
     const due = Math.round((Date.now() - began) / 200) - pushed;

@@ -6,6 +6,7 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { createInterface } from "node:readline";
 
 /** @type {Set<number>} */
 const taken = new Set();
@@ -36,6 +37,11 @@ export class Node {
   #process;
   /** @type {Record<string, string>} */
   #settings;
+  /**
+   * When a single node last began to serve, by its log. A probe can notice that seconds later.
+   * @type {number | undefined}
+   */
+  servingSince;
 
   /**
    * @param {number} port
@@ -55,7 +61,12 @@ export class Node {
 
   /** @param {Record<string, string>} changes Settings for this start only. */
   async start(changes = {}) {
-    this.#process = spawn(process.env.QUEEN_PROGRAM, { env: { ...this.#settings, ...changes }, stdio: "ignore" });
+    this.#process = spawn(process.env.QUEEN_PROGRAM, { env: { ...this.#settings, ...changes }, stdio: ["ignore", "ignore", "pipe"] });
+    this.servingSince = undefined;
+    createInterface({ input: this.#process.stderr }).on("line", (line) => {
+      const [, time] = /^(\S+) .*: serving address=/.exec(line) ?? [];
+      if (time !== undefined) this.servingSince = Date.parse(time);
+    });
     await eventually(() => fetch(`${this.at}/health`).then(({ ok }) => ok, () => false), "a healthy node");
   }
 
