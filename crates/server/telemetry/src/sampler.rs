@@ -1,9 +1,11 @@
 //! Writes rows of the node's own history: what it served, and what it was like meanwhile.
 
+mod catch_up;
 pub mod queues;
 
 use std::ops::Range;
 use std::path::PathBuf;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -54,6 +56,8 @@ impl Sampler {
         if let Some(queues) = &mut queues {
             queues.look(false).await;
         }
+        // Whether the process was suspended while this task did something other than pause.
+        let mut was_suspended = false;
         loop {
             let left = u64::try_from(period.end - now_us(&clock)).unwrap_or(0);
             let pause = LOOK.min(Duration::from_micros(left));
@@ -62,7 +66,8 @@ impl Sampler {
             let lag = asked.elapsed().saturating_sub(pause);
             let now = now_us(&clock);
             if let Some(queues) = &mut queues {
-                queues.look(lag > SUSPENDED).await;
+                was_suspended =
+                    is_suspended_during(queues.look(was_suspended || lag > SUSPENDED)).await;
             }
             if !is_last {
                 (all_looks, all_late) = (all_looks.saturating_add(1), all_late + lag);
@@ -77,15 +82,19 @@ impl Sampler {
             let gauges = [(Gauge::LoopLagUs, late_each), (Gauge::LoopLagMostUs, latest)];
             let minute = minute_at(now.min(period.end - 1));
             let took = std::mem::replace(&mut since, Instant::now()).elapsed();
-            self.keep(minute, self.row(&mut before, took, &gauges)).await;
-            if let Some(queues) = &mut queues {
-                queues.keep(minute).await;
-            }
+            let row = self.row(&mut before, took, &gauges);
+            let keep = async {
+                self.keep(minute, row).await;
+                if let Some(queues) = &mut queues {
+                    queues.keep(minute).await;
+                }
+            };
+            was_suspended |= is_suspended_during(keep).await;
             if is_last {
                 return;
             }
             if let Some(queues) = &queues {
-                queues.sample_backlog(minute_at(now)).await;
+                was_suspended |= is_suspended_during(queues.sample_backlog(minute_at(now))).await;
             }
             period = period_at(now, self.every);
             (looks, late, latest) = (0, 0, 0);
@@ -154,6 +163,21 @@ impl Sampler {
     }
 }
 
+/// Runs `work`, and returns whether the process was suspended meanwhile. Only a late timer shows
+/// that, because the work itself may be slow.
+async fn is_suspended_during(work: impl Future<Output = ()>) -> bool {
+    let mut work = pin!(work);
+    let mut was_suspended = false;
+    loop {
+        let asked = tokio::time::Instant::now();
+        let is_done = tokio::time::timeout(LOOK, &mut work).await.is_ok();
+        was_suspended |= asked.elapsed() > LOOK + SUSPENDED;
+        if is_done {
+            return was_suspended;
+        }
+    }
+}
+
 fn now_us(clock: &LeaderClock) -> i64 {
     clock.follow_wall();
     clock.own().0
@@ -199,6 +223,13 @@ mod tests {
         assert_eq!([60, 61, 119].map(|at| end(at, 60)), [120; 3]);
         assert_eq!([0, 45, 60].map(|at| end(at, 45)), [45, 60, 90]);
         assert_eq!(end(61, 300), 300);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn slow_work_is_not_a_suspension() {
+        let long = Duration::from_secs(30);
+        assert!(!is_suspended_during(tokio::time::sleep(long)).await);
+        assert!(is_suspended_during(tokio::time::advance(long)).await);
     }
 
     #[test]

@@ -8,15 +8,19 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use queen_api::{Health, QueueTally};
+use queen_api::{Api, Health, QueueTally};
 use queen_groups::Gate;
 use queen_history::queues::{QueueCount, QueueHistory, QueueRow, QueueRows};
 use queen_record::ids::Tenant;
 use queen_traffic::HttpStats;
 use tracing::warn;
 
+use super::catch_up::CatchUp;
+
 /// A member that has not heard from a majority for longer may lack entries.
 const CONTACT_MAX: Duration = Duration::from_secs(2);
+/// A member that takes longer to catch up asks its leader again.
+const CATCH_UP_MAX: Duration = Duration::from_mins(1);
 
 /// What the rows are made of.
 pub struct QueueSampler {
@@ -27,9 +31,8 @@ pub struct QueueSampler {
     before: BTreeMap<(Tenant, Arc<str>), QueueTally>,
     /// Whether the entries that were applied since `before` belong to the current row.
     counts_applied: bool,
-    /// Whether the node was in contact with its leader at the last look.
-    was_in_contact: bool,
-    /// Whether it had caught up at the last look.
+    catch_up: CatchUp,
+    /// Whether the node had caught up at the last look.
     is_current: bool,
     /// What has been counted for the current row.
     counted: Vec<(Tenant, String, QueueRow)>,
@@ -44,7 +47,7 @@ impl QueueSampler {
             stats,
             before: BTreeMap::new(),
             counts_applied: false,
-            was_in_contact: false,
+            catch_up: CatchUp::default(),
             is_current: false,
             counted: Vec::new(),
         }
@@ -56,9 +59,7 @@ impl QueueSampler {
         let health: Vec<Health> = groups.iter().map(|api| api.cluster.health()).collect();
         if health.iter().any(|health| health.is_clustered) {
             let is_in_contact = !was_suspended && health.iter().all(is_in_contact);
-            // A member serves before it has quite caught up, so it gets the time of one more look.
-            self.is_current = is_in_contact && self.was_in_contact;
-            self.was_in_contact = is_in_contact;
+            self.is_current = self.catch_up.look(is_in_contact, read_barrier(groups.to_vec()));
             self.counts_applied &= !was_suspended;
         } else {
             self.is_current = health.iter().all(|health| health.serving);
@@ -147,6 +148,16 @@ impl QueueSampler {
 
 fn is_in_contact(health: &Health) -> bool {
     health.serving && health.quorum_ack.is_some_and(|age| age <= CONTACT_MAX)
+}
+
+/// Waits until every Raft group has applied all that its leader has committed.
+async fn read_barrier(groups: Vec<Arc<Api>>) -> bool {
+    for api in groups {
+        if !api.cluster.may_read(CATCH_UP_MAX).await {
+            return false;
+        }
+    }
+    true
 }
 
 fn counts(tally: &QueueTally, counts_applied: bool) -> [(QueueCount, u64); 11] {
