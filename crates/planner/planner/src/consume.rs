@@ -11,7 +11,7 @@
 //! | `pace`, `polls` | a plan's budget of work; recent polls | | |
 //! | `cursors` | the loaded parts, their spans and leases | groups | |
 //! | `readiness` | ready lists, waits, and waiting groups | groups, cursors | `pace` |
-//! | `throttle` | the schedulers of limited groups | groups, cursors | `readiness`, `pace` |
+//! | `limiter` | nothing: [`queen_scheduler::Throttles`] has the limits | groups, cursors | the limits, `readiness`, `pace` |
 //! | `outcomes` | dead letters, disk space, events and counts | groups, parts | |
 //! | `claiming`, `settling`, `holds` | nothing: they only decide | groups, cursors, `polls` | |
 //! | `engine` | the order of the calls | all | all |
@@ -32,17 +32,18 @@ mod cursors;
 mod engine;
 mod groups;
 mod holds;
+mod limiter;
 mod outcomes;
 mod pace;
 mod polls;
 mod readiness;
 mod settling;
-mod throttle;
 mod view;
 
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
-use queen_record::ids::{Offset, PartitionId};
+use queen_record::ids::PartitionId;
+use queen_scheduler::{PartKey, PerGroup};
 use queen_state::{NO_END, Queue, State};
 
 pub use claiming::{ClaimRequest, Claimant, Delivered, Grant, LeaseTerms, Taken};
@@ -50,25 +51,23 @@ use cursors::{CursorParts, Cursors, Ends, Isolation, Part, Reservation};
 pub use cursors::{LeaseSet, Place, add_passed};
 pub use engine::Hold;
 pub use engine::{Engine, EngineStats, GroupLoad};
-pub use groups::EngineGroup;
-use groups::{GroupName, GroupSet, Groups, PerGroup};
+use groups::{GroupName, GroupSet, Groups};
 pub use holds::Passes;
+pub use limiter::SchedulerBytes;
 pub use outcomes::{
     DeadMessage, DeliveryEvent, DiskLedger, DiskRoom, Exhausted, Expired, FailedJob, JobResult,
+};
+pub use queen_scheduler::{
+    EngineGroup, KeyChanges, KeyDelay, KeyUsage, LimitScan, NextPop, ReachedLimits, WorkerUsage,
 };
 pub use settling::{
     AckFacts, AckOutcome, AckQuestion, AckResult, BatchDecision, BundleStep, BundleVerdict,
     CursorMove, FILED_FROM_AT_ONCE, GroupAcks, ItemResult, MessageAck, PartitionAcks, Unsettled,
 };
-pub use throttle::{
-    KeyChanges, KeyDelay, KeyUsage, LimitScan, NextPop, ReachedLimits, SchedulerBytes, WorkerUsage,
-};
 use view::{LogChanges, View};
 
 type Table<K, V> = HashMap<K, V, FixedState>;
 type CursorKey = (PartitionId, EngineGroup);
-/// A cursor, and the end of one of its parts.
-type PartKey = (PartitionId, EngineGroup, Offset);
 
 #[inline]
 fn head((partition, group): CursorKey) -> PartKey {

@@ -1,10 +1,13 @@
-//! Decides which customer key of a limited group is served next, and how many messages it may get.
+//! The delivery limits: which customer key of a limited group is served next, and how many messages
+//! it may get.
 //!
-//! [`Scheduler`] is the entry point. It knows partitions only by their numbers, and reads no state:
-//! the planner offers it the ready ones, and reports the start and the end of each lease.
+//! [`Throttles`] is the entry point. It reads the stored limits, and has a scheduler for each limited
+//! group. It knows no cursors: the planner offers it the ready partitions, and reports the start and
+//! the end of each lease.
 #![forbid(unsafe_code)]
 
 mod gate;
+mod groups;
 mod heap;
 mod key;
 mod keys;
@@ -16,14 +19,20 @@ mod scheduler;
 mod sharded;
 #[cfg(test)]
 mod tests;
+mod throttle;
 mod time_share;
 mod usage;
 
 use std::hash::Hash;
 
+pub use groups::{EngineGroup, PerGroup};
 pub use key::Lane;
 pub use ready_list::ReadyList;
 pub use scheduler::{Offer, Scheduler};
+pub use throttle::{
+    ChangeOutcome, KeyChanges, KeyDelay, KeyUsage, LimitScan, LimitsChange, NextPartition, NextPop,
+    PartKey, ReachedLimits, Throttles, WorkerUsage, has_many_named_keys,
+};
 pub use usage::{IDLE_KEYS_MAX, IdleKeys, Load, Usage};
 
 type Table<K, V> = hashbrown::HashMap<K, V, foldhash::fast::FixedState>;

@@ -37,6 +37,7 @@ use super::usage::{IdleKey, IdleKeys, Load, Usage};
 use crate::ReadyList;
 use crate::Table;
 use charges::{PartId, Taken};
+pub(crate) use check::same;
 use rate_share::Shortage;
 
 /// What one message adds to the tag of a key with weight 1.

@@ -27,14 +27,15 @@ use queen_planner_ingest::consume::Start;
 use queen_planner_ingest::draft::Draft;
 use queen_planner_ingest::limits::Limits;
 use queen_record::ids::{Micros, PartitionId, Tenant};
+use queen_scheduler::Throttles;
 use queen_state::State;
 
 use super::holds::Holders;
+use super::limiter::{Limiter, release_if_free, wake_opened};
 use super::outcomes::{Events, Flows, Letters};
 use super::pace::Pace;
 use super::polls::Polls;
 use super::readiness::Readiness;
-use super::throttle::{Limiter, Throttles};
 use super::{
     CursorKey, CursorParts, Cursors, DiskLedger, EngineGroup, Groups, LogChanges, Part, PartKey,
     View, cursor_key, queue_of,
@@ -129,7 +130,7 @@ impl Engine {
 
     /// The groups and partitions that something became ready for since the last call.
     pub fn take_woken(&mut self) -> Vec<(EngineGroup, PartitionId)> {
-        self.throttles.wake_opened(&mut self.readiness);
+        wake_opened(&mut self.throttles, &mut self.readiness);
         self.readiness.take_woken()
     }
 
@@ -167,7 +168,7 @@ impl Engine {
 
     /// Adds one row per changed part to the draft; `plan` is the number of this plan.
     pub fn flush(&mut self, plan: u64, draft: &mut Draft<'_>) {
-        self.throttles.wake_opened(&mut self.readiness);
+        wake_opened(&mut self.throttles, &mut self.readiness);
         self.cursors.flush(plan, draft, &self.groups);
     }
 
@@ -220,12 +221,12 @@ impl Engine {
     }
 
     fn mark_dirty(&mut self, key: PartKey) {
-        self.throttles.release_if_free(&self.cursors, key);
+        release_if_free(&mut self.throttles, &self.cursors, key);
         self.cursors.mark_dirty(key);
     }
 
     fn unload_if_idle(&mut self, key: PartKey) {
-        self.throttles.release_if_free(&self.cursors, key);
+        release_if_free(&mut self.throttles, &self.cursors, key);
         self.cursors.unload_if_idle(cursor_key(key));
     }
 

@@ -6,38 +6,12 @@ use foldhash::fast::FixedState;
 use hashbrown::HashSet;
 use queen_planner_ingest::names::{Name, Names};
 use queen_record::ids::Tenant;
+use queen_scheduler::EngineGroup;
 use queen_state::{Queue, State};
 
 use super::Table;
 
-/// A consumer group on one queue, by its number in the engine.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct EngineGroup(u32);
-
 pub(crate) type GroupSet = HashSet<EngineGroup, FixedState>;
-
-/// A value for each group.
-#[derive(Default)]
-pub(super) struct PerGroup<T>(Vec<T>);
-
-impl<T: Default> PerGroup<T> {
-    pub(super) fn get(&self, group: EngineGroup) -> Option<&T> {
-        self.0.get(group.0 as usize)
-    }
-
-    pub(super) fn iter(&self) -> impl Iterator<Item = (EngineGroup, &T)> {
-        (0..).map(EngineGroup).zip(&self.0)
-    }
-
-    #[expect(clippy::indexing_slicing, reason = "the element has just been added")]
-    pub(super) fn get_mut(&mut self, group: EngineGroup) -> &mut T {
-        let at = group.0 as usize;
-        if at >= self.0.len() {
-            self.0.resize_with(at + 1, T::default);
-        }
-        &mut self.0[at]
-    }
-}
 
 pub(crate) struct GroupName {
     pub(super) tenant: Tenant,
@@ -74,7 +48,7 @@ impl Groups {
     }
 
     pub(super) fn get(&self, group: EngineGroup) -> &GroupName {
-        match self.entries.get(group.0 as usize) {
+        match self.entries.get(group.index()) {
             Some(entry) => &entry.name,
             None => unreachable!("a group number comes from this engine"),
         }
@@ -87,18 +61,18 @@ impl Groups {
     #[expect(clippy::indexing_slicing, reason = "each number that was given out has an entry")]
     pub(super) fn find_or_add(&mut self, tenant: Tenant, queue: &str, name: &str) -> EngineGroup {
         if let Some(group) = self.find(tenant, queue, name) {
-            self.entries[group.0 as usize].is_used = true;
+            self.entries[group.index()].is_used = true;
             return group;
         }
         let key = (tenant, Arc::<str>::from(queue), Arc::<str>::from(name));
         let name = GroupName { tenant, queue: key.1.clone(), name: key.2.clone() };
         let entry = Entry { name, is_used: true, is_collected: false };
         let group = if let Some(group) = self.free.pop() {
-            self.entries[group.0 as usize] = entry;
+            self.entries[group.index()] = entry;
             group
         } else {
             self.entries.push(entry);
-            EngineGroup(u32::try_from(self.entries.len() - 1).unwrap_or(u32::MAX))
+            EngineGroup::new(u32::try_from(self.entries.len() - 1).unwrap_or(u32::MAX))
         };
         self.by_queue.entry((tenant, key.1.clone())).or_default().push(group);
         self.index.insert(key, group);
@@ -116,7 +90,7 @@ impl Groups {
     /// Forgets and returns the groups that were not used since the last call, unless `is_needed`.
     pub(super) fn collect(&mut self, is_needed: impl Fn(EngineGroup) -> bool) -> GroupSet {
         let mut gone = GroupSet::default();
-        for (entry, group) in self.entries.iter_mut().zip((0..).map(EngineGroup)) {
+        for (entry, group) in self.entries.iter_mut().zip((0..).map(EngineGroup::new)) {
             if std::mem::take(&mut entry.is_used) || entry.is_collected || is_needed(group) {
                 continue;
             }

@@ -8,7 +8,7 @@ use queen_record::ids::PartitionId;
 use super::{Key, LANES, Lane, PartId, Scheduler};
 
 /// Fails the check unless what the scheduler keeps equals what has been counted.
-fn same<T: PartialEq + Debug>(what: &str, kept: &T, counted: &T) -> Result<(), String> {
+pub(crate) fn same<T: PartialEq + Debug>(what: &str, kept: &T, counted: &T) -> Result<(), String> {
     if kept == counted {
         return Ok(());
     }

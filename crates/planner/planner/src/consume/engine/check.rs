@@ -12,7 +12,7 @@ use queen_state::{NO_END, Next, State, Stop, Terms};
 
 use super::Engine;
 use crate::consume::claiming::GroupStart;
-use crate::consume::{CursorKey, EngineGroup, head};
+use crate::consume::{CursorKey, EngineGroup, PartKey, head};
 
 pub(crate) type Checked = Result<(), String>;
 
@@ -41,9 +41,21 @@ impl Engine {
         let check_list = |group| self.check_list(state, overlay, group);
         (self.cursors.check(state, &self.groups, self.throttles.now()))
             .and_then(|()| self.readiness.check())
-            .and_then(|()| self.throttles.check(&self.cursors))
+            .and_then(|()| self.throttles.check(|group| self.slots_of(group)))
             .and_then(|()| self.readiness.filled_groups().try_for_each(check_list))
             .map_err(|fault| format!("an invariant of the engine fails: {fault}"))
+    }
+
+    /// The parts of a group that are taken, each with whether the limits must count it.
+    fn slots_of(&self, group: EngineGroup) -> Vec<(PartKey, bool)> {
+        // A row keeps its expired lease, which is in memory again whenever it is loaded.
+        let needs_slot = |key| {
+            self.cursors.get(key).is_some_and(|part| {
+                part.live_lease(self.throttles.now()).is_some()
+                    || part.reserved.is_some_and(|it| it.probe_us.is_none())
+            })
+        };
+        self.cursors.taken(group).into_iter().map(|key| (key, needs_slot(key))).collect()
     }
 
     /// E1: each partition is listed, or has a reason not to be.

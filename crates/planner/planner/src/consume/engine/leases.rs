@@ -7,7 +7,7 @@ use queen_record::ids::{Micros, Offset, PartitionId, Tenant, TxHash, Uuid};
 use queen_state::{NO_END, State};
 
 use super::Engine;
-use crate::consume::throttle::ended_by_expiry;
+use crate::consume::limiter::ended_by_expiry;
 use crate::consume::{CursorParts, EngineGroup, PartKey, cursor_key, holds};
 
 /// Whether a lease holds a job.

@@ -5,6 +5,7 @@ use queen_record::ids::{PartitionId, Tenant};
 use queen_state::State;
 
 use super::Engine;
+use crate::consume::limiter::scheduler_bytes;
 use crate::consume::{EngineGroup, KeyChanges, KeyDelay, LimitScan, NextPop, SchedulerBytes};
 
 impl Engine {
@@ -101,6 +102,6 @@ impl Engine {
 
     /// The memory of the schedulers, each with its group's ready list.
     pub fn scheduler_bytes(&self) -> SchedulerBytes {
-        self.throttles.bytes(&self.groups, &self.readiness)
+        scheduler_bytes(&self.throttles, &self.groups, &self.readiness)
     }
 }

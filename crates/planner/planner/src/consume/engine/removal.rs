@@ -16,6 +16,7 @@ use queen_state::{NO_END, State};
 use super::Engine;
 use crate::ack::Reason;
 use crate::consume::holds::Standing;
+use crate::consume::limiter::release_if_free;
 use crate::consume::{CursorKey, EngineGroup, GroupSet, cursor_key, head, queue_of};
 
 impl Engine {
@@ -50,7 +51,7 @@ impl Engine {
                             if self.cursors.cancel(view.key, offset) {
                                 self.cursors.mark_dirty(view.key);
                             }
-                            self.throttles.release_if_free(&self.cursors, view.key);
+                            release_if_free(&mut self.throttles, &self.cursors, view.key);
                         }
                     }
                 }
@@ -76,7 +77,7 @@ impl Engine {
             self.clear_cursor(key);
             if is_loaded {
                 self.cursors.delete(plan, key, false);
-                self.throttles.release_if_free(&self.cursors, head(key));
+                release_if_free(&mut self.throttles, &self.cursors, head(key));
             }
             self.readiness.forget_finding(head(key));
         }
@@ -101,7 +102,7 @@ impl Engine {
             let effect = Effect::CursorDelete { id: partition, group: name.to_string() };
             draft.add(effect, Route::Partition(queue.route, partition), 60 + name.len());
         }
-        self.throttles.release_if_free(&self.cursors, head(key));
+        release_if_free(&mut self.throttles, &self.cursors, head(key));
         self.offer_rest(state, head(key));
     }
 
@@ -137,7 +138,7 @@ impl Engine {
         let dropped: GroupSet = groups.iter().copied().collect();
         let parts = self.cursors.delete_groups(plan, &dropped);
         for key in &parts {
-            self.throttles.release_if_free(&self.cursors, *key);
+            release_if_free(&mut self.throttles, &self.cursors, *key);
         }
         for group in groups {
             self.readiness.unload(*group);

@@ -1,6 +1,6 @@
 //! The bound on the idle keys of all groups.
 
-use queen_model::{DeliveryLimits, Limit, Share};
+use queen_model::{DeliveryLimits, KeyLimits, Limit, Share};
 use queen_record::hash::tx_hash;
 use queen_state::NO_END;
 
@@ -10,9 +10,9 @@ const SECOND: i64 = 1_000_000;
 
 #[test]
 fn the_bound_on_idle_keys_spares_delays_buckets_and_small_groups() {
-    let (mut known, mut throttles) = (Groups::default(), Throttles::default());
+    let mut throttles = Throttles::default();
     throttles.set_raft_groups(100);
-    let groups = ["small", "a", "b"].map(|name| known.find_or_add(Tenant::DEFAULT, "q", name));
+    let groups = [0, 1, 2].map(EngineGroup::new);
     let [limited, delayed] = ["0", "1"].map(tx_hash);
     let (mut limits, slow) = (DeliveryLimits::default(), Limit::new(Some(0.001), None, None));
     limits.share = Share::Time;

@@ -3,12 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use queen_ops::consume::Throttle;
 use queen_record::ids::{Micros, Tenant, TxHash};
 
-use super::{Limiter, Scheduler, Throttle};
-
-/// Groups and keys after which a step ends, so that it does not delay a plan.
-const VISITED_MAX: usize = 8192;
+use super::Throttles;
+use crate::{EngineGroup, Scheduler};
 
 /// The limits that one group has reached.
 #[derive(Clone, Debug)]
@@ -45,7 +44,7 @@ pub struct WorkerUsage {
     pub keys: Vec<(TxHash, KeyUsage)>,
 }
 
-/// A search for reached limits. [`scan_limits`](crate::consume::Engine::scan_limits) takes one step of it.
+/// A search for reached limits. [`Throttles::scan_group`] continues it.
 #[derive(Clone, Debug, Default)]
 pub struct LimitScan {
     /// The groups that are left, each by tenant, queue and name.
@@ -60,35 +59,22 @@ pub struct LimitScan {
     shard: usize,
 }
 
-impl Limiter<'_> {
-    pub(crate) fn scan(&mut self, scan: &mut LimitScan) {
-        let mut visited = 0;
-        while visited < VISITED_MAX
-            && let Some(names) = scan.groups.last()
-        {
-            visited += 1;
-            // A group that the engine does not know has no leases, and full buckets.
-            let group = self.groups.find(names.0, &names.1, &names.2);
-            if let Some(group) = group.filter(|group| self.cursors.has_any(*group)) {
-                // A new leader may not have counted its leases yet.
-                self.load(group);
-            }
-            let scheduler = group.and_then(|group| self.throttles.scheduler(group));
-            if let Some(partitions) = &scan.partitions {
-                visited += partitions.len();
-                let found =
-                    ReachedLimits::of(names.clone(), scheduler, partitions, self.throttles.now);
-                scan.found.push(found);
-                scan.groups.pop();
-            } else if let Some(keys) =
-                scheduler.and_then(|it| scan.copy_shard(it, self.throttles.now))
-            {
-                visited += keys;
-                scan.shard += 1;
-            } else {
-                scan.groups.pop();
-                scan.shard = 0;
-            }
+impl Throttles {
+    /// Continues a scan with its last group, and returns the number of keys that it has visited.
+    /// `group` is that group's number, if it has one.
+    pub fn scan_group(&self, scan: &mut LimitScan, group: Option<EngineGroup>) -> usize {
+        let scheduler = group.and_then(|group| self.scheduler(group));
+        if let Some(partitions) = &scan.partitions {
+            let of = |names| ReachedLimits::of(names, scheduler, partitions, self.now);
+            scan.found.extend(scan.groups.pop().map(of));
+            partitions.len()
+        } else if let Some(keys) = scheduler.and_then(|it| scan.copy_shard(it, self.now)) {
+            scan.shard += 1;
+            keys
+        } else {
+            scan.groups.pop();
+            scan.shard = 0;
+            0
         }
     }
 }

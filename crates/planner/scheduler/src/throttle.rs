@@ -1,30 +1,30 @@
-//! Owns the delivery limits. A group has a [`Scheduler`] only if it has limits or delayed keys, or its queue has priorities.
+//! Owns the delivery limits. A group has a [`Scheduler`] only if it has limits or delayed keys, or
+//! its queue has priorities.
 //!
 //! The group's ready list then only collects partitions. A claim moves them to their keys, and takes
-//! them from there in the scheduler's order. For that, a [`Limiter`] reads the cursors and calls
-//! `readiness`. Leases are counted from the parts, so a new leader counts exactly. Buckets are only
-//! in memory, so a new leader starts with full ones.
+//! them from there in the scheduler's order. Leases are counted from the cursors, so a new leader
+//! counts exactly. Buckets are only in memory, so a new leader starts with full ones.
 
-#[cfg(feature = "invariants")]
+mod changes;
 mod check;
-mod limiter;
+mod delays;
 mod reached;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::collections::BTreeSet;
 
-use queen_model::KeyLimits;
 use queen_ops::consume::Throttle;
-use queen_record::ids::{Micros, Offset, PartitionId, Tenant, TxHash};
-use queen_scheduler::{Ended, IDLE_KEYS_MAX, Lane, Offer, Scheduler};
-use queen_state::State;
+use queen_record::ids::{Micros, Offset, PartitionId};
+use queen_state::{Queue, State};
 
-use super::readiness::Readiness;
-use super::{Cursors, EngineGroup, GroupName, Groups, Part, PartKey, PerGroup};
-pub(super) use limiter::Limiter;
+use crate::{Ended, EngineGroup, IDLE_KEYS_MAX, Lane, Offer, PerGroup, ReadyList, Scheduler};
+pub use changes::{ChangeOutcome, KeyChanges, LimitsChange, has_many_named_keys};
+pub use delays::KeyDelay;
 pub use reached::{KeyUsage, LimitScan, ReachedLimits, WorkerUsage};
+
+/// A group's cursor in a partition, and the end of one of its parts.
+pub type PartKey = (PartitionId, EngineGroup, Offset);
 
 /// Which waiting pop of a limited group goes next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,39 +35,15 @@ pub enum NextPop {
     Named(PartitionId),
 }
 
-/// A change of a key's delay, to be stored in the current plan.
+/// The scheduler's answer to a pop that takes any partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct KeyDelay {
-    /// The group.
-    pub group: EngineGroup,
-    /// The hash of the key.
-    pub key: TxHash,
-    /// The end of the delay; `None` ends it now.
-    pub until: Option<Micros>,
-}
-
-/// The new settings of named keys, by the hash of their name. `None` removes them.
-pub type KeyChanges = Vec<(TxHash, Option<KeyLimits>)>;
-
-/// The memory of each group's scheduler, by tenant and queue.
-pub type SchedulerBytes = BTreeMap<(Tenant, Arc<str>), Vec<(Arc<str>, u64)>>;
-
-/// A change of a queue's limits by a plan in flight.
-struct LimitsChange {
-    plan: u64,
-    tenant: Tenant,
-    queue: Arc<str>,
-    /// If only named keys change: the group, which is empty for the queue's limits, and those keys.
-    keys: Option<(String, KeyChanges)>,
-}
-
-/// How a part has ended whose lease has just been counted as expired.
-pub(super) fn ended_by_expiry(part: &Part) -> Ended {
-    let lease_us = part.lease.map_or(0, |lease| lease.expires.0 - lease.acquired.0);
-    match part.retry.expired_leases {
-        1 => Ended::Expired { lease_us },
-        _ => Ended::After { lease_us },
-    }
+pub enum NextPartition {
+    /// This partition is next.
+    Found(PartitionId),
+    /// No partition is ready, or the limits allow none.
+    Nothing,
+    /// More partitions must join their keys first, in a later plan.
+    Unsorted,
 }
 
 /// A group's share of the throttle.
@@ -86,8 +62,11 @@ struct GroupThrottle {
 }
 
 /// The limits of all groups.
+///
+/// Every pop and ack calls it, also for a group without limits. Those methods are `#[inline]`, so
+/// that such a group costs only a lookup.
 #[derive(Default)]
-pub(crate) struct Throttles {
+pub struct Throttles {
     /// The time of the current plan.
     now: Micros,
     groups: PerGroup<GroupThrottle>,
@@ -109,6 +88,7 @@ fn key_of(scheduler: &Scheduler, state: &State, id: PartitionId) -> Option<Offer
 
 impl Throttles {
     /// A group's scheduler for a change, and the time. [`Throttles::next_opened`] acts on the change.
+    #[inline]
     fn scheduler_mut(&mut self, group: EngineGroup) -> Option<(&mut Scheduler, Micros)> {
         let throttle = self.groups.get_mut(group);
         let scheduler = throttle.scheduler.as_deref_mut()?;
@@ -119,6 +99,7 @@ impl Throttles {
     }
 
     /// The same with the key of a partition.
+    #[inline]
     fn keyed(
         &mut self,
         state: &State,
@@ -129,53 +110,63 @@ impl Throttles {
         Some((scheduler, key, now))
     }
 
+    #[inline]
     fn scheduler(&self, group: EngineGroup) -> Option<&Scheduler> {
         self.groups.get(group)?.scheduler.as_deref()
     }
 
-    pub(super) fn is_limited(&self, group: EngineGroup) -> bool {
+    /// Whether a group has a scheduler.
+    #[inline]
+    pub fn is_limited(&self, group: EngineGroup) -> bool {
         self.scheduler(group).is_some()
     }
 
     /// Whether a group has a rate, a `maxInFlight` or priorities.
-    pub(super) fn is_strict(&self, group: EngineGroup) -> bool {
+    #[inline]
+    pub fn is_strict(&self, group: EngineGroup) -> bool {
         self.scheduler(group).is_some_and(Scheduler::is_strict)
     }
 
-    fn is_loaded(&self, group: EngineGroup) -> bool {
+    /// Whether a group's stored limits have been read.
+    #[inline]
+    pub fn is_loaded(&self, group: EngineGroup) -> bool {
         self.groups.get(group).is_some_and(|throttle| throttle.is_loaded)
     }
 
     /// Whether forgetting a group would lift a limit.
-    pub(super) fn remembers(&self, group: EngineGroup) -> bool {
+    pub fn remembers(&self, group: EngineGroup) -> bool {
         self.scheduler(group).is_some_and(|it| it.remembers(self.now))
     }
 
-    pub(super) fn key_count(&self) -> usize {
+    /// The keys that the schedulers of all groups have in memory.
+    pub fn key_count(&self) -> usize {
         self.keys
     }
 
     /// The partitions in a ready list of this length or with the scheduler, up to as many as may be leased at once.
-    pub(super) fn ready_count(&self, group: EngineGroup, listed: usize) -> usize {
+    #[inline]
+    pub fn ready_count(&self, group: EngineGroup, listed: usize) -> usize {
         self.scheduler(group).map_or(listed, |it| (listed + it.ready_count()).min(it.width()))
     }
 
-    /// Reads a group's stored limits. With `is_needed`, it gets a scheduler even without any.
+    /// Reads the stored limits of the group `name` of `queue`, which may not exist yet. With
+    /// `is_needed`, the group gets a scheduler even without any.
     ///
     /// If it returns partitions, the caller offers them again and counts the leases of the group.
-    fn read_limits(
+    pub fn read_limits(
         &mut self,
         state: &State,
         group: EngineGroup,
-        known: &GroupName,
+        queue: Option<&Queue>,
+        name: &str,
         is_needed: bool,
     ) -> Option<Vec<PartitionId>> {
-        let (queue, name, now) = (known.queue_in(state), &known.name, self.now);
+        let now = self.now;
         let limits = queue.and_then(|queue| state.limits(queue, name));
         let stored = queue.into_iter().flat_map(|queue| state.key_delays(queue, name));
         let mut delays = stored.filter(|(_, until)| *until > now).peekable();
         let is_new = !self.is_limited(group);
-        let is_needed = is_needed || queue.is_some_and(queen_state::Queue::has_levels);
+        let is_needed = is_needed || queue.is_some_and(Queue::has_levels);
         self.groups.get_mut(group).is_loaded = true;
         if limits.is_none() && !is_needed && !self.remembers(group) && delays.peek().is_none() {
             return (!is_new).then(|| self.drop_scheduler(group));
@@ -189,6 +180,15 @@ impl Throttles {
         }
         self.count_idle_keys(group);
         unsorted.or(is_new.then(Vec::new))
+    }
+
+    /// Counts a lease or a reservation that a partition of this name had before
+    /// [`Throttles::read_limits`].
+    pub fn count_taken(&mut self, (partition, group, end): PartKey, name: &str, messages: u32) {
+        if let Some((scheduler, now)) = self.scheduler_mut(group) {
+            scheduler.charge((scheduler.key_of(name), (partition, end)), 0, now);
+            scheduler.delivered((partition, end), messages, now);
+        }
     }
 
     /// Returns the partitions that it had.
@@ -205,61 +205,38 @@ impl Throttles {
     }
 
     /// Drops all that is known of a group's limits, without returning its partitions.
-    pub(super) fn forget(&mut self, group: EngineGroup) {
+    pub fn forget(&mut self, group: EngineGroup) {
         self.take_scheduler(group);
         self.groups.get_mut(group).is_loaded = false;
     }
 
-    /// `plan` changes the limits of a queue. `keys` is as in [`LimitsChange`].
-    pub(super) fn note_change(
-        &mut self,
-        plan: u64,
-        tenant: Tenant,
-        queue: &str,
-        keys: Option<(String, KeyChanges)>,
-    ) {
-        self.changing.push(LimitsChange { plan, tenant, queue: queue.into(), keys });
-    }
-
-    pub(super) fn set_raft_groups(&mut self, count: usize) {
+    /// Sets the number of engines that share this node's memory.
+    pub fn set_raft_groups(&mut self, count: usize) {
         self.raft_groups = count;
     }
 
-    pub(super) fn set_memory_short(&mut self, is_short: bool) {
+    /// While memory is short, schedulers take no more keys than they need to serve their groups.
+    #[inline]
+    pub fn set_memory_short(&mut self, is_short: bool) {
         self.is_memory_short = is_short;
     }
 
-    /// Changes named keys of a group. Returns false if the group may have got its first limit or
-    /// lost its last, which only [`Throttles::read_limits`] can tell.
-    fn change_keys(&mut self, group: EngineGroup, keys: &KeyChanges) -> bool {
-        let mut keys = keys.iter().map(|(id, own)| (*id, own.and_then(KeyLimits::without_cap)));
-        let Some((scheduler, now)) = self.scheduler_mut(group) else {
-            return keys.all(|(_, own)| own.is_none());
-        };
-        let mut has_changed = false;
-        for (id, own) in keys {
-            has_changed |= scheduler.set_key(id, own, now);
-        }
-        !(has_changed && scheduler.is_unlimited())
+    /// The value of the last [`Throttles::set_memory_short`].
+    #[inline]
+    pub fn is_memory_short(&self) -> bool {
+        self.is_memory_short
     }
 
-    /// The memory of the schedulers, each with its group's ready list.
-    pub(super) fn bytes(&self, groups: &Groups, readiness: &Readiness) -> SchedulerBytes {
-        let mut queues = SchedulerBytes::new();
-        for (group, throttle) in self.groups.iter() {
-            let Some(scheduler) = &throttle.scheduler else { continue };
-            let GroupName { tenant, queue, name } = groups.get(group);
-            let bytes = (scheduler.bytes() + readiness.bytes(group)) as u64;
-            queues.entry((*tenant, queue.clone())).or_default().push((name.clone(), bytes));
-        }
-        queues
+    /// The memory of each group's scheduler.
+    pub fn bytes(&self) -> impl Iterator<Item = (EngineGroup, usize)> {
+        self.groups.iter().filter_map(|(group, it)| Some((group, it.scheduler.as_ref()?.bytes())))
     }
 
     /// Queues a ready partition for pops that take any.
     ///
     /// It is one of `unsorted`. Only a large backlog makes a scheduler grow faster than the memory
     /// guard can refuse pushes, so one that has all its keys keeps exact shares.
-    fn offer(&mut self, state: &State, key: PartKey, unsorted: usize) {
+    pub fn offer(&mut self, state: &State, key: PartKey, unsorted: usize) {
         let is_memory_short = self.is_memory_short;
         let Some((scheduler, key, now)) = self.keyed(state, key) else { return };
         if is_memory_short && scheduler.must_spare(unsorted) {
@@ -269,9 +246,73 @@ impl Throttles {
         }
     }
 
+    /// Takes the partitions that have not joined their keys for lack of memory, if there are any.
+    pub fn take_overflow(&mut self, group: EngineGroup) -> Option<ReadyList> {
+        self.scheduler(group).filter(|it| it.overflow.iter().len() > 0)?;
+        Some(std::mem::take(&mut self.scheduler_mut(group)?.0.overflow))
+    }
+
+    /// Takes the next partition for a pop that takes any. `may_sort` is asked before each partition
+    /// of the overflow joins its key.
+    pub fn take(
+        &mut self,
+        state: &State,
+        group: EngineGroup,
+        mut may_sort: impl FnMut() -> bool,
+    ) -> NextPartition {
+        let Some((scheduler, now)) = self.scheduler_mut(group) else {
+            return NextPartition::Nothing;
+        };
+        while scheduler.lacks_keys() {
+            if !may_sort() {
+                return NextPartition::Unsorted;
+            }
+            let partition = scheduler.overflow.pop_front();
+            if let Some(key) = partition.and_then(|it| key_of(scheduler, state, it)) {
+                scheduler.offer(Lane::Any, key, now);
+            }
+        }
+        match scheduler.take(Lane::Any, now) {
+            Some(partition) => NextPartition::Found(partition),
+            // Lowered limits may have taken the turns of all keys.
+            None if scheduler.lacks_keys() => NextPartition::Unsorted,
+            None => NextPartition::Nothing,
+        }
+    }
+
+    /// Undoes the last [`Throttles::take`]. Returns false if no scheduler takes the partition.
+    #[inline]
+    pub fn put_back(&mut self, state: &State, key: PartKey) -> bool {
+        let Some((scheduler, key, now)) = self.keyed(state, key) else { return false };
+        scheduler.put_back(key, now);
+        true
+    }
+
+    /// Queues a partition before the others of its key, which does not get its turn back. Returns
+    /// false if no scheduler takes the partition.
+    #[inline]
+    pub fn offer_first(&mut self, state: &State, key: PartKey) -> bool {
+        let Some((scheduler, key, now)) = self.keyed(state, key) else { return false };
+        scheduler.offer_first(key, now);
+        true
+    }
+
+    /// The limit that keeps a partition from a group.
+    #[inline]
+    pub fn throttle_of(
+        &self,
+        state: &State,
+        group: EngineGroup,
+        partition: PartitionId,
+    ) -> Option<Throttle> {
+        let scheduler = self.scheduler(group)?;
+        scheduler.throttle_of(key_of(scheduler, state, partition)?.key, self.now)
+    }
+
     /// Counts a partition that is about to be reserved or leased, and returns how many of `messages` it may deliver.
     /// `None` if a limit refuses it.
-    fn admit(&mut self, part: PartKey, name: &str, messages: u32) -> Option<u32> {
+    #[inline]
+    pub fn admit(&mut self, part: PartKey, name: &str, messages: u32) -> Option<u32> {
         let Some((scheduler, now)) = self.scheduler_mut(part.1) else { return Some(messages) };
         let key = (scheduler.key_of(name), (part.0, part.2));
         // Its lease may just have expired.
@@ -282,67 +323,62 @@ impl Throttles {
     }
 
     /// After a pop's claims, the group's pops still have room for so many partitions.
-    pub(super) fn note_free_slots(&mut self, group: EngineGroup, slots: u32) {
+    #[inline]
+    pub fn note_free_slots(&mut self, group: EngineGroup, slots: u32) {
         if let Some((scheduler, now)) = self.scheduler_mut(group) {
             scheduler.note_free_slots(slots, now);
         }
     }
 
     /// Queues a partition that a limit has refused to a pop that names it.
-    pub(super) fn await_turn(&mut self, state: &State, key: PartKey) {
+    pub fn await_turn(&mut self, state: &State, key: PartKey) {
         if let Some((scheduler, key, now)) = self.keyed(state, key) {
             scheduler.offer(Lane::Named, key, now);
         }
     }
 
     /// Whether messages may go to a waiting pop with the entry that stores them.
-    pub(super) fn allows_overtaking(&self, group: EngineGroup) -> bool {
+    #[inline]
+    pub fn allows_overtaking(&self, group: EngineGroup) -> bool {
         self.scheduler(group).is_none_or(Scheduler::allows_overtaking)
     }
 
     /// A claim has delivered so many messages.
-    pub(super) fn count_delivered(&mut self, (partition, group, end): PartKey, messages: usize) {
+    #[inline]
+    pub fn count_delivered(&mut self, (partition, group, end): PartKey, messages: usize) {
         if let Some((scheduler, now)) = self.scheduler_mut(group) {
             scheduler.delivered((partition, end), u32::try_from(messages).unwrap_or(u32::MAX), now);
         }
     }
 
     /// A worker has started only so many of a lease's messages. The others use no rate and no time.
-    pub(super) fn refund(&mut self, (partition, group, end): PartKey, started: u64) {
+    #[inline]
+    pub fn refund(&mut self, (partition, group, end): PartKey, started: u64) {
         if let Some((scheduler, now)) = self.scheduler_mut(group) {
             scheduler.refund((partition, end), u32::try_from(started).unwrap_or(u32::MAX), now);
         }
     }
 
     /// The claim of a part has become the span that ends at `end`.
-    pub(super) fn move_claim(&mut self, key: PartKey, end: Offset) {
+    #[inline]
+    pub fn move_claim(&mut self, key: PartKey, end: Offset) {
         if let Some((scheduler, _)) = self.scheduler_mut(key.1) {
             scheduler.move_claim((key.0, key.2), end);
         }
     }
 
     /// Stops counting a partition that nobody holds.
-    pub(super) fn release(&mut self, (partition, group, end): PartKey, ended: Ended) {
+    #[inline]
+    pub fn release(&mut self, (partition, group, end): PartKey, ended: Ended) {
         if let Some((scheduler, now)) = self.scheduler_mut(group) {
             scheduler.release((partition, end), ended, now);
         }
     }
 
-    /// The same unless the part is taken. Every change of a part ends with this.
-    pub(super) fn release_if_free(&mut self, cursors: &Cursors, key: PartKey) {
-        if self.is_limited(key.1) && !cursors.is_taken(key) {
-            self.release(key, Ended::Unmeasured);
-        }
-    }
-
-    /// Wakes the groups that can be served again.
-    pub(super) fn wake_opened(&mut self, readiness: &mut Readiness) {
-        while let Some(group) = self.next_opened() {
-            readiness.wake_any(group);
-        }
-    }
-
-    pub(super) fn next_pop(&mut self, group: EngineGroup, has_any_waiter: bool) -> Option<NextPop> {
+    /// The waiting pop that the limits now allow. `has_any_waiter` says whether one takes any
+    /// partition.
+    #[inline]
+    pub fn next_pop(&mut self, group: EngineGroup, has_any_waiter: bool) -> Option<NextPop> {
         match self.scheduler(group)?.next_lane(has_any_waiter, self.now)? {
             Lane::Any => Some(NextPop::Any),
             Lane::Named => {
@@ -352,22 +388,14 @@ impl Throttles {
         }
     }
 
-    /// A group without a scheduler reads its stored delays when it gets one.
-    pub(super) fn move_key_delay(&mut self, group: EngineGroup, key: TxHash, until: Micros) {
-        if let Some((scheduler, now)) = self.scheduler_mut(group) {
-            scheduler.delay(key, until, now);
-        }
-    }
-
-    pub(super) fn take_key_delays(&mut self) -> Vec<KeyDelay> {
-        std::mem::take(&mut self.delays)
-    }
-
-    pub(super) fn next_due(&self) -> Option<Micros> {
+    /// When [`Throttles::fire`] next has work.
+    #[inline]
+    pub fn next_due(&self) -> Option<Micros> {
         self.due.first().map(|(at, _)| *at)
     }
 
-    pub(super) fn fire(&mut self, now: Micros) {
+    /// Sets the time of the current plan, and runs the timers that are due.
+    pub fn fire(&mut self, now: Micros) {
         self.now = now;
         while let Some(&(at, group)) = self.due.first()
             && at <= now
@@ -413,7 +441,8 @@ impl Throttles {
     }
 
     /// Sets the timers of the groups that have changed, until it finds one that can be served again.
-    fn next_opened(&mut self) -> Option<EngineGroup> {
+    #[inline]
+    pub fn next_opened(&mut self) -> Option<EngineGroup> {
         while let Some(group) = self.changed.pop() {
             let throttle = self.groups.get_mut(group);
             throttle.is_changed = false;

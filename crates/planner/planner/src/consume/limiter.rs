@@ -1,25 +1,61 @@
-//! The operations of the limits that need the ready lists and the cursors.
+//! Connects the limits ([`Throttles`]) with the ready lists, the cursors and a plan's budget of work.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use queen_ops::consume::Throttle;
-use queen_record::ids::{Micros, Offset, PartitionId};
-use queen_state::internal::{LimitChunkTable, LimitKey, LimitTable};
-use queen_state::{Queue, State};
+use queen_record::ids::{Micros, Offset, PartitionId, Tenant};
+use queen_scheduler::{
+    ChangeOutcome, Ended, LimitScan, LimitsChange, NextPartition, Throttles, has_many_named_keys,
+};
+use queen_state::State;
 
-use super::{KeyDelay, Lane, LimitsChange, Offer, Throttles, key_of};
-use crate::consume::pace::Pace;
-use crate::consume::readiness::Readiness;
-use crate::consume::{CursorKey, Cursors, EngineGroup, Groups, LogChanges, PartKey, head};
+use super::pace::Pace;
+use super::readiness::Readiness;
+use super::{CursorKey, Cursors, EngineGroup, GroupName, Groups, LogChanges, Part, PartKey, head};
 
-/// Whose limits apply to a group: its own, or with an empty name the queue's.
-fn scope_of<'a>(state: &State, queue: &Queue, group: &'a str) -> &'a str {
-    let own = state.row::<LimitTable>(LimitKey::new(queue.id, group));
-    if own.is_some() { group } else { "" }
+/// Groups and keys after which a step of a scan ends, so that it does not delay a plan.
+const VISITED_MAX: usize = 8192;
+
+/// The memory of each group's scheduler, by tenant and queue.
+pub type SchedulerBytes = BTreeMap<(Tenant, Arc<str>), Vec<(Arc<str>, u64)>>;
+
+/// How a part has ended whose lease has just been counted as expired.
+pub(super) fn ended_by_expiry(part: &Part) -> Ended {
+    let lease_us = part.lease.map_or(0, |lease| lease.expires.0 - lease.acquired.0);
+    match part.retry.expired_leases {
+        1 => Ended::Expired { lease_us },
+        _ => Ended::After { lease_us },
+    }
 }
 
-/// Whether the limits that apply to a group have many named keys.
-fn has_chunks(state: &State, queue: &Queue, group: &str) -> bool {
-    let key = LimitKey::new(queue.id, scope_of(state, queue, group));
-    state.has_rows(LimitChunkTable::of_limits(key))
+/// Stops counting a part unless it is taken. Every change of a part ends with this.
+pub(super) fn release_if_free(throttles: &mut Throttles, cursors: &Cursors, key: PartKey) {
+    if throttles.is_limited(key.1) && !cursors.is_taken(key) {
+        throttles.release(key, Ended::Unmeasured);
+    }
+}
+
+/// Wakes the groups that can be served again.
+pub(super) fn wake_opened(throttles: &mut Throttles, readiness: &mut Readiness) {
+    while let Some(group) = throttles.next_opened() {
+        readiness.wake_any(group);
+    }
+}
+
+/// The memory of the schedulers, each with its group's ready list.
+pub(super) fn scheduler_bytes(
+    throttles: &Throttles,
+    groups: &Groups,
+    readiness: &Readiness,
+) -> SchedulerBytes {
+    let mut queues = SchedulerBytes::new();
+    for (group, bytes) in throttles.bytes() {
+        let GroupName { tenant, queue, name } = groups.get(group);
+        let bytes = (bytes + readiness.bytes(group)) as u64;
+        queues.entry((*tenant, queue.clone())).or_default().push((name.clone(), bytes));
+    }
+    queues
 }
 
 /// The limits, with what they may read and call during one operation.
@@ -47,7 +83,7 @@ impl Limiter<'_> {
             return true;
         }
         let known = self.groups.get(group);
-        let is_large = |queue| has_chunks(self.state, queue, &known.name);
+        let is_large = |queue| has_many_named_keys(self.state, queue, &known.name);
         if known.queue_in(self.state).is_some_and(is_large) && !self.pace.spend_on_decoding() {
             return false;
         }
@@ -58,7 +94,10 @@ impl Limiter<'_> {
     /// With `is_needed`, the group gets a scheduler even without limits.
     fn read(&mut self, group: EngineGroup, is_needed: bool) {
         let (state, known) = (self.state, self.groups.get(group));
-        let Some(unsorted) = self.throttles.read_limits(state, group, known, is_needed) else {
+        let queue = known.queue_in(state);
+        let Some(unsorted) =
+            self.throttles.read_limits(state, group, queue, &known.name, is_needed)
+        else {
             return;
         };
         for key in self.cursors.taken(group) {
@@ -67,11 +106,8 @@ impl Limiter<'_> {
                 Some(view.log(part).count(part.lease_low..Offset(part.lease?.batch_end.0 + 1)))
             });
             let messages = u32::try_from(leased.unwrap_or(0)).unwrap_or(u32::MAX);
-            if let Some(name) = self.log.name(state, key.0)
-                && let Some((scheduler, now)) = self.throttles.scheduler_mut(group)
-            {
-                scheduler.charge((scheduler.key_of(name), (key.0, key.2)), 0, now);
-                scheduler.delivered((key.0, key.2), messages, now);
+            if let Some(name) = self.log.name(state, key.0) {
+                self.throttles.count_taken(key, name, messages);
             }
         }
         self.readiness.restart_sorting(group);
@@ -90,28 +126,20 @@ impl Limiter<'_> {
 
     /// Reads the limits that the plans up to `plan` have changed.
     pub(crate) fn applied(&mut self, plan: u64) {
-        let changes = self.throttles.changing.extract_if(.., |change| change.plan <= plan);
-        for change in changes.collect::<Vec<_>>() {
+        for change in self.throttles.take_changes(plan) {
             for group in self.groups.of_queue(change.tenant, &change.queue) {
                 self.apply_change(*group, &change);
             }
         }
-        self.throttles.wake_opened(self.readiness);
+        wake_opened(self.throttles, self.readiness);
     }
 
     fn apply_change(&mut self, group: EngineGroup, change: &LimitsChange) {
-        if let Some((scope, keys)) = &change.keys
-            && let Some(queue) = self.state.queue(change.tenant, &change.queue)
-        {
-            let applies = scope_of(self.state, queue, &self.groups.get(group).name) == scope;
-            if !applies || !self.throttles.is_loaded(group) {
-                return;
-            }
-            if !self.throttles.change_keys(group, keys) {
-                self.read(group, false);
-            }
-        } else {
-            self.read(group, false);
+        let name = &self.groups.get(group).name;
+        match self.throttles.apply_change(self.state, group, name, change) {
+            ChangeOutcome::Unaffected => return,
+            ChangeOutcome::KeysChanged => {}
+            ChangeOutcome::MustRead => self.read(group, false),
         }
         // A key that is named now may have partitions there.
         self.sort_overflow_again(group);
@@ -119,10 +147,8 @@ impl Limiter<'_> {
 
     /// Lists again the partitions that have not joined their keys for lack of memory.
     fn sort_overflow_again(&mut self, group: EngineGroup) {
-        if self.throttles.scheduler(group).is_some_and(|it| it.overflow.iter().len() > 0)
-            && let Some((scheduler, _)) = self.throttles.scheduler_mut(group)
-        {
-            self.readiness.prepend(group, std::mem::take(&mut scheduler.overflow));
+        if let Some(overflow) = self.throttles.take_overflow(group) {
+            self.readiness.prepend(group, overflow);
         }
     }
 
@@ -140,7 +166,7 @@ impl Limiter<'_> {
 
     /// The same for a limited group. Its ready partitions first join their keys, in bounded steps.
     fn take_limited(&mut self, group: EngineGroup) -> Option<PartitionId> {
-        if !self.throttles.is_memory_short {
+        if !self.throttles.is_memory_short() {
             self.sort_overflow_again(group);
         }
         let ready = self.readiness.len(group);
@@ -156,39 +182,28 @@ impl Limiter<'_> {
         if !self.readiness.note_sorted(group, sorted) {
             return None;
         }
-        let (scheduler, now) = self.throttles.scheduler_mut(group)?;
-        while scheduler.lacks_keys() {
-            if !self.pace.spend(self.pace.sort(1)) {
+        match self.throttles.take(self.state, group, || self.pace.spend(self.pace.sort(1))) {
+            NextPartition::Found(partition) => Some(partition),
+            NextPartition::Nothing => None,
+            NextPartition::Unsorted => {
                 self.readiness.cut_short(group);
-                return None;
-            }
-            let partition = scheduler.overflow.pop_front();
-            if let Some(key) = partition.and_then(|it| key_of(scheduler, self.state, it)) {
-                scheduler.offer(Lane::Any, key, now);
+                None
             }
         }
-        let next = scheduler.take(Lane::Any, now);
-        // Lowered limits may have taken the turns of all keys.
-        if next.is_none() && scheduler.lacks_keys() {
-            self.readiness.cut_short(group);
-        }
-        next
     }
 
     /// Returns the partition that [`Limiter::take_ready`] has just given, for the next pop.
     pub(crate) fn put_back(&mut self, key: CursorKey) {
-        match self.throttles.keyed(self.state, head(key)) {
-            Some((scheduler, keyed, now)) => scheduler.put_back(keyed, now),
-            None => self.readiness.put_back(key),
+        if !self.throttles.put_back(self.state, head(key)) {
+            self.readiness.put_back(key);
         }
     }
 
     /// Puts a partition that is about to be offered again before the others: those of its key if the
     /// group has limits. The key has had its turn, and does not get it back.
     pub(crate) fn keep_place(&mut self, key: CursorKey) {
-        match self.throttles.keyed(self.state, head(key)) {
-            Some((scheduler, keyed, now)) => scheduler.offer_first(keyed, now),
-            None => self.readiness.put_back(key),
+        if !self.throttles.offer_first(self.state, head(key)) {
+            self.readiness.put_back(key);
         }
     }
 
@@ -204,30 +219,33 @@ impl Limiter<'_> {
         if !self.throttles.is_limited(part.1) {
             self.read(part.1, true);
         }
-        if let Some((scheduler, Offer { key, .. }, now)) = self.throttles.keyed(self.state, part)
-            && scheduler.delay_of(key, now).unwrap_or(now) < until
-        {
-            scheduler.delay(key, until, now);
-            self.throttles.delays.push(KeyDelay { group: part.1, key, until: Some(until) });
-        }
+        self.throttles.delay_key(self.state, part, until);
     }
 
     /// Ends the delay of the key that a partition of this name has. Returns whether it had one.
     pub(crate) fn end_key_delay(&mut self, group: EngineGroup, partition: &str) -> bool {
         self.load(group);
-        let Some((scheduler, now)) = self.throttles.scheduler_mut(group) else { return false };
-        let key = scheduler.key_of(partition);
-        let is_delayed = scheduler.delay_of(key, now).is_some();
-        if is_delayed {
-            scheduler.delay(key, Micros(0), now);
-            self.throttles.delays.push(KeyDelay { group, key, until: None });
-        }
-        is_delayed
+        self.throttles.end_key_delay(group, partition)
     }
 
     pub(crate) fn throttle_of(&mut self, (partition, group): CursorKey) -> Option<Throttle> {
         self.load(group);
-        let scheduler = self.throttles.scheduler(group)?;
-        scheduler.throttle_of(key_of(scheduler, self.state, partition)?.key, self.throttles.now)
+        self.throttles.throttle_of(self.state, group, partition)
+    }
+
+    /// Takes one step of a scan.
+    pub(crate) fn scan(&mut self, scan: &mut LimitScan) {
+        let mut visited = 0;
+        while visited < VISITED_MAX
+            && let Some(names) = scan.groups.last()
+        {
+            // A group that the engine does not know has no leases, and full buckets.
+            let group = self.groups.find(names.0, &names.1, &names.2);
+            if let Some(group) = group.filter(|group| self.cursors.has_any(*group)) {
+                // A new leader may not have counted its leases yet.
+                self.load(group);
+            }
+            visited += 1 + self.throttles.scan_group(scan, group);
+        }
     }
 }
