@@ -18,7 +18,7 @@ pub(super) type Slot = u32;
 
 /// Which pops a partition is queued for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Lane {
+pub(crate) enum Lane {
     /// Those that take any partition.
     Any,
     /// Those that name it, and that a limit has refused.

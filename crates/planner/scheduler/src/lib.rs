@@ -25,15 +25,16 @@ mod usage;
 
 use std::hash::Hash;
 
+use key::Lane;
+use scheduler::{Offer, Scheduler};
+use usage::IDLE_KEYS_MAX;
+
 pub use groups::{EngineGroup, PerGroup};
-pub use key::Lane;
 pub use ready_list::ReadyList;
-pub use scheduler::{Offer, Scheduler};
 pub use throttle::{
     ChangeOutcome, KeyChanges, KeyDelay, KeyUsage, LimitScan, LimitsChange, NextPartition, NextPop,
     PartKey, ReachedLimits, Throttles, WorkerUsage, has_many_named_keys,
 };
-pub use usage::{IDLE_KEYS_MAX, IdleKeys, Load, Usage};
 
 type Table<K, V> = hashbrown::HashMap<K, V, foldhash::fast::FixedState>;
 

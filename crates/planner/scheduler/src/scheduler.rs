@@ -48,7 +48,7 @@ const SECOND_US: i64 = 1_000_000;
 
 /// The limits, the keys and the ready partitions of one consumer group.
 #[derive(Default)]
-pub struct Scheduler {
+pub(crate) struct Scheduler {
     /// Without the named keys.
     limits: DeliveryLimits,
     /// What applies to the named keys, and to all others.
@@ -63,14 +63,14 @@ pub struct Scheduler {
     lines: ByLane<Lines>,
     taken: Table<PartId, Taken>,
     /// Ready partitions that have not joined their keys (`overflow.rs`).
-    pub overflow: ReadyList,
+    pub(crate) overflow: ReadyList,
     /// By priority.
     clocks: Table<i32, Clock>,
     durations: Durations,
     shortage: Shortage,
     load: Load,
     /// The keys that have no work, with their job times.
-    pub idle: IdleKeys,
+    pub(crate) idle: IdleKeys,
     arrivals: u64,
     /// Until then, some bucket is not full or some key is delayed.
     remembers_until: Micros,
@@ -80,11 +80,11 @@ pub struct Scheduler {
 
 /// A ready partition.
 #[derive(Clone, Copy)]
-pub struct Offer {
+pub(crate) struct Offer {
     /// The hash of its customer key.
-    pub key: KeyId,
+    pub(crate) key: KeyId,
     /// Its number.
-    pub partition: PartitionId,
+    pub(crate) partition: PartitionId,
     /// Its level among the partitions of its key.
     level: Priority,
     /// Its level among other keys, if it is the only partition of its key.
@@ -103,12 +103,12 @@ fn is_gated(limit: &Limit) -> bool {
 
 impl Scheduler {
     /// The hash of the customer key of the partition with this name.
-    pub fn key_of(&self, partition: &str) -> KeyId {
+    pub(crate) fn key_of(&self, partition: &str) -> KeyId {
         tx_hash(self.limits.key_of(partition))
     }
 
     /// A partition with its key and its level.
-    pub fn offer_of(&self, partition: PartitionId, name: &str, level: Priority) -> Offer {
+    pub(crate) fn offer_of(&self, partition: PartitionId, name: &str, level: Priority) -> Offer {
         let key = self.limits.key_of(name);
         let plain = Offer::from((tx_hash(key), partition));
         if key.len() == name.len() {
@@ -241,7 +241,7 @@ impl Scheduler {
     }
 
     /// Queues a partition behind the others of its key, unless it is in that lane.
-    pub fn offer(&mut self, lane: Lane, offer: impl Into<Offer>, now: Micros) {
+    pub(crate) fn offer(&mut self, lane: Lane, offer: impl Into<Offer>, now: Micros) {
         if lane == Lane::Named {
             self.announced.named = false;
         }
@@ -250,13 +250,13 @@ impl Scheduler {
     }
 
     /// Queues a partition before the others of its key.
-    pub fn offer_first(&mut self, offer: impl Into<Offer>, now: Micros) {
+    pub(crate) fn offer_first(&mut self, offer: impl Into<Offer>, now: Micros) {
         let slot = self.line_up(Lane::Any, offer.into(), Lines::push_front);
         self.place(slot, now);
     }
 
     /// Returns the partition that was taken last, so that it is also taken next.
-    pub fn put_back(&mut self, offer: impl Into<Offer>, now: Micros) {
+    pub(crate) fn put_back(&mut self, offer: impl Into<Offer>, now: Micros) {
         let offer @ Offer { key: id, .. } = offer.into();
         // With shared time, the refund of its reservation restores the tag.
         let tag = (!self.shares_time()).then(|| clock_of(&self.clocks, &self.terms(id)));
@@ -280,7 +280,7 @@ impl Scheduler {
     }
 
     /// The lane whose turn it is. Without `has_any_waiter`, only [`Lane::Named`] is considered.
-    pub fn next_lane(&self, has_any_waiter: bool, now: Micros) -> Option<Lane> {
+    pub(crate) fn next_lane(&self, has_any_waiter: bool, now: Micros) -> Option<Lane> {
         let any = self.keys.first_turn(Lane::Any).filter(|_| has_any_waiter);
         match (any, self.keys.first_turn(Lane::Named)) {
             (None, None) => None,
@@ -292,7 +292,7 @@ impl Scheduler {
     }
 
     /// Removes the next partition of a lane that the limits allow. It need not have a deliverable message.
-    pub fn take(&mut self, lane: Lane, now: Micros) -> Option<PartitionId> {
+    pub(crate) fn take(&mut self, lane: Lane, now: Micros) -> Option<PartitionId> {
         while self.is_open(now)
             && let Some(slot) = self.keys.first_turn(lane).map(|turn| turn.slot)
         {
@@ -314,7 +314,7 @@ impl Scheduler {
     }
 
     /// The messages that one more partition of a key may deliver now.
-    pub fn allowance(&self, id: KeyId, now: Micros) -> u32 {
+    pub(crate) fn allowance(&self, id: KeyId, now: Micros) -> u32 {
         let (limit, key) = (self.terms(id).limit, self.keys.by_id(id));
         let gate = key.map(|key| key.gate).unwrap_or_default();
         if self.total.is_full(&self.limits.total)
@@ -327,18 +327,18 @@ impl Scheduler {
     }
 
     /// Sets the end of a key's delay.
-    pub fn delay(&mut self, id: KeyId, until: Micros, now: Micros) {
+    pub(crate) fn delay(&mut self, id: KeyId, until: Micros, now: Micros) {
         self.remembers_until = self.remembers_until.max(until);
         self.change(id, now, |key| key.rare_mut().not_before = until);
     }
 
     /// The end of a key's delay, if it has one.
-    pub fn delay_of(&self, id: KeyId, now: Micros) -> Option<Micros> {
+    pub(crate) fn delay_of(&self, id: KeyId, now: Micros) -> Option<Micros> {
         self.keys.by_id(id).map(|key| key.rare().not_before).filter(|until| *until > now)
     }
 
     /// Handles the keys whose time has come.
-    pub fn fire(&mut self, now: Micros) {
+    pub(crate) fn fire(&mut self, now: Micros) {
         if self.idle.due().is_some_and(|at| at <= now) {
             self.idle.age(now);
         }
@@ -366,7 +366,7 @@ impl Scheduler {
     }
 
     /// When [`Scheduler::fire`] or [`Scheduler::has_opened`] has something to do.
-    pub fn next_due(&self, now: Micros) -> Option<Micros> {
+    pub(crate) fn next_due(&self, now: Micros) -> Option<Micros> {
         let limit = &self.limits.total;
         let has_turns = LANES.iter().any(|lane| self.has_turns(*lane));
         let refill = (has_turns && self.total.tokens(limit, now) == 0)
@@ -377,7 +377,7 @@ impl Scheduler {
     }
 
     /// Whether a lane can be served that could not at the last call, or that has refused a pop since.
-    pub fn has_opened(&mut self, now: Micros) -> bool {
+    pub(crate) fn has_opened(&mut self, now: Micros) -> bool {
         let (is_open, mut has_opened) = (self.is_open(now), false);
         for lane in LANES {
             let is_served = is_open && self.has_turns(lane);
@@ -388,29 +388,29 @@ impl Scheduler {
     }
 
     /// Whether it has a rate, a `maxInFlight` or priorities.
-    pub fn is_strict(&self) -> bool {
+    pub(crate) fn is_strict(&self) -> bool {
         self.priorities + self.gated > 0
             || is_gated(&self.limits.total)
             || is_gated(&self.limits.per_key)
     }
 
     /// Whether a new message may go to a waiting pop without passing a key that should be served first.
-    pub fn allows_overtaking(&self) -> bool {
+    pub(crate) fn allows_overtaking(&self) -> bool {
         self.priorities == 0 && !LANES.iter().any(|lane| self.has_turns(*lane))
     }
 
     /// The limit that keeps a key waiting.
-    pub fn throttle_of(&self, id: KeyId, now: Micros) -> Option<Throttle> {
+    pub(crate) fn throttle_of(&self, id: KeyId, now: Micros) -> Option<Throttle> {
         (self.delay_of(id, now).map(Throttle::KeyDelay)).or_else(|| self.reached_by(id, now))
     }
 
     /// The same without its delay.
-    pub fn reached_by(&self, id: KeyId, now: Micros) -> Option<Throttle> {
+    pub(crate) fn reached_by(&self, id: KeyId, now: Micros) -> Option<Throttle> {
         self.reached_with(self.keys.by_id(id).map(|key| (key.gate, self.terms(id).limit)), now)
     }
 
     /// The limit that the whole group has reached.
-    pub fn reached(&self, now: Micros) -> Option<Throttle> {
+    pub(crate) fn reached(&self, now: Micros) -> Option<Throttle> {
         self.reached_with(None, now)
     }
 
@@ -425,7 +425,7 @@ impl Scheduler {
     }
 
     /// The keys of one shard, each with the limit that it has reached; `None` after the last shard.
-    pub fn reached_in(
+    pub(crate) fn reached_in(
         &self,
         shard: usize,
         now: Micros,
@@ -436,7 +436,10 @@ impl Scheduler {
     }
 
     /// The usage of the keys of one shard, each with its leases; `None` after the last shard.
-    pub fn usage_in(&self, shard: usize) -> Option<impl Iterator<Item = (KeyId, Usage, u32)>> {
+    pub(crate) fn usage_in(
+        &self,
+        shard: usize,
+    ) -> Option<impl Iterator<Item = (KeyId, Usage, u32)>> {
         let (keys, idle) = (self.keys.shard(shard), self.idle.shard(shard));
         let has_shard = keys.is_some() || idle.is_some();
         let keys = keys.into_iter().flatten().map(|key| (key.id, key.usage, key.gate.in_flight));
@@ -445,32 +448,32 @@ impl Scheduler {
     }
 
     /// The recent average of the group's leases.
-    pub fn load(&self, now: Micros) -> f64 {
+    pub(crate) fn load(&self, now: Micros) -> f64 {
         self.load.average(self.total.in_flight, now)
     }
 
     /// What ends the customer key in the name of a partition.
-    pub fn separator(&self) -> Option<&str> {
+    pub(crate) fn separator(&self) -> Option<&str> {
         self.limits.separator.as_deref()
     }
 
     /// Whether forgetting this scheduler would lift a limit.
-    pub fn remembers(&self, now: Micros) -> bool {
+    pub(crate) fn remembers(&self, now: Micros) -> bool {
         self.remembers_until > now
     }
 
     /// The partitions that are queued for any pop.
-    pub fn ready_count(&self) -> usize {
+    pub(crate) fn ready_count(&self) -> usize {
         self.lines.any.len() + self.overflow.iter().len()
     }
 
     /// The most partitions that can be leased at once.
-    pub fn width(&self) -> usize {
+    pub(crate) fn width(&self) -> usize {
         self.limits.total.max_in_flight.map_or(usize::MAX, |max| max as usize)
     }
 
     /// The memory that it has allocated.
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         let partitions = self.lines.any.bytes() + self.lines.named.bytes() + self.overflow.bytes();
         let tables = self.named.allocation_size()
             + self.taken.allocation_size()
@@ -479,7 +482,7 @@ impl Scheduler {
     }
 
     /// The keys in memory.
-    pub fn key_count(&self) -> usize {
+    pub(crate) fn key_count(&self) -> usize {
         self.keys.len()
     }
 }

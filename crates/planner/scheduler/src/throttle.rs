@@ -1,4 +1,4 @@
-//! Owns the delivery limits. A group has a [`Scheduler`] only if it has limits or delayed keys, or
+//! Owns the delivery limits. A group has a scheduler only if it has limits or delayed keys, or
 //! its queue has priorities.
 //!
 //! The group's ready list then only collects partitions. A claim moves them to their keys, and takes

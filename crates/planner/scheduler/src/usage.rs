@@ -14,7 +14,7 @@ const SMOOTHING: f32 = 0.25;
 
 /// An exponential moving average of a number of leases.
 #[derive(Clone, Copy, Default)]
-pub struct Load {
+pub(crate) struct Load {
     average: f64,
     at: Micros,
 }
@@ -22,7 +22,7 @@ pub struct Load {
 impl Load {
     /// The average, if there have been so many leases since the last update.
     #[expect(clippy::cast_precision_loss, reason = "an average")]
-    pub fn average(self, leases: u32, now: Micros) -> f64 {
+    pub(crate) fn average(self, leases: u32, now: Micros) -> f64 {
         let elapsed_us = now.0.saturating_sub(self.at.0).max(0) as f64;
         let leases = f64::from(leases);
         leases + (self.average - leases) * (-elapsed_us / LOAD_US).exp()
@@ -38,9 +38,9 @@ impl Load {
 
 /// What has been measured of one key.
 #[derive(Clone, Copy, Default)]
-pub struct Usage {
+pub(crate) struct Usage {
     /// The average number of its leases.
-    pub load: Load,
+    pub(crate) load: Load,
     /// The expected duration of its next lease.
     pub(super) lease_us: f32,
     /// The same for one message; 0 until a lease has been measured.
@@ -49,12 +49,12 @@ pub struct Usage {
 
 impl Usage {
     /// The expected time for one of its messages; `None` until a lease has been measured.
-    pub fn job_us(self) -> Option<f32> {
+    pub(crate) fn job_us(self) -> Option<f32> {
         (self.job_us > 0.0).then_some(self.job_us)
     }
 
     /// Whether the key has ever had a lease.
-    pub fn is_known(self) -> bool {
+    pub(crate) fn is_known(self) -> bool {
         self.load.at != Micros(0)
     }
 
@@ -76,7 +76,7 @@ pub(super) struct IdleKey {
 }
 
 /// The idle keys that a node remembers.
-pub const IDLE_KEYS_MAX: usize = 200_000;
+pub(crate) const IDLE_KEYS_MAX: usize = 200_000;
 
 // A table that has just grown is 7/16 full, and has a control byte for each entry.
 const _: () = assert!(IDLE_KEYS_MAX * (size_of::<(KeyId, IdleKey)>() + 1) * 16 / 7 < 23_000_000);
@@ -84,7 +84,7 @@ const _: () = assert!(IDLE_KEYS_MAX * (size_of::<(KeyId, IdleKey)>() + 1) * 16 /
 /// The idle keys of a group, in two generations. Entries leave only with their generation, so the
 /// number of entries bounds the memory.
 #[derive(Default)]
-pub struct IdleKeys {
+pub(crate) struct IdleKeys {
     young: Sharded<KeyId, IdleKey>,
     old: Sharded<KeyId, IdleKey>,
     /// When the young generation becomes the old one; `None` without entries.
@@ -93,8 +93,7 @@ pub struct IdleKeys {
 
 impl IdleKeys {
     /// The number of keys in both generations.
-    #[expect(clippy::len_without_is_empty, reason = "only the count is needed")]
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.young.len() + self.old.len()
     }
 
@@ -103,7 +102,7 @@ impl IdleKeys {
     }
 
     /// The number of keys in the young generation.
-    pub fn young_len(&self) -> usize {
+    pub(crate) fn young_len(&self) -> usize {
         self.young.len()
     }
 
@@ -122,7 +121,7 @@ impl IdleKeys {
     }
 
     /// Forgets the old generation.
-    pub fn age(&mut self, now: Micros) {
+    pub(crate) fn age(&mut self, now: Micros) {
         self.old = std::mem::take(&mut self.young);
         self.due = (self.old.len() > 0).then(|| now.plus_seconds(PERIOD_S));
     }

@@ -12,7 +12,7 @@ use crate::usage::{IdleKeys, Load, Usage};
 
 impl Scheduler {
     /// Sets or removes the settings of one named key. Returns whether that changes anything.
-    pub fn set_key(&mut self, id: KeyId, own: Option<KeyLimits>, now: Micros) -> bool {
+    pub(crate) fn set_key(&mut self, id: KeyId, own: Option<KeyLimits>, now: Micros) -> bool {
         let new = own.map(|own| own.inheriting(self.limits.per_key));
         let old = match new {
             Some(new) => self.named.insert(id, new),
@@ -38,7 +38,7 @@ impl Scheduler {
     }
 
     /// Whether the limits set nothing.
-    pub fn is_unlimited(&self) -> bool {
+    pub(crate) fn is_unlimited(&self) -> bool {
         self.named.is_empty() && self.limits == DeliveryLimits::default()
     }
 
@@ -66,7 +66,7 @@ impl Scheduler {
     ///
     /// With another separator, returns the queued partitions. The caller must queue them again, and
     /// count the leases again.
-    pub fn set_limits(
+    pub(crate) fn set_limits(
         &mut self,
         mut limits: DeliveryLimits,
         now: Micros,
@@ -136,7 +136,7 @@ impl Scheduler {
     }
 
     /// Removes the queued partitions, oldest first. The places of the keys are invalid afterwards.
-    pub fn take_partitions(&mut self) -> Vec<PartitionId> {
+    pub(crate) fn take_partitions(&mut self) -> Vec<PartitionId> {
         let lines = std::mem::take(&mut self.lines);
         let mut partitions: Vec<_> = std::mem::take(&mut self.overflow).iter().collect();
         for lane in LANES {

@@ -32,7 +32,7 @@ fn times(message_us: f32, messages: u32) -> f32 {
 
 impl Scheduler {
     /// Counts a part as in flight, and takes the tokens for the messages that it may deliver.
-    pub fn charge(&mut self, (id, part): (KeyId, PartId), messages: u32, now: Micros) {
+    pub(crate) fn charge(&mut self, (id, part): (KeyId, PartId), messages: u32, now: Micros) {
         self.release(part, Ended::Unmeasured, now);
         let (terms, shares_time) = (self.terms(id), self.shares_time());
         let message_us = self.message_us();
@@ -68,14 +68,14 @@ impl Scheduler {
     }
 
     /// The claim of a part has become the span that ends at `end`.
-    pub fn move_claim(&mut self, part: PartId, end: Offset) {
+    pub(crate) fn move_claim(&mut self, part: PartId, end: Offset) {
         if let Some(taken) = self.taken.remove(&part) {
             self.taken.insert((part.0, end), taken);
         }
     }
 
     /// A reserved part has delivered so many messages. The other tokens are returned.
-    pub fn delivered(&mut self, part: PartId, messages: u32, now: Micros) {
+    pub(crate) fn delivered(&mut self, part: PartId, messages: u32, now: Micros) {
         let Some(taken) = self.taken.get_mut(&part) else { return };
         taken.messages = taken.messages.max(messages);
         let (id, unused) = (taken.key, std::mem::take(&mut taken.advance).saturating_sub(messages));
@@ -95,7 +95,7 @@ impl Scheduler {
     }
 
     /// Counts a leased part as if it had delivered only so many messages.
-    pub fn refund(&mut self, part: PartId, started: u32, now: Micros) {
+    pub(crate) fn refund(&mut self, part: PartId, started: u32, now: Micros) {
         let Some(taken) = self.taken.get_mut(&part) else { return };
         taken.advance = std::mem::take(&mut taken.messages);
         let started = started.min(taken.advance);
@@ -103,7 +103,7 @@ impl Scheduler {
     }
 
     /// A part is no longer in flight. Returns whether it was.
-    pub fn release(&mut self, part: PartId, ended: Ended, now: Micros) -> bool {
+    pub(crate) fn release(&mut self, part: PartId, ended: Ended, now: Micros) -> bool {
         self.delivered(part, 0, now);
         let Some(taken) = self.taken.remove(&part) else { return false };
         shrink(&mut self.taken);

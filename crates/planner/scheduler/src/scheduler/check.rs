@@ -25,12 +25,12 @@ impl Scheduler {
     }
 
     /// The parts that it counts as in flight.
-    pub fn slots(&self) -> BTreeSet<PartId> {
+    pub(crate) fn slots(&self) -> BTreeSet<PartId> {
         self.taken.keys().copied().collect()
     }
 
     /// The partitions in its lines and its overflow.
-    pub fn queued(&self) -> BTreeSet<PartitionId> {
+    pub(crate) fn queued(&self) -> BTreeSet<PartitionId> {
         let lines = self
             .all_keys()
             .flat_map(|key| LANES.into_iter().flat_map(|lane| self.lined_up(key, lane)));
@@ -41,7 +41,7 @@ impl Scheduler {
     ///
     /// # Errors
     /// The first count that differs.
-    pub fn check(&self) -> Result<(), String> {
+    pub(crate) fn check(&self) -> Result<(), String> {
         same("the slots of a group", &(self.total.in_flight as usize), &self.taken.len())?;
         let mut expected = BTreeMap::new();
         for taken in self.taken.values() {

@@ -17,12 +17,12 @@ impl Scheduler {
     }
 
     /// Whether so many new partitions need [`Scheduler::offer_sparingly`] while memory is short.
-    pub fn must_spare(&self, unsorted: usize) -> bool {
+    pub(crate) fn must_spare(&self, unsorted: usize) -> bool {
         unsorted > WINDOW || self.overflow.iter().len() > 0
     }
 
     /// Queues a partition for any pop while memory is short.
-    pub fn offer_sparingly(&mut self, offer: impl Into<Offer>, now: Micros) {
+    pub(crate) fn offer_sparingly(&mut self, offer: impl Into<Offer>, now: Micros) {
         let offer = offer.into();
         // A partition that has just been served goes behind those in the list, even if its key is
         // in memory. A key with two busy partitions would otherwise never leave the window.
@@ -35,7 +35,7 @@ impl Scheduler {
     }
 
     /// Whether a partition of the list must join its key before the next pop is served.
-    pub fn lacks_keys(&self) -> bool {
+    pub(crate) fn lacks_keys(&self) -> bool {
         self.overflow.iter().len() > 0 && !self.is_window_full()
     }
 }

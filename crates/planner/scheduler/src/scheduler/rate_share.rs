@@ -51,7 +51,7 @@ impl Scheduler {
     }
 
     /// A pop has claimed what it could, and the group's pops still have room for so many partitions.
-    pub fn note_free_slots(&mut self, slots: u32, now: Micros) {
+    pub(crate) fn note_free_slots(&mut self, slots: u32, now: Micros) {
         let limit = &self.limits.total;
         // Tokens arrive in bunches, of which each pop takes only a part.
         let lacks_rate = self.shares_time()
