@@ -156,6 +156,9 @@ pub enum PushStatus {
     Timer(TimerVerdict),
     /// A job that repeats one which was enqueued with this other priority.
     OtherLevel(Priority, Box<PushStatus>),
+    /// A part that its batch has had before, or no longer takes. It has no original, because a
+    /// batch knows only the identities of its parts.
+    LeftOut,
     /// Refused, nothing stored.
     Refused(Refusal),
 }

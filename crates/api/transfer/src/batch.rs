@@ -1,7 +1,6 @@
 //! An unfinished batch of jobs, which is a field of the timer of its finishing job.
 
-use queen_model::{Batch, BatchCounts};
-use queen_record::ids::Uuid;
+use queen_model::{Batch, BatchCounts, Sealer};
 use serde::{Deserialize, Serialize};
 
 /// What a message is to its unfinished batch.
@@ -56,7 +55,7 @@ impl ExportedBatch {
         Some(Batch {
             key: self.key.clone(),
             opened: queen_time::parse(&self.opened_at)?,
-            sealed_by: (self.sealed || self.is_cancelled).then(Uuid::default),
+            sealed_by: (self.sealed || self.is_cancelled).then_some(Sealer::Unnamed),
             is_cancelled: self.is_cancelled,
             counts: BatchCounts { total: total - pending + awaited, completed, failed, cancelled },
             awaited,

@@ -136,6 +136,28 @@ impl Finished {
     }
 }
 
+/// What has sealed a batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Sealer {
+    /// A call with an idempotency key, by whose digest the batch knows a repetition of that call.
+    Call(Uuid),
+    /// A call without a key, a cancellation or an import. It is stored as a digest of zeros.
+    Unnamed,
+}
+
+impl Sealer {
+    fn stored(self) -> Uuid {
+        match self {
+            Self::Call(digest) => digest,
+            Self::Unnamed => Uuid::default(),
+        }
+    }
+
+    fn of_stored(digest: Uuid) -> Self {
+        if digest == Uuid::default() { Self::Unnamed } else { Self::Call(digest) }
+    }
+}
+
 /// A batch without its parts. Its finishing job is a timer that fires only once it has finished.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Batch {
@@ -163,8 +185,8 @@ pub struct Batch {
     pub opened: Micros,
     /// When it finishes at the latest.
     pub deadline: Micros,
-    /// Set once it is sealed: the digest of the call that has sealed it, or else zeros.
-    pub sealed_by: Option<Uuid>,
+    /// Set once it is sealed.
+    pub sealed_by: Option<Sealer>,
     /// Whether its pending parts are to be cancelled.
     pub is_cancelled: bool,
     /// Set once its finishing job is released.
@@ -207,7 +229,7 @@ impl Batch {
         out.put_opt_text(self.producer.as_deref());
         out.put_i64(self.opened.0);
         out.put_i64(self.deadline.0);
-        out.put_opt_uuid(self.sealed_by);
+        out.put_opt_uuid(self.sealed_by.map(Sealer::stored));
         out.put_bool(self.is_cancelled);
         out.put_bool(self.finished.is_some());
         self.finished.inspect(|it| it.encode(out));
@@ -247,7 +269,7 @@ impl Batch {
             producer: body.option("producer", name)?,
             opened: Micros(body.i64("opened")?),
             deadline: Micros(body.i64("deadline")?),
-            sealed_by: body.option("sealed", |body| body.uuid("call"))?,
+            sealed_by: body.option("sealed", |body| body.uuid("call"))?.map(Sealer::of_stored),
             is_cancelled: body.bool("cancelled")?,
             finished: body.option("finished", Finished::take)?,
             counts: BatchCounts {
@@ -286,8 +308,8 @@ pub enum BatchEffect {
     Seal {
         /// The batch.
         number: BatchNumber,
-        /// See [`Batch::sealed_by`].
-        by: Uuid,
+        /// What seals it.
+        by: Sealer,
         /// Whether it is also cancelled.
         cancels: bool,
     },
@@ -323,7 +345,7 @@ impl BatchEffect {
             }
             Self::Seal { number, by, cancels } => {
                 out.put_u64(number.0);
-                out.put_uuid(*by);
+                out.put_uuid(by.stored());
                 out.put_bool(*cancels);
             }
             Self::Finish(number, finished) => {
@@ -349,7 +371,11 @@ impl BatchEffect {
                 identities: body
                     .list("identities", 16, |body| Ok(TxHash(body.uuid("identity")?.0)))?,
             },
-            SEAL => Self::Seal { number, by: body.uuid("call")?, cancels: body.bool("cancels")? },
+            SEAL => Self::Seal {
+                number,
+                by: Sealer::of_stored(body.uuid("call")?),
+                cancels: body.bool("cancels")?,
+            },
             FINISH => Self::Finish(number, Finished::take(body)?),
             _ => Self::Remove(number),
         })

@@ -41,7 +41,9 @@ mod timeline;
 mod timer;
 
 pub use ahead::Ahead;
-pub use batch::{Batch, BatchCounts, BatchEffect, BatchEnd, BatchNumber, BatchResult, Finished};
+pub use batch::{
+    Batch, BatchCounts, BatchEffect, BatchEnd, BatchNumber, BatchResult, Finished, Sealer,
+};
 pub use cleanup::{CleanupOptions, Compaction, CompactionMarks};
 pub use clock_reading::ClockReading;
 pub use codec::DecodeError;

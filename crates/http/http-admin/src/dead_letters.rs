@@ -288,7 +288,10 @@ fn render_replay(replay: &Replay) -> Handled {
             status: if is_moved { "queued" } else { "duplicate" },
             offset: match &answer.status {
                 PushStatus::Queued(offset) | PushStatus::Duplicate(offset) => Some(offset.0),
-                PushStatus::Timer(_) | PushStatus::OtherLevel(..) | PushStatus::Refused(_) => None,
+                PushStatus::Timer(_)
+                | PushStatus::OtherLevel(..)
+                | PushStatus::LeftOut
+                | PushStatus::Refused(_) => None,
             },
         },
         dlq_row_removed: is_moved,

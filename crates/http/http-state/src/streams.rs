@@ -304,7 +304,7 @@ fn pushed<'a>(item: &NewMessage<'a>, push: &PushAnswer) -> CyclePush<'a> {
             PushStatus::Queued(_) | PushStatus::Timer(_) | PushStatus::OtherLevel(..) => {
                 CyclePushStatus::Created
             }
-            PushStatus::Duplicate(_) => CyclePushStatus::Duplicate,
+            PushStatus::Duplicate(_) | PushStatus::LeftOut => CyclePushStatus::Duplicate,
             PushStatus::Refused(_) => CyclePushStatus::Refused,
         },
     }

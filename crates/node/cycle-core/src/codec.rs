@@ -24,6 +24,9 @@ impl From<TryGetError> for Unread {
 /// The result of a reader.
 pub type Read<T> = Result<T, Unread>;
 
+/// The fields of [`PushVerdict::LeftOut`]. It has the tag of a duplicate, and no original has these.
+const NO_ORIGINAL: [u8; 32] = [0; 32];
+
 /// Writes the verdict on a pushed item.
 pub fn put_verdict(out: &mut Vec<u8>, verdict: &PushVerdict) {
     match verdict {
@@ -37,6 +40,10 @@ pub fn put_verdict(out: &mut Vec<u8>, verdict: &PushVerdict) {
             out.put_u64_le(offset.0);
             out.put_i64_le(created.0);
             out.put_slice(&id.0);
+        }
+        PushVerdict::LeftOut => {
+            out.put_u8(1);
+            out.put_slice(&NO_ORIGINAL);
         }
         PushVerdict::OtherLevel(level, original) => {
             out.put_u8(3);
@@ -57,6 +64,10 @@ pub fn put_verdict(out: &mut Vec<u8>, verdict: &PushVerdict) {
 pub fn verdict(from: &mut Bytes) -> Read<PushVerdict> {
     Ok(match from.try_get_u8()? {
         0 => PushVerdict::Queued { offset: Offset(from.try_get_u64_le()?), id: uuid(from)? },
+        1 if from.starts_with(&NO_ORIGINAL) => {
+            from.advance(NO_ORIGINAL.len());
+            PushVerdict::LeftOut
+        }
         1 => PushVerdict::Duplicate(Original {
             offset: Offset(from.try_get_u64_le()?),
             created: Micros(from.try_get_i64_le()?),

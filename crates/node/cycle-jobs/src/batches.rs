@@ -13,7 +13,7 @@ mod import;
 mod upkeep;
 
 use queen_cycle_core::{Reply, Round, Table};
-use queen_model::{Batch, BatchEffect, BatchNumber, ExtensionEffect};
+use queen_model::{Batch, BatchEffect, BatchNumber, ExtensionEffect, Sealer};
 use queen_ops::enqueue::PartIdentity;
 use queen_planner_ingest::draft::Route;
 use queen_record::hash::tx_hash;
@@ -42,7 +42,7 @@ struct Standing {
     message_id: Uuid,
     deadline: Micros,
     is_stub: bool,
-    sealed_by: Option<Uuid>,
+    sealed_by: Option<Sealer>,
     /// Set once it has finished: when its ID starts a new batch.
     reopens: Option<Micros>,
     total: u64,
@@ -181,7 +181,7 @@ impl Batches {
                 {
                     self.plan(
                         round,
-                        BatchEffect::Seal { number, by: Uuid::default(), cancels: true },
+                        BatchEffect::Seal { number, by: Sealer::Unnamed, cancels: true },
                     );
                 }
             }

@@ -23,13 +23,10 @@ use queen_ops::enqueue::{JobTerms, TimerVerdict};
 use queen_planner::consume::Passes;
 use queen_planner_ingest::overlay::Original;
 use queen_planner_ingest::push::{HashQuestion, PushFacts, PushJudged, PushPart, PushVerdict};
-use queen_planner_ingest::push::{Namesakes, Place};
-use queen_record::ids::{Micros, Offset, PartitionId, Uuid};
+use queen_planner_ingest::push::{Namesakes, Omission, Omissions, Place};
+use queen_record::ids::PartitionId;
 
 use crate::timers::Timers;
-
-/// Stands in for an original, so that the push leaves an item out.
-const LEFT_OUT: Original = Original { offset: Offset(0), created: Micros(0), id: Uuid([0; 16]) };
 
 /// What becomes of an item.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,6 +41,8 @@ enum Fate {
     Duplicate(PushVerdict),
     /// An earlier attempt of its call had this result.
     Repeated(PushVerdict),
+    /// Its batch does not store it as a message.
+    LeftOut,
 }
 
 /// The decision on an item that is not simply appended.
@@ -58,8 +57,8 @@ struct Decision {
 /// The decision on a part. It holds until something else is planned.
 #[derive(Debug, Default)]
 pub struct JudgedPart {
-    /// As [`PushJudged::Decided`]. The jobs that are not appended count as stored.
-    pub stored: Vec<Option<Original>>,
+    /// The duplicates among its messages, and the jobs that are not appended.
+    pub omitted: Omissions,
     /// In the order of the items.
     decisions: Vec<Decision>,
 }
@@ -94,7 +93,7 @@ impl JudgedPart {
     /// The decision of the push, which leaves the jobs open.
     pub fn of(judged: PushJudged) -> Result<Self, Undecided> {
         match judged {
-            PushJudged::Decided(stored) => Ok(Self { stored, decisions: Vec::new() }),
+            PushJudged::Decided(omitted) => Ok(Self { omitted, decisions: Vec::new() }),
             PushJudged::NeedLog(id, questions) => Err(Undecided::NeedLog(id, questions)),
             PushJudged::Refused(refusal) => Err(Undecided::Refused(refusal)),
         }
@@ -143,24 +142,20 @@ impl JudgedPart {
             let remembered_s =
                 calls::remembered_s(round, job, &fate, needs_row).map_err(Undecided::Refused)?;
             if fate != Fate::Pushed || remembered_s.is_some() || !job.replaced_keys.is_empty() {
-                self.add(part, Decision { item: at, fate, remembered_s });
+                self.add(Decision { item: at, fate, remembered_s });
             }
         }
         asked.map_or(Ok(self), |id| Err(Undecided::NeedLog(id, questions)))
     }
 
     /// Leaves out an item that its batch does not store as a message.
-    pub fn leave_out(&mut self, part: &PushPart, item: usize) {
-        let fate = Fate::Duplicate(PushVerdict::Duplicate(LEFT_OUT));
-        self.add(part, Decision { item, fate, remembered_s: None });
+    pub fn leave_out(&mut self, item: usize) {
+        self.add(Decision { item, fate: Fate::LeftOut, remembered_s: None });
     }
 
-    fn add(&mut self, part: &PushPart, decision: Decision) {
+    fn add(&mut self, decision: Decision) {
         if decision.fate != Fate::Pushed {
-            self.stored.resize(part.items.len(), None);
-            if let Some(slot) = self.stored.get_mut(decision.item) {
-                *slot = Some(LEFT_OUT);
-            }
+            self.omitted.set(decision.item, Omission::Job);
         }
         self.decisions.push(decision);
     }
@@ -174,7 +169,7 @@ impl JudgedPart {
     ) -> Vec<PushVerdict> {
         let (mut context, draft) = round.ingest();
         #[expect(clippy::disallowed_methods, reason = "the caller has checked the caps")]
-        let mut verdicts = context.carry_out_in(place, draft, part, &self.stored);
+        let mut verdicts = context.carry_out_in(place, draft, part, &self.omitted);
         for decision in &self.decisions {
             let first = |at: usize| verdicts.get(at).cloned();
             let verdict = decision.carry_out(round, timers, part, first);
@@ -227,9 +222,12 @@ impl Decision {
                 PushVerdict::Timer(timer) => {
                     PushVerdict::Timer(TimerVerdict { is_duplicate: true, ..timer })
                 }
-                duplicate @ (PushVerdict::Duplicate(_) | PushVerdict::OtherLevel(..)) => duplicate,
+                duplicate @ (PushVerdict::Duplicate(_)
+                | PushVerdict::OtherLevel(..)
+                | PushVerdict::LeftOut) => duplicate,
             },
             Fate::Duplicate(verdict) | Fate::Repeated(verdict) => verdict.clone(),
+            Fate::LeftOut => PushVerdict::LeftOut,
         };
         if let Some((call, seconds)) = job.call.zip(self.remembered_s) {
             calls::remember(round, call, &verdict, seconds);

@@ -23,15 +23,15 @@ use queen_state::internal::{
     OutcomeKey, StoredOutcome,
 };
 
-use super::{TransactionOutcome, outcome};
+use super::{Identity, TransactionOutcome, outcome};
 
 /// The response to a transaction whose key was used before or has no room; `None` if the
 /// transaction may proceed.
 pub(super) fn check_key(
     round: &Round<'_>,
-    key: IdempotencyKey,
-    bytes_max: u64,
+    identity: Identity,
 ) -> Option<Result<TransactionOutcome, CallError>> {
+    let Identity::Key { key, bytes_max } = identity else { return None };
     if let Some(row) = round.row::<IdempotencyTable>(outcome_key(key)) {
         return Some(repeat(round, key, row.value()));
     }

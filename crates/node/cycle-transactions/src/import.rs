@@ -20,7 +20,7 @@ use queen_planner_ingest::caps::Earlier;
 use queen_planner_ingest::draft::Route;
 use queen_planner_ingest::limits::check_names;
 use queen_planner_ingest::overlay::QueueView;
-use queen_planner_ingest::push::{PushPart, PushVerdict};
+use queen_planner_ingest::push::{Omissions, PushPart, PushVerdict};
 use queen_record::hash::tx_hash;
 use queen_record::ids::{Offset, PartitionId, Tenant, Uuid};
 use queen_state::internal::{
@@ -225,7 +225,9 @@ fn check(round: &mut Round<'_>, step: &ImportStep) -> Result<(), Refusal> {
         return Err(Refusal::TooLarge { bytes, max });
     }
     let (mut context, mut earlier) = (round.push_context(), Earlier::ignoring_backlogs());
-    step.parts.iter().try_for_each(|part| context.check_caps(part, &[], &mut earlier))?;
+    step.parts
+        .iter()
+        .try_for_each(|part| context.check_caps(part, Omissions::NONE, &mut earlier))?;
     // A position creates its partition, as a dead letter does.
     let mut empty: BTreeSet<_> = step.readers.iter().map(|(partition, _)| partition).collect();
     for part in &step.parts {
@@ -295,7 +297,7 @@ fn carry_out(
     for part in &parts {
         let (mut context, draft) = round.ingest();
         #[expect(clippy::disallowed_methods, reason = "the step has passed the quota")]
-        let verdicts = context.carry_out(draft, part, &[]);
+        let verdicts = context.carry_out(draft, part, Omissions::NONE);
         stored.push((
             round.overlay.partition(state, tenant, &queue, &view, &part.partition),
             verdicts,

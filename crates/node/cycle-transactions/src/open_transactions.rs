@@ -123,7 +123,10 @@ impl OpenTransactions {
     ) {
         let mut queued = verdicts.iter().filter_map(|verdict| match verdict {
             PushVerdict::Queued { offset, .. } => Some(*offset),
-            PushVerdict::Duplicate(_) | PushVerdict::Timer(_) | PushVerdict::OtherLevel(..) => None,
+            PushVerdict::Duplicate(_)
+            | PushVerdict::Timer(_)
+            | PushVerdict::OtherLevel(..)
+            | PushVerdict::LeftOut => None,
         });
         let Some(first) = queued.next() else { return };
         let offsets = first..Offset(queued.next_back().unwrap_or(first).0 + 1);

@@ -3,6 +3,7 @@
 //! ```text
 //! transaction = acks u32, each: flags u8 (1 lease released, 2 dead-lettered, 4 no-op)
 //!             | parts u32, each: verdicts u32, each: u8 0, offset u64, id 16 | u8 1, offset u64, created i64, id 16
+//!               | u8 1, 32 zeros (left out by its batch)
 //!               | u8 2 (version 15), id 16, due i64, duplicate u8, second key u8
 //!                 | u8 3 (version 15), level u8, one of the others
 //!             | keys | timers | opt cycle
@@ -387,6 +388,16 @@ mod tests {
             None
         );
         assert_eq!(of_acks(&vec![[done, failed]; 10_000].concat()), None);
+    }
+
+    #[test]
+    fn a_part_that_is_left_out_is_stored_as_a_duplicate_without_an_original() {
+        let mut out = Vec::new();
+        put_verdict(&mut out, &PushVerdict::LeftOut);
+        assert_eq!(out, [&[1][..], &[0; 32]].concat());
+        let mut from = Bytes::from(out);
+        assert_eq!(verdict(&mut from).unwrap(), PushVerdict::LeftOut);
+        assert!(from.is_empty());
     }
 
     #[test]

@@ -10,7 +10,9 @@ use queen_lookup::{Known, Lookup, LookupError};
 use queen_model::{OpenTransactionId, Refusal};
 use queen_planner::consume::Passes;
 use queen_planner_ingest::caps::Earlier;
-use queen_planner_ingest::push::{PushFacts, PushJudged, PushPart, PushPlan, PushVerdict};
+use queen_planner_ingest::push::{
+    Omissions, PushFacts, PushJudged, PushPart, PushPlan, PushVerdict,
+};
 
 use crate::open_transactions::OpenTransactions;
 use crate::spare_parts;
@@ -160,7 +162,7 @@ impl Pushes {
         if action == BatchAction::Check {
             let mut context = round.push_context();
             for (part, answer) in push.parts.iter().zip(&mut push.answers) {
-                let checked = context.check_caps(part, &[], &mut earlier.clone());
+                let checked = context.check_caps(part, Omissions::NONE, &mut earlier.clone());
                 *answer = Some(checked.map(|()| Vec::new()));
             }
             push.answer();
@@ -276,11 +278,11 @@ fn plan_part(
             if let Some(timers) = timers {
                 senders.timers.refused(timers);
             } else if part.jobs.is_empty()
-                && let PushJudged::Decided(stored) =
+                && let PushJudged::Decided(omitted) =
                     round.push_context().judge(now, part, &asked.facts)
             {
                 let duplicates = (0..).zip(&part.items).filter_map(|(item, it)| {
-                    let original = (*stored.get(it.leader.unwrap_or(item) as usize)?)?;
+                    let original = omitted.original(it.leader.unwrap_or(item) as usize)?;
                     Some(((u32::try_from(at).ok()?, item), PushVerdict::Duplicate(original)))
                 });
                 push.exempt.extend(duplicates);
@@ -332,7 +334,7 @@ fn plan_jobs(
         Err(Undecided::NeedLog(id, questions)) => PushPlan::NeedLog(id, questions),
         Err(Undecided::Refused(refusal)) => PushPlan::Refused(refusal),
         Ok(judged) => {
-            match round.push_context().check_caps(part, &judged.stored, &mut Earlier::default()) {
+            match round.push_context().check_caps(part, &judged.omitted, &mut Earlier::default()) {
                 Ok(()) => PushPlan::Done(judged.carry_out(round, timers, (part, place))),
                 Err(refusal) => {
                     for (item, verdict) in judged.carry_out_without_messages(round, timers, part) {

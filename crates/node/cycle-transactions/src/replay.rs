@@ -20,7 +20,7 @@ use queen_cycle_pops::filters;
 use queen_model::{Effect, Evaluated, ExtensionEffect, PassReason, SharedCopy};
 use queen_planner_ingest::draft::Route;
 use queen_planner_ingest::overlay::Original;
-use queen_planner_ingest::push::{PushFacts, PushPart, PushVerdict};
+use queen_planner_ingest::push::{Omission, Omissions, PushFacts, PushPart, PushVerdict};
 use queen_record::ids::{Micros, Offset, PartitionId, QueueId, Tenant, Uuid};
 use queen_state::internal::{NoteKey, NoteKind};
 use queen_state::{DeliveryStatus, Group, LetterEntry, Queue, State, Successor};
@@ -39,8 +39,10 @@ pub struct ReplayedLetter {
     pub queue: String,
     /// Its id.
     pub id: Uuid,
-    /// The only group that receives the copy, with the copy's part and item in the transaction.
-    pub only_for: Option<(String, (u32, u32))>,
+    /// The part and the item of its copy in the transaction.
+    pub copy: (u32, u32),
+    /// The only group that receives the copy.
+    pub only_for: Option<String>,
     /// Whether the copy has a new payload, so that no earlier copy can stand for it.
     pub is_repaired: bool,
     /// Whether the copy starts without the checkpoint of its job.
@@ -53,10 +55,8 @@ pub(super) struct CopyPlan {
     tenant: Tenant,
     /// The dead letters, each with the only group that gets its copy, if there is one.
     letters: Vec<ReplayedLetter>,
-    /// The copy of each.
-    places: Vec<Place>,
     /// The earlier copy that takes the place of an item, by part and item.
-    stored: Table<u32, Vec<Option<Original>>>,
+    omitted: Table<u32, Omissions>,
     /// The new copies for all groups, each with its original.
     shared: Vec<((PartitionId, Offset), Place)>,
     /// The copies that a filtered group must get, each with the group's number (R4).
@@ -137,8 +137,8 @@ impl Source {
 }
 
 impl CopyPlan {
-    pub(super) fn stored(&self, part: u32) -> &[Option<Original>] {
-        self.stored.get(&part).map_or(&[], |stored| stored)
+    pub(super) fn omitted(&self, part: u32) -> &Omissions {
+        self.omitted.get(&part).unwrap_or(Omissions::NONE)
     }
 }
 
@@ -156,7 +156,6 @@ pub(super) fn judge_letters(
     in_flight: CopiesInFlight<'_>,
     tenant: Tenant,
     letters: &[ReplayedLetter],
-    places: &[Place],
     parts: &[(PushPart, PushFacts)],
 ) -> Result<(), TransactionOutcome> {
     let refuse = |error| {
@@ -168,15 +167,15 @@ pub(super) fn judge_letters(
         if !is_fresh && notes::is_checkpoint_lost(round, entry) {
             return refuse("there was no room to keep the checkpoint of this job: replay it with fresh=true, which runs it from its start".to_owned());
         }
-        let Some((group, _)) = only_for else { continue };
+        let Some(group) = only_for else { continue };
         if queue.group(group).is_none() || round.overlay.is_group_deleted(tenant, name, group) {
             return refuse(format!(
                 "consumer group {group:?} was deleted, so the message cannot be delivered: replay it with failedGroupOnly=false"
             ));
         }
     }
-    for (letter, (part, _)) in letters.iter().zip(places) {
-        if let Some((part, _)) = parts.get(*part as usize)
+    for letter in letters {
+        if let Some((part, _)) = parts.get(letter.copy.0 as usize)
             && let Some(reason) = reason_to_stay(round, in_flight, tenant, letter, part)
         {
             return refuse(format!("the group conflates, and {reason}"));
@@ -240,22 +239,22 @@ pub(super) fn live_letter<'s>(
     Some((queue, queue.letters().entry(id).filter(|_| !round.overlay.is_letter_gone(id))?))
 }
 
-/// Decides which of the copies at `places`, one for each letter, are needed and who gets them (R2).
+/// Decides which of the letters' copies are needed, and who gets them (R2).
 pub(super) fn plan_copies(
     round: &Round<'_>,
     in_flight: CopiesInFlight<'_>,
     tenant: Tenant,
     mut letters: Vec<ReplayedLetter>,
-    places: &[Place],
     parts: &mut [(PushPart, PushFacts)],
 ) -> CopyPlan {
     let (mut plan, mut first_items) = (CopyPlan::default(), Table::default());
-    for (letter, &place @ (part_at, item_at)) in letters.iter_mut().zip(places) {
+    for letter in &mut letters {
+        let place @ (part_at, item_at) = letter.copy;
         let Some((queue, entry)) = live_letter(round, tenant, &letter.queue, letter.id) else {
             continue;
         };
         let Some((part, _)) = parts.get_mut(part_at as usize) else { continue };
-        let (source, count) = (Source::of(round.state, queue, entry, part), part.items.len());
+        let source = Source::of(round.state, queue, entry, part);
         let Some(item) = part.items.get_mut(item_at as usize) else { continue };
         // An equal transactionId does not make it a duplicate.
         item.leader = None;
@@ -287,12 +286,10 @@ pub(super) fn plan_copies(
         };
         match earlier {
             Earlier::Suffices(copy) => {
-                let stored = plan.stored.entry(part_at).or_insert_with(|| vec![None; count]);
-                if let Some(slot) = stored.get_mut(item_at as usize) {
-                    *slot = Some(copy);
-                }
+                let omitted = plan.omitted.entry(part_at).or_default();
+                omitted.set(item_at as usize, Omission::Duplicate(copy));
             }
-            Earlier::Missed => letter.only_for = Some((entry.group().to_owned(), place)),
+            Earlier::Missed => letter.only_for = Some(entry.group().to_owned()),
             Earlier::None if letter.only_for.is_some() => {}
             Earlier::None => {
                 let first = *first_items.entry(original).or_insert(item_at);
@@ -306,7 +303,7 @@ pub(super) fn plan_copies(
             }
         }
     }
-    CopyPlan { tenant, letters, places: places.to_vec(), ..plan }
+    CopyPlan { tenant, letters, ..plan }
 }
 
 fn earlier_copy(
@@ -403,9 +400,7 @@ pub(super) fn move_letters(
         );
         marked.add(round.plan, (id, offset));
     }
-    for (ReplayedLetter { queue, id, only_for, is_fresh, .. }, place) in
-        plan.letters.into_iter().zip(plan.places)
-    {
+    for ReplayedLetter { queue, id, copy: place, only_for, is_fresh, .. } in plan.letters {
         if let Some((_, letter)) = live_letter(round, tenant, &queue, id) {
             let copy = || {
                 let (part, _) = parts.get(place.0 as usize)?;
@@ -417,7 +412,7 @@ pub(super) fn move_letters(
             let copy = copy().filter(|_| !is_fresh && !plan.outdated.contains_key(&id));
             job_notes.pass_to_copy(round, letter, copy);
         }
-        if let Some((group, place)) = only_for
+        if let Some(group) = only_for
             && let Some((part, offset, _)) = appended(place)
             && let Some((route, partition)) = place_of(round, tenant, part)
         {
@@ -446,7 +441,7 @@ fn offset_of(verdicts: &[Vec<PushVerdict>], (part, item): Place) -> Option<Offse
         PushVerdict::Queued { offset, .. } | PushVerdict::Duplicate(Original { offset, .. }) => {
             Some(*offset)
         }
-        PushVerdict::Timer(_) | PushVerdict::OtherLevel(..) => None,
+        PushVerdict::Timer(_) | PushVerdict::OtherLevel(..) | PushVerdict::LeftOut => None,
     }
 }
 

@@ -24,6 +24,23 @@ pub struct RegisterCommand {
     pub reply: Reply<Registered>,
 }
 
+/// What a transaction does for a query of a stream processor.
+#[derive(Debug)]
+pub struct StreamCycle {
+    /// The changes of its rows, and of its lease.
+    pub cycle: QueryCycle,
+    /// The group of a cycle without a lease. The default is that of the query.
+    pub flush_group: Option<String>,
+    /// When the state was read for such a cycle. It must delete no row that was written later.
+    pub flush_read_at: Option<Micros>,
+}
+
+impl From<QueryCycle> for StreamCycle {
+    fn from(cycle: QueryCycle) -> Self {
+        Self { cycle, flush_group: None, flush_read_at: None }
+    }
+}
+
 /// The queries and their rows in flight.
 #[derive(Default)]
 pub(super) struct Streams {
@@ -61,9 +78,7 @@ impl Streams {
         &self,
         round: &mut Round<'_>,
         tenant: Tenant,
-        cycle: &QueryCycle,
-        flush_group: Option<&str>,
-        read_at: Option<Micros>,
+        StreamCycle { cycle, flush_group, flush_read_at }: &StreamCycle,
     ) -> Result<JudgedCycle, TransactionOutcome> {
         let state = round.state;
         // Queries are never removed, and nobody knows the id of one that is not applied.
@@ -74,7 +89,7 @@ impl Streams {
         let Some((queue, _)) = round.queue_of_partition(tenant, partition) else {
             return Err(TransactionOutcome::NotThere(Missing::Partition));
         };
-        if read_at.is_some_and(|read_at| self.is_stale(round, cycle, read_at)) {
+        if flush_read_at.is_some_and(|read_at| self.is_stale(round, cycle, read_at)) {
             let error = "cycle rolled back: it has no lease, and a row to be removed was changed after \
                      it was read: read the state again";
             let (reason, error) = (RefusalKind::RejectedAck, error.to_owned());
@@ -105,8 +120,7 @@ impl Streams {
             judged.batch = Some((group, decision));
         } else {
             // The holder of a lease has read the state, and will overwrite whatever this writes.
-            let name =
-                flush_group.map_or_else(|| default_group_of_query(query.name), str::to_owned);
+            let name = flush_group.clone().unwrap_or_else(|| default_group_of_query(query.name));
             check_names(queue, &name)
                 .map_err(|refusal| TransactionOutcome::RolledBack(of_refusal(&refusal)))?;
             let group = round.engine.group(tenant, queue, &name);
@@ -212,6 +226,6 @@ pub fn default_group_of_query(query: &str) -> String {
 }
 
 /// Bytes that a cycle's changes add to an entry.
-pub(super) fn bytes_of(cycle: Option<&QueryCycle>) -> usize {
-    cycle.map_or(0, |cycle| cycle.ops.iter().map(StateOp::bytes).sum())
+pub(super) fn bytes_of(stream: &StreamCycle) -> usize {
+    stream.cycle.ops.iter().map(StateOp::bytes).sum()
 }

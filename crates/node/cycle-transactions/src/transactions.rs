@@ -28,7 +28,7 @@ use crate::transaction_outcome::TransactionOutcome;
 use crate::{flags, idempotency, outcome};
 use commit::carry_out_transaction;
 use judge::judge_transaction;
-pub use prepared::PreparedTransaction;
+pub use prepared::{Identity, KafkaCommit, Links, PreparedTransaction, Purpose};
 use room::Admission;
 pub use room::Writes;
 
@@ -67,17 +67,14 @@ impl PendingTransaction {
         !(self.parts.is_empty()
             && self.prepared.timers.is_empty()
             && self.prepared.positions.is_empty())
-            || self.prepared.cycle.is_some()
+            || self.prepared.purpose.stream().is_some()
             || self.prepared.kv.iter().any(changes_key)
     }
 
     /// The open transaction that its pushes and positions are added to.
     fn adds_to(&self) -> Option<OpenTransactionId> {
-        self.prepared
-            .step
-            .as_ref()
-            .filter(|(_, step)| *step == TransactionStep::Add)
-            .map(|(id, _)| *id)
+        let (id, step) = self.prepared.purpose.step()?;
+        (*step == TransactionStep::Add).then_some(*id)
     }
 }
 
@@ -117,9 +114,7 @@ impl Transactions {
         mut prepared: PreparedTransaction,
         reply: Reply<TransactionOutcome>,
     ) {
-        // A key is remembered for longer than a request, and by every leader.
-        prepared.request = prepared.request.filter(|_| prepared.idempotency.is_none());
-        match participants.requests.arrives(prepared.request) {
+        match participants.requests.arrives(prepared.identity.request()) {
             Arrival::New => {}
             Arrival::Unsure(error) => return answer_transaction(round, reply, Err(error)),
             Arrival::Done(done) => {
@@ -137,19 +132,17 @@ impl Transactions {
         }
         let stray = || rolled_back(RefusalKind::BadRequest, acks::NO_PARTITION_ID);
         if let Some(outcome) = prepared
-            .rollback
+            .links
+            .failure
             .take()
             .map(TransactionOutcome::RolledBack)
             .or_else(|| (!strays.is_empty()).then(stray))
         {
             // What a committed transaction names may have been deleted since.
-            if let Some(answer) = prepared
-                .idempotency
-                .and_then(|(key, bytes_max)| idempotency::check_key(round, key, bytes_max))
-            {
+            if let Some(answer) = idempotency::check_key(round, prepared.identity) {
                 return answer_transaction(round, reply, answer);
             }
-            participants.requests.ended(prepared.request);
+            participants.requests.ended(prepared.identity.request());
             return answer_transaction(round, reply, Ok(outcome));
         }
         let parts = std::mem::take(&mut prepared.parts);
@@ -177,11 +170,7 @@ impl Transactions {
         mut pending: PendingTransaction,
     ) {
         // Checked again after each lookup, because a duplicate may have committed meanwhile.
-        if let Some(answer) = pending
-            .prepared
-            .idempotency
-            .and_then(|(key, bytes_max)| idempotency::check_key(round, key, bytes_max))
-        {
+        if let Some(answer) = idempotency::check_key(round, pending.prepared.identity) {
             round.hashes.decided(pending.asked_at);
             return answer_transaction(round, pending.reply, answer);
         }
@@ -201,15 +190,15 @@ impl Transactions {
                 )
             });
         if let Err(disabled) = allowed
-            && !pending.prepared.is_own
+            && !matches!(pending.prepared.purpose, Purpose::Internal)
         {
-            participants.requests.ended(pending.prepared.request);
+            participants.requests.ended(pending.prepared.identity.request());
             round.hashes.decided(pending.asked_at);
             return answer_transaction(round, pending.reply, Err(disabled));
         }
         let judged = judge_transaction(round, participants, ticket, &mut pending);
         let mut timer_scopes = Vec::new();
-        let is_checkpoint = pending.prepared.checkpoint().is_some();
+        let is_checkpoint = pending.prepared.purpose.checkpoint().is_some();
         let outcome = match judged {
             Judged::NeedLog(lookups) => {
                 pending.open = lookups.len();
@@ -222,13 +211,13 @@ impl Transactions {
                 return;
             }
             Judged::NoRoom => {
-                participants.requests.ended(pending.prepared.request);
+                participants.requests.ended(pending.prepared.identity.request());
                 round.hashes.decided(pending.asked_at);
                 return answer_transaction(round, pending.reply, Err(CallError::StorageFull));
             }
             Judged::Ends(outcome) => outcome,
             Judged::Holds(acks, steps, duplicates) => {
-                if pending.prepared.idempotency.is_some() {
+                if matches!(pending.prepared.identity, Identity::Key { .. }) {
                     timer_scopes = idempotency::timer_scopes(
                         round.state,
                         pending.prepared.tenant,
@@ -242,7 +231,7 @@ impl Transactions {
             let encode = |kv: &[KvResult], timers: &[_]| {
                 outcome::of_transaction(acks, parts, kv, timers, cycle.as_deref())
             };
-            if let Some((key, _)) = pending.prepared.idempotency {
+            if let Identity::Key { key, .. } = pending.prepared.identity {
                 let timers = idempotency::store_timer_ids(round, key, timers, timer_scopes);
                 // A long job would fill the caller's room for outcomes with copies of its values.
                 let stored = if is_checkpoint {
@@ -251,11 +240,11 @@ impl Transactions {
                     encode(kv, &timers)
                 };
                 idempotency::store_outcome(round, key, &stored);
-            } else if let Some(request) = pending.prepared.request {
+            } else if let Some(request) = pending.prepared.identity.request() {
                 round.draft.remember(request.id, encode(kv, timers));
             }
         } else {
-            participants.requests.ended(pending.prepared.request);
+            participants.requests.ended(pending.prepared.identity.request());
         }
         round.hashes.decided(pending.asked_at);
         answer_transaction(round, pending.reply, Ok(outcome));
@@ -290,7 +279,7 @@ impl Transactions {
         if pending.open > 0 {
             self.0.insert(ticket, pending);
         } else if let Some(error) = pending.failed.take() {
-            participants.requests.ended(pending.prepared.request);
+            participants.requests.ended(pending.prepared.identity.request());
             round.hashes.decided(pending.asked_at);
             answer_transaction(round, pending.reply, Err(error));
         } else {

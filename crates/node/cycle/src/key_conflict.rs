@@ -27,7 +27,7 @@ pub(super) fn admit(vault: &Vault, command: Command) -> Option<Command> {
             if has_envelopes(&commit.parts)
                 || commit.timers.iter().any(is_encrypted)
                 || commit.kv.iter().any(is_encrypted_result)
-                || commit.job.as_ref().is_some_and(|note| note.is_encrypted) =>
+                || commit.purpose.note().is_some_and(|note| note.is_encrypted) =>
         {
             refuse(reply)
         }

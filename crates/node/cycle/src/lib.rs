@@ -65,9 +65,9 @@ pub use queen_cycle_core::{
 pub use queen_cycle_jobs::batches::{BatchCommand, ImportedBatches, ImportedPart};
 pub use queen_cycle_pops::FilterStats;
 pub use queen_cycle_transactions::{
-    AckDoneItem, FlagsCommand, ImportStep, KvCommand, Missing, PartAnswer, PreparedTransaction,
-    Pushed, RegisterCommand, ReplayedLetter, TimerChanges, TransactionOutcome, Writes,
-    take_spare_parts, wants_digest,
+    AckDoneItem, FlagsCommand, Identity, ImportStep, KafkaCommit, KvCommand, Links, Missing,
+    PartAnswer, PreparedTransaction, Purpose, Pushed, RegisterCommand, ReplayedLetter, StreamCycle,
+    TimerChanges, TransactionOutcome, Writes, take_spare_parts, wants_digest,
 };
 pub use queen_tallies::{Tallies, TimersFired};
 

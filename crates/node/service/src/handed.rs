@@ -35,17 +35,23 @@ pub(crate) fn push_answer(
     let (part, item) = (place.0 as usize, place.1 as usize);
     match answers.get(part) {
         Some(Ok(verdicts)) => match verdicts.get(item) {
-            Some(verdict) => answer_of(verdict),
+            Some(verdict) => answer_of(verdict, place, minted),
             None => unreachable!("a part has a verdict for each of its items"),
         },
-        Some(Err(refusal)) => {
-            let Some(&id) = minted.get(part).and_then(|ids| ids.get(item)) else {
-                unreachable!("each item has an ID")
-            };
-            PushAnswer { message_id: id, status: PushStatus::Refused(refusal.clone()) }
-        }
+        Some(Err(refusal)) => PushAnswer {
+            message_id: minted_id(place, minted),
+            status: PushStatus::Refused(refusal.clone()),
+        },
         None => unreachable!("a push has an answer for each of its parts"),
     }
+}
+
+/// The ID with which an item was handed over.
+fn minted_id((part, item): (u32, u32), minted: &[Minted]) -> Uuid {
+    let Some(&id) = minted.get(part as usize).and_then(|ids| ids.get(item as usize)) else {
+        unreachable!("each item has an ID")
+    };
+    id
 }
 
 /// The answers to all items of a push, in the order of `places`.
@@ -55,21 +61,22 @@ pub(crate) fn push_answers(
     pushed: &Pushed,
 ) -> Vec<PushAnswer> {
     let answer = |place: &(u32, u32)| {
-        pushed
-            .exempt
-            .get(place)
-            .map_or_else(|| push_answer(*place, minted, &pushed.parts), answer_of)
+        pushed.exempt.get(place).map_or_else(
+            || push_answer(*place, minted, &pushed.parts),
+            |verdict| answer_of(verdict, *place, minted),
+        )
     };
     places.iter().map(answer).collect()
 }
 
-fn answer_of(verdict: &PushVerdict) -> PushAnswer {
+fn answer_of(verdict: &PushVerdict, place: (u32, u32), minted: &[Minted]) -> PushAnswer {
     let (message_id, status) = match *verdict {
         PushVerdict::Queued { offset, id } => (id, PushStatus::Queued(offset)),
         PushVerdict::Duplicate(original) => (original.id, PushStatus::Duplicate(original.offset)),
         PushVerdict::Timer(timer) => (timer.id, PushStatus::Timer(timer)),
+        PushVerdict::LeftOut => (minted_id(place, minted), PushStatus::LeftOut),
         PushVerdict::OtherLevel(level, ref original) => {
-            let PushAnswer { message_id, status } = answer_of(original);
+            let PushAnswer { message_id, status } = answer_of(original, place, minted);
             (message_id, PushStatus::OtherLevel(level, Box::new(status)))
         }
     };

@@ -9,7 +9,7 @@ use queen_api::{
     Rollback, kafka,
 };
 use queen_cycle::{
-    Command, DeleteLettersCommand, PartAnswer, PreparedTransaction, ReplayedLetter,
+    Command, DeleteLettersCommand, PartAnswer, PreparedTransaction, Purpose, ReplayedLetter,
     TransactionOutcome,
 };
 use queen_kafka_wire::envelope::Record;
@@ -213,18 +213,19 @@ impl<N: Node> Service<N> {
             prepared => hand_over(prepared?),
         };
         let mut transaction = PreparedTransaction::new(tenant, parts);
-        transaction.letters = letters
+        let replayed = letters
             .iter()
             .zip(&places)
             .map(|((LoadedLetter { letter, .. }, _), place)| ReplayedLetter {
                 queue: letter.queue.clone(),
                 id: letter.id,
-                only_for: is_group_only.then(|| (letter.group.clone(), *place)),
+                copy: *place,
+                only_for: is_group_only.then(|| letter.group.clone()),
                 is_repaired,
                 is_fresh,
             })
             .collect();
-        transaction.copies.clone_from(&places);
+        transaction.purpose = Purpose::Replay(replayed);
         let command = |reply| Command::Transaction(Box::new(transaction), reply);
         Ok(match self.call(deadline, command).await? {
             TransactionOutcome::LetterGone => None,

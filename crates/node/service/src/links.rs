@@ -10,7 +10,7 @@ use queen_api::{
     Admission, CallError, Link, NewMessage, Pushes, RefusalKind, Rollback, StoredMessage,
 };
 use queen_cipher::Sealing;
-use queen_cycle::PreparedTransaction;
+use queen_cycle::{Links, PreparedTransaction};
 use queen_kafka_wire::record_id;
 use queen_record::headers::is_reserved;
 use queen_record::headers::{Headers, HeadersBuilder};
@@ -126,10 +126,10 @@ impl<N: Node> Service<N> {
         let (mut transaction, handed) =
             self.prepare_plain(tenant, Pushes::Items(&resolved), room, sealing)?;
         let links = items.iter().zip(&handed.places).filter(|(item, _)| item.link.is_some());
-        transaction.links = links.map(|(_, place)| *place).collect();
-        transaction.links.sort_unstable();
+        let mut places: Vec<_> = links.map(|(_, place)| *place).collect();
+        places.sort_unstable();
         // It is still planned, because it may repeat a transaction that committed while its sources existed.
-        transaction.rollback = copies.err();
+        transaction.links = Links { places, failure: copies.err() };
         Ok((transaction, handed, admission))
     }
 }

@@ -5,7 +5,9 @@ use std::time::Duration;
 use queen_api::{
     CallError, CycleAnswer, Pushes, QueryCycle, Registered, Registration, RequestId, StateOp,
 };
-use queen_cycle::{Command, Missing, PartAnswer, RegisterCommand, TransactionOutcome};
+use queen_cycle::{
+    Command, Missing, PartAnswer, Purpose, RegisterCommand, StreamCycle, TransactionOutcome,
+};
 use queen_model::Refusal;
 use queen_planner_ingest::limits::check_names;
 use queen_record::ids::{Micros, Tenant};
@@ -36,7 +38,7 @@ impl<N: Node> Service<N> {
     pub async fn commit_cycle(
         &self,
         tenant: Tenant,
-        (cycle, group, read_at): (QueryCycle, Option<String>, Option<Micros>),
+        (cycle, flush_group, flush_read_at): (QueryCycle, Option<String>, Option<Micros>),
         pushes: Pushes<'_>,
         request: RequestId,
         deadline: Duration,
@@ -59,8 +61,9 @@ impl<N: Node> Service<N> {
             self.prepare_transaction(tenant, pushes, room, sealing).await?;
         self.check_topics(tenant, &transaction.parts, &[])?;
         let outcome = self.call(deadline, |reply| {
-            (transaction.cycle, transaction.flush_group) = (Some(cycle), group);
-            (transaction.request, transaction.flush_read_at) = (request, read_at);
+            let stream = StreamCycle { cycle, flush_group, flush_read_at };
+            transaction.purpose = Purpose::Stream(Box::new(stream));
+            transaction.identity = request.into();
             Command::Transaction(Box::new(transaction), reply)
         });
         Ok(match outcome.await? {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use queen_api::{CallError, NewMessage, Pushes, QueueChange, RequestId, Trace, TracesOf};
-use queen_cycle::{Command, PreparedTransaction, TransactionOutcome};
+use queen_cycle::{Command, PreparedTransaction, Purpose, TransactionOutcome};
 use queen_model::Refusal;
 use queen_ops::kv::{Expiry, KvAction, KvOp};
 use queen_record::hash::tx_hash;
@@ -75,9 +75,9 @@ impl<N: Node> Service<N> {
         let request = self.shared_request(request);
         let outcome = self.call(deadline, |reply| {
             let mut transaction = PreparedTransaction::new(keeper, parts);
-            transaction.is_own = true;
+            transaction.purpose = Purpose::Internal;
             transaction.kv = kv;
-            transaction.request = request;
+            transaction.identity = request.into();
             Command::Transaction(Box::new(transaction), reply)
         });
         match outcome.await? {

@@ -5,7 +5,9 @@ use std::time::Duration;
 use queen_api::{
     Admission, CallError, JobNote, KvResult, NoteKind, Transaction, TransactionAnswer,
 };
-use queen_cycle::{Command, PartAnswer, PreparedTransaction, TransactionOutcome};
+use queen_cycle::{
+    Command, Identity, KafkaCommit, PartAnswer, PreparedTransaction, Purpose, TransactionOutcome,
+};
 use queen_record::ids::Tenant;
 use queen_views_jobs::open_results;
 
@@ -41,9 +43,6 @@ impl<N: Node> Service<N> {
         &self,
         request: Transaction<'_>,
     ) -> Result<(Box<PreparedTransaction>, CommitContext), CallError> {
-        let idempotency =
-            request.idempotency_key.map(|key| (key, self.settings.idempotency_bytes_max));
-        let positions_may_pass_end = request.positions_may_pass_end;
         let Transaction {
             tenant,
             acks,
@@ -55,6 +54,8 @@ impl<N: Node> Service<N> {
             request,
             step,
             member,
+            idempotency_key,
+            positions_may_pass_end,
             ..
         } = request;
         self.throttle_failures(&acks, |ack| ack.item.status).await;
@@ -88,10 +89,18 @@ impl<N: Node> Service<N> {
         self.check_topics(tenant, &transaction.parts, &timers)?;
         self.complete_jobs(&mut transaction.parts)?;
         (transaction.acks, transaction.positions) = (acks, positions);
-        (transaction.kv, transaction.timers, transaction.request) = (kv, timers, request);
-        (transaction.idempotency, transaction.step) = (idempotency, step);
-        (transaction.positions_may_pass_end, transaction.member) = (positions_may_pass_end, member);
-        transaction.job = job;
+        (transaction.kv, transaction.timers, transaction.member) = (kv, timers, member);
+        transaction.identity = match idempotency_key {
+            Some(key) => Identity::Key { key, bytes_max: self.settings.idempotency_bytes_max },
+            None => request.into(),
+        };
+        let is_kafka = step.is_some() || positions_may_pass_end;
+        transaction.purpose = match (job, is_kafka) {
+            (None, false) => Purpose::Plain,
+            (Some(note), false) => Purpose::Note(note),
+            (None, true) => Purpose::Kafka(KafkaCommit { step, positions_may_pass_end }),
+            (Some(_), true) => unreachable!("the Kafka protocol has no notes of jobs"),
+        };
         Ok((Box::new(transaction), CommitContext { handed, has_results, _admission: admission }))
     }
 

@@ -10,7 +10,7 @@ mod tests;
 use std::sync::Arc;
 
 use queen_model::{
-    PartitionTraits, Priority, Refusal, TimerSchedule, is_kept_for_name, spread_prefix,
+    PartitionTraits, Priority, Refusal, Sealer, TimerSchedule, is_kept_for_name, spread_prefix,
 };
 use queen_record::hash::KindHash;
 use queen_record::ids::{Micros, Tenant, Uuid};
@@ -112,8 +112,8 @@ pub struct NewBatch {
     pub other_partitions: Vec<String>,
     /// The time from now to its deadline.
     pub deadline_us: i64,
-    /// Set if the call seals the batch: see [`queen_model::Batch::sealed_by`].
-    pub sealed_by: Option<Uuid>,
+    /// Set if the call seals the batch.
+    pub sealed_by: Option<Sealer>,
     /// If set, the call only continues the batch whose finishing job has this message ID.
     pub message_id: Option<Uuid>,
 }

@@ -6,6 +6,7 @@
 mod caps;
 mod ids;
 mod jobs;
+mod omissions;
 
 use std::borrow::Cow;
 
@@ -35,6 +36,7 @@ use crate::overlay::{Original, Overlay, QueueView, Tip};
 pub use ids::{IdOrder, is_stored_as, tick_max, tick_of};
 use ids::{created_min, reissued, tick_at};
 pub use jobs::Namesakes;
+pub use omissions::{Omission, Omissions};
 
 /// Bytes that a message costs in the logs beside its frame: two copies of its hash and a share of heads.
 const MESSAGE_OVERHEAD: usize = 48;
@@ -154,6 +156,9 @@ pub enum PushVerdict {
     Timer(TimerVerdict),
     /// A job that repeats one which was enqueued with another priority.
     OtherLevel(Priority, Box<PushVerdict>),
+    /// A job that is not appended, and has no original. As a final verdict, it is a part that its
+    /// batch has had before or no longer takes: a batch knows only the identities of its parts.
+    LeftOut,
 }
 
 /// What the log knows about hashes that may have been stored before.
@@ -204,8 +209,8 @@ pub enum PushPlan {
 /// What a part's items are to the log; nothing has changed yet.
 #[derive(Debug)]
 pub enum PushJudged {
-    /// The stored message that each item repeats; empty when none does.
-    Decided(Vec<Option<Original>>),
+    /// The items that repeat stored messages.
+    Decided(Omissions),
     /// Not decided: ask the log, then judge again with the facts.
     NeedLog(PartitionId, Vec<HashQuestion>),
     /// Refused.
@@ -250,9 +255,9 @@ impl PushContext<'_> {
     ) -> PushPlan {
         let place = self.known_place(part);
         let mut judged = self.judge_in(place, draft.now(), part, facts);
-        if let PushJudged::Decided(stored) = &judged
+        if let PushJudged::Decided(omitted) = &judged
             && !self.overlay.caps.is_empty()
-            && let Err(refusal) = self.check_caps_in(place, part, stored, earlier)
+            && let Err(refusal) = self.check_caps_in(place, part, omitted, earlier)
         {
             judged = PushJudged::Refused(refusal);
         }
@@ -263,8 +268,8 @@ impl PushContext<'_> {
             PushJudged::Refused(refusal) => PushPlan::Refused(refusal),
             PushJudged::NeedLog(id, questions) => PushPlan::NeedLog(id, questions),
             #[expect(clippy::disallowed_methods, reason = "the caps are checked above")]
-            PushJudged::Decided(stored) => {
-                PushPlan::Done(self.carry_out_in(place, draft, part, &stored))
+            PushJudged::Decided(omitted) => {
+                PushPlan::Done(self.carry_out_in(place, draft, part, &omitted))
             }
         }
     }
@@ -301,23 +306,23 @@ impl PushContext<'_> {
             Some(id) if window_us > 0 => {
                 let since = self.state.timestamp_at(Micros(now.0 - window_us));
                 match self.originals(part, id, since, facts) {
-                    Ok(stored) => PushJudged::Decided(stored),
+                    Ok(omitted) => PushJudged::Decided(omitted),
                     Err(questions) => PushJudged::NeedLog(id, questions),
                 }
             }
-            _ => PushJudged::Decided(Vec::new()),
+            _ => PushJudged::Decided(Omissions::default()),
         }
     }
 
-    /// Appends what is not stored; `stored` is what `judge` found in this same plan.
+    /// Appends the items that are not `omitted`, which is what `judge` found in this same plan.
     #[expect(clippy::disallowed_methods, reason = "its callers have the same duty")]
     pub fn carry_out(
         &mut self,
         draft: &mut Draft<'_>,
         part: &PushPart,
-        stored: &[Option<Original>],
+        omitted: &Omissions,
     ) -> Vec<PushVerdict> {
-        self.carry_out_in(self.known_place(part), draft, part, stored)
+        self.carry_out_in(self.known_place(part), draft, part, omitted)
     }
 
     /// As [`PushContext::carry_out`], for a part whose place is known.
@@ -326,14 +331,13 @@ impl PushContext<'_> {
         (queue, partition): Place,
         draft: &mut Draft<'_>,
         part: &PushPart,
-        stored: &[Option<Original>],
+        omitted: &Omissions,
     ) -> Vec<PushVerdict> {
-        let is_new = |at: usize| stored.get(at).is_none_or(Option::is_none);
         let survivors: PerMessage<usize> = part
             .items
             .iter()
             .enumerate()
-            .filter(|(at, item)| item.leader.is_none() && is_new(*at))
+            .filter(|(at, item)| item.leader.is_none() && omitted.get(*at).is_none())
             .map(|(at, _)| at)
             .collect();
         let written = if survivors.is_empty() {
@@ -346,7 +350,7 @@ impl PushContext<'_> {
             }
             self.append(draft, part, &queue, id, &survivors)
         };
-        verdicts(part, stored, &survivors, &written)
+        verdicts(part, omitted, &survivors, &written)
     }
 
     /// It holds until something else is planned.
@@ -379,8 +383,8 @@ impl PushContext<'_> {
         id: PartitionId,
         since: Micros,
         facts: &PushFacts,
-    ) -> Result<Vec<Option<Original>>, Vec<HashQuestion>> {
-        let mut stored = Vec::new();
+    ) -> Result<Omissions, Vec<HashQuestion>> {
+        let mut omitted = Omissions::default();
         let mut questions = Vec::new();
         let mut bands = Vec::new();
         for (at, item) in part.items.iter().enumerate() {
@@ -408,14 +412,11 @@ impl PushContext<'_> {
                     questions.push(HashQuestion { hash: item.hash, bands, until_kind: None });
                 }
             }
-            if original.is_some() && stored.is_empty() {
-                stored = vec![None; part.items.len()];
-            }
-            if let Some(slot) = stored.get_mut(at) {
-                *slot = original;
+            if let Some(original) = original {
+                omitted.set(at, Omission::Duplicate(original));
             }
         }
-        if questions.is_empty() { Ok(stored) } else { Err(questions) }
+        if questions.is_empty() { Ok(omitted) } else { Err(questions) }
     }
 
     /// The queue and partition to append to, made in this draft when they are new.
@@ -612,7 +613,7 @@ fn reissue(frames: &mut [u8], frame_at: usize, item: &mut PushPartItem, id: Uuid
 
 fn verdicts(
     part: &PushPart,
-    stored: &[Option<Original>],
+    omitted: &Omissions,
     survivors: &[usize],
     written: &[Original],
 ) -> Vec<PushVerdict> {
@@ -628,14 +629,17 @@ fn verdicts(
                 Some(verdict) => verdict.clone(),
                 None => unreachable!("a leader stands before its followers"),
             }
-        } else if let Some(original) = stored.get(at).copied().flatten() {
-            PushVerdict::Duplicate(original)
+        } else if let Some(omission) = omitted.get(at) {
+            match omission {
+                Omission::Duplicate(original) => PushVerdict::Duplicate(original),
+                Omission::Job => PushVerdict::LeftOut,
+            }
         } else {
             match new.next_if(|(survivor, _)| **survivor == at) {
                 Some((_, written)) => {
                     PushVerdict::Queued { offset: written.offset, id: written.id }
                 }
-                None => unreachable!("an item is a follower, stored, or appended"),
+                None => unreachable!("an item is a follower, omitted, or appended"),
             }
         };
         verdicts.push(verdict);

@@ -192,7 +192,8 @@ impl Client {
         let (reply, answer) = channel();
         let mut transaction = PreparedTransaction::new(Tenant::DEFAULT, prepared.parts);
         transaction.acks = acks;
-        (transaction.kv, transaction.step) = (kv, self.step.take());
+        transaction.kv = kv;
+        transaction.purpose = self.step.take().map(Into::into).unwrap_or_default();
         node.send(Command::Transaction(Box::new(transaction), reply));
         let places = prepared.places;
         let bundle = Bundle { held, items, places, keys, refused: spoiled };
@@ -388,7 +389,9 @@ impl Client {
                         payload: item.payload.clone(),
                     });
                 }
-                Some(PushVerdict::Timer(_) | PushVerdict::OtherLevel(..)) => {
+                Some(
+                    PushVerdict::Timer(_) | PushVerdict::OtherLevel(..) | PushVerdict::LeftOut,
+                ) => {
                     return Err("a push has set a timer".to_owned());
                 }
                 Some(PushVerdict::Duplicate(original)) => {

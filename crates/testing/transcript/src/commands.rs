@@ -6,8 +6,8 @@ use queen_api::{
     Ack, AckStatus, Acks, CallError, IdempotencyKey, PopRequest, PopTarget, TransactionStep,
 };
 use queen_cycle::{
-    Command, DeleteQueueCommand, KvCommand, PopGranted, PreparedTransaction, Pushed, Reply,
-    TimerChanges, TransactionOutcome,
+    Command, DeleteQueueCommand, Identity, KvCommand, PopGranted, PreparedTransaction, Pushed,
+    Reply, TimerChanges, TransactionOutcome,
 };
 use queen_model::OpenTransactionId;
 use queen_ops::kv::{Expiry, KvAction, KvOp, KvOutcome, KvResult};
@@ -148,11 +148,12 @@ impl Sender<'_> {
         if verb == "open" {
             let begin =
                 TransactionStep::Begin(String::new(), duration(&words.value("timeout").unwrap()));
-            prepared.step = Some((OpenTransactionId(self.number), begin));
+            prepared.purpose = (OpenTransactionId(self.number), begin).into();
         } else {
             let key =
                 IdempotencyKey::new([1; 16], tx_hash(&words.value("key").unwrap()).0, [2; 16]);
-            prepared.idempotency = Some((key, if words.flag("no-room") { 0 } else { u64::MAX }));
+            let bytes_max = if words.flag("no-room") { 0 } else { u64::MAX };
+            prepared.identity = Identity::Key { key, bytes_max };
             prepared.parts.push(self.part(words));
         }
         call(|reply| Command::Transaction(Box::new(prepared), reply), committed)
@@ -209,6 +210,7 @@ fn verdicts(verdicts: &[PushVerdict]) -> String {
     let show = |verdict: &PushVerdict| match verdict {
         PushVerdict::Queued { offset, .. } => format!("offset {offset}"),
         PushVerdict::Duplicate(original) => format!("duplicate of offset {}", original.offset),
+        PushVerdict::LeftOut => "left out".to_owned(),
         PushVerdict::Timer(_) | PushVerdict::OtherLevel(..) => "timer".to_owned(),
     };
     verdicts.iter().map(show).collect::<Vec<_>>().join(", ")

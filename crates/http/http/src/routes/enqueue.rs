@@ -15,7 +15,6 @@ use queen_http_core::read::{self, List};
 use queen_http_core::routes;
 use queen_http_core::shared::ITEMS_MAX;
 use queen_http_core::wire::Id;
-use queen_record::ids::Uuid;
 use serde::Deserialize;
 use utoipa::ToSchema;
 
@@ -113,8 +112,7 @@ pub(super) fn write_result(json: &mut Json, job: &NewMessage<'_>, answer: &PushA
         .string(partition.as_deref().unwrap_or(job.partition))
         .raw(r#","status":"#);
     match status {
-        // A batch knows only the identities of its parts.
-        PushStatus::Duplicate(_) if answer.message_id == Uuid::default() => {
+        PushStatus::LeftOut => {
             json.string("duplicate");
             return;
         }

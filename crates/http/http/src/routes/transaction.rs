@@ -230,7 +230,9 @@ impl Results {
 
     /// Ends with counts in place of the results that were left out.
     fn finish_counted(mut self, pushes: &[PushAnswer], acked: usize) -> Json {
-        let is_duplicate = |answer: &&PushAnswer| matches!(answer.status, PushStatus::Duplicate(_));
+        let is_duplicate = |answer: &&PushAnswer| {
+            matches!(answer.status, PushStatus::Duplicate(_) | PushStatus::LeftOut)
+        };
         let duplicates = pushes.iter().filter(is_duplicate).count();
         self.json.raw("]").field("pushed").u64(wide(pushes.len() - duplicates));
         self.json.field("duplicate").u64(wide(duplicates)).field("acked").u64(wide(acked));

@@ -51,7 +51,7 @@ impl Load {
                     + commit.timers.len();
                 let load = Self::of_parts(Some(commit.tenant), &commit.parts, rows);
                 // The end of an open transaction must not overtake a step whose caller has timed out.
-                Self { queue: load.queue.filter(|_| commit.step.is_none()), ..load }
+                Self { queue: load.queue.filter(|_| commit.purpose.step().is_none()), ..load }
             }
             Command::Import(step, _) => Self::of_parts(
                 Some(step.tenant),

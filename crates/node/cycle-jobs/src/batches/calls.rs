@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use queen_cycle_core::{Round, Table};
-use queen_model::{Batch, BatchEffect, BatchNumber, Refusal, TimerOptions};
+use queen_model::{Batch, BatchEffect, BatchNumber, Refusal, Sealer, TimerOptions};
 use queen_ops::enqueue::{BatchRole, NewBatch, NewPart, TimerVerdict};
 use queen_ops::timer::TimerAction;
 use queen_planner::consume::Passes;
@@ -142,7 +142,8 @@ impl Batches {
         };
         let is_named = new.message_id.is_none_or(|id| id == batch.message_id);
         let is_repeated = is_named
-            && new.sealed_by.is_some_and(|by| by != Uuid::default() && Some(by) == batch.sealed_by);
+            && matches!(new.sealed_by, Some(Sealer::Call(_)))
+            && new.sealed_by == batch.sealed_by;
         Ok(match batch.reopens {
             _ if batch.name != (tenant, new.id) => {
                 return Err(Refusal::BadRequest(

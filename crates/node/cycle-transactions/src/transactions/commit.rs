@@ -9,7 +9,7 @@ use queen_planner_ingest::catalog::{Catalog, GroupTerms};
 use queen_planner_ingest::kv;
 use queen_record::ids::Tenant;
 
-use super::{Duplicates, PendingTransaction};
+use super::{Duplicates, PendingTransaction, Purpose};
 use crate::participants::Participants;
 use crate::transaction_outcome::TransactionOutcome;
 use crate::{acks, replay};
@@ -26,30 +26,22 @@ pub(super) fn carry_out_transaction(
         steps.iter_mut().for_each(BundleStep::note_writes);
     }
     let (tenant, ops) = (pending.prepared.tenant, std::mem::take(&mut pending.prepared.kv));
+    let adds_to = pending.adds_to();
+    let (mut cycle, mut note, mut step, mut letters) = (None, None, None, Vec::new());
     // First, while nothing is changed: what was judged a moment ago is judged the same.
-    let judged = pending.prepared.cycle.take().map(|cycle| {
-        let judged = participants.streams.judge_cycle(
-            round,
-            tenant,
-            &cycle,
-            pending.prepared.flush_group.as_deref(),
-            pending.prepared.flush_read_at,
-        );
-        judged.map(|judged| (cycle, judged))
-    });
-    let cycle = match judged.transpose() {
-        Ok(cycle) => cycle,
-        Err(outcome) => return outcome,
-    };
-    let note = pending
-        .prepared
-        .job
-        .take()
-        .map(|note| notes::judge(round, tenant, &note).map(|key| (key, note)));
-    let note = match note.transpose() {
-        Ok(note) => note,
-        Err(rollback) => return TransactionOutcome::RolledBack(rollback),
-    };
+    match std::mem::take(&mut pending.prepared.purpose) {
+        Purpose::Plain | Purpose::Internal => {}
+        Purpose::Stream(stream) => match participants.streams.judge_cycle(round, tenant, &stream) {
+            Ok(judged) => cycle = Some((stream.cycle, judged)),
+            Err(outcome) => return outcome,
+        },
+        Purpose::Note(new) => match notes::judge(round, tenant, &new) {
+            Ok(key) => note = Some((key, new)),
+            Err(rollback) => return TransactionOutcome::RolledBack(rollback),
+        },
+        Purpose::Kafka(commit) => step = commit.step,
+        Purpose::Replay(replayed) => letters = replayed,
+    }
     let kv = match kv::judge(round.state, round.kv, &round.draft, tenant, &ops) {
         Ok(judged) => judged.carry_out(&mut round.draft, round.kv, round.plan, tenant),
         Err(refused) => return TransactionOutcome::KeyRefused(refused),
@@ -65,13 +57,11 @@ pub(super) fn carry_out_transaction(
     for ((group, _), results) in pending.groups.iter().zip(&settled) {
         acks::put_done(&mut done, &group.items, results);
     }
-    let letters = std::mem::take(&mut pending.prepared.letters);
     let copies = replay::plan_copies(
         round,
         participants.copies_in_flight(),
         tenant,
         letters,
-        &pending.prepared.copies,
         &mut pending.parts,
     );
     let mut parts = Vec::with_capacity(pending.parts.len());
@@ -82,10 +72,10 @@ pub(super) fn carry_out_transaction(
         } else {
             let (mut context, draft) = round.ingest();
             #[expect(clippy::disallowed_methods, reason = "`pushes::judge` has checked it")]
-            let verdicts = context.carry_out(draft, part, copies.stored(at));
+            let verdicts = context.carry_out(draft, part, copies.omitted(at));
             verdicts
         };
-        if let Some(id) = pending.adds_to() {
+        if let Some(id) = adds_to {
             participants.open_transactions.add_uncommitted(round, id, part, &verdicts);
         }
         parts.push(verdicts);
@@ -98,7 +88,7 @@ pub(super) fn carry_out_transaction(
         &mut parts,
     );
     let mut positions = std::mem::take(&mut pending.prepared.positions);
-    if let Some(step) = pending.prepared.step.take() {
+    if let Some(step) = step {
         positions = participants.open_transactions.carry_out_step(round, tenant, step, positions);
     }
     for position in positions {

@@ -13,7 +13,8 @@ use queen_state::QUEUE_MODE;
 
 use super::room::Room;
 use super::{
-    Duplicates, Judged, PendingTransaction, PreparedTransaction, order, pushes, rolled_back,
+    Duplicates, Judged, PendingTransaction, PreparedTransaction, Purpose, order, pushes,
+    rolled_back,
 };
 use crate::participants::Participants;
 use crate::transaction_outcome::{TransactionOutcome, of_refusal};
@@ -32,22 +33,21 @@ pub(super) fn judge_transaction(
 ) -> Judged {
     let state = round.state;
     let (prepared, tenant) = (&pending.prepared, pending.prepared.tenant);
-    let in_flight = participants.copies_in_flight();
-    if let Err(outcome) = replay::judge_letters(
-        round,
-        in_flight,
-        tenant,
-        &prepared.letters,
-        &prepared.copies,
-        &pending.parts,
-    ) {
+    if let Purpose::Replay(letters) = &prepared.purpose
+        && let Err(outcome) = replay::judge_letters(
+            round,
+            participants.copies_in_flight(),
+            tenant,
+            letters,
+            &pending.parts,
+        )
+    {
         return Judged::Ends(outcome);
     }
-    let counted = prepared.cycle.as_ref().map(|cycle| {
-        let group = prepared.flush_group.as_deref();
-        let judged =
-            participants.streams.judge_cycle(round, tenant, cycle, group, prepared.flush_read_at);
-        judged.map(|judged| judged.moved().map(|(group, next)| ((cycle.partition, group), next)))
+    let counted = prepared.purpose.stream().map(|stream| {
+        let partition = stream.cycle.partition;
+        let judged = participants.streams.judge_cycle(round, tenant, stream);
+        judged.map(|judged| judged.moved().map(|(group, next)| ((partition, group), next)))
     });
     let counted = match counted.transpose() {
         Ok(counted) => counted.flatten(),
@@ -128,7 +128,7 @@ pub(super) fn judge_transaction(
         return Judged::NoRoom;
     }
     // A checkpoint may write as much as the commit of its job.
-    let own = pending.prepared.checkpoint().map(|job| notes::pass_of(round, tenant, job));
+    let own = pending.prepared.purpose.checkpoint().map(|job| notes::pass_of(round, tenant, job));
     let paid_by = || own.into_iter().flatten().chain(passes()).collect();
     match pending.admission.take_room(round, tenant, ticket, paid_by) {
         Room::Taken => Judged::Holds(acks, steps, duplicates),
@@ -143,7 +143,8 @@ fn with_checkpoint(
     prepared: &PreparedTransaction,
     mut passes: Passes,
 ) -> Passes {
-    let checkpoint = prepared.checkpoint().map(|job| notes::pass_of(round, prepared.tenant, job));
+    let checkpoint =
+        prepared.purpose.checkpoint().map(|job| notes::pass_of(round, prepared.tenant, job));
     passes.extend(checkpoint.into_iter().flatten());
     passes
 }
@@ -155,13 +156,13 @@ fn judge_holders(
     prepared: &PreparedTransaction,
 ) -> Result<(), Rollback> {
     let tenant = prepared.tenant;
-    if let Some(step) = &prepared.step {
+    if let Some(step) = prepared.purpose.step() {
         participants
             .open_transactions
             .judge_step(round, tenant, step, &prepared.positions)
             .map_err(|refusal| of_refusal(&refusal))?;
     }
-    prepared.job.iter().try_for_each(|note| notes::judge(round, tenant, note).map(drop))
+    prepared.purpose.note().map_or(Ok(()), |note| notes::judge(round, tenant, note).map(drop))
 }
 
 /// The acknowledgments with their groups and queues as they are now.
@@ -226,7 +227,7 @@ fn judge_positions(round: &mut Round<'_>, pending: &PendingTransaction) -> Resul
         let more = more.get(&(&*position.queue, &*position.partition)).copied().unwrap_or(0);
         let end = u64::try_from(tip + 1).unwrap_or(0) + more as u64;
         if let Some(offset) = position.offset.filter(|offset| offset.0 > end)
-            && !pending.prepared.positions_may_pass_end
+            && !pending.prepared.purpose.kafka().is_some_and(|it| it.positions_may_pass_end)
         {
             let error = format!(
                 "transaction rolled back: position {offset} is beyond the end of partition {:?}, {end}",

@@ -1,96 +1,164 @@
 //! A transaction as it reaches the core thread.
 
 use queen_api::{
-    GroupAck, IdempotencyKey, PositionSet, QueryCycle, RequestId, RequestMember, Rollback,
-    TransactionStep,
+    GroupAck, IdempotencyKey, PositionSet, RequestId, RequestMember, Rollback, TransactionStep,
 };
 use queen_model::OpenTransactionId;
 use queen_ops::job::{JobNote, JobPlace, NoteKind};
 use queen_ops::kv::KvOp;
 use queen_ops::timer::TimerChange;
 use queen_planner_ingest::push::PushPart;
-use queen_record::ids::{Micros, Tenant};
+use queen_record::ids::Tenant;
 
 use super::Writes;
-use crate::ReplayedLetter;
+use crate::{ReplayedLetter, StreamCycle};
 
 /// A transaction whose pushes are ready to be planned.
 #[derive(Debug)]
 pub struct PreparedTransaction {
-    /// Whether it stores the broker's own data, which no switch refuses.
-    pub is_own: bool,
     /// The caller's tenant.
     pub tenant: Tenant,
+    /// What it does besides the operations below.
+    pub purpose: Purpose,
+
     /// In order.
     pub acks: Vec<GroupAck>,
     /// One per (queue, partition).
     pub parts: Vec<PushPart>,
+    /// The items of `parts` that are copies of stored messages.
+    pub links: Links,
     /// In order.
     pub positions: Vec<PositionSet>,
     /// In order; checked.
     pub kv: Vec<KvOp>,
     /// Carried out last.
     pub timers: Vec<TimerChange>,
-    /// What it does for a query of a stream processor.
-    pub cycle: Option<QueryCycle>,
-    /// The dead letters whose copies it pushes.
-    pub letters: Vec<ReplayedLetter>,
-    /// The part and item of each letter's copy. If they are given, the copies may have transactionIds that are stored already.
-    pub copies: Vec<(u32, u32)>,
-    /// The request's identity, if it may arrive twice.
-    pub request: Option<RequestId>,
-    /// Its idempotency key, and the bytes that the keys of that owner may take.
-    pub idempotency: Option<(IdempotencyKey, u64)>,
-    /// What it does to a transaction that stays open over several entries.
-    pub step: Option<(OpenTransactionId, TransactionStep)>,
-    /// Whether a position may be beyond the end of its partition.
-    pub positions_may_pass_end: bool,
-    /// The part and item of each link, ascending. A link that is a duplicate is left out, and the rest commits.
-    pub links: Vec<(u32, u32)>,
-    /// The group of a `cycle` without a lease. The default is that of the query.
-    pub flush_group: Option<String>,
-    /// When the state was read for such a cycle. It must delete no row that was written later.
-    pub flush_read_at: Option<Micros>,
-    /// Its outcome, unless it repeats a transaction that has committed.
-    pub rollback: Option<Rollback>,
+
+    /// How a repetition of it is recognized.
+    pub identity: Identity,
     /// Its place among the transactions of a shared request.
     pub member: Option<RequestMember>,
-    /// The progress or the checkpoint that it stores.
-    pub job: Option<Box<JobNote>>,
     /// The size of its writes, and whether the disk limit has refused them.
     pub writes: Writes,
 }
 
 impl PreparedTransaction {
-    /// The job whose checkpoint it stores.
-    pub fn checkpoint(&self) -> Option<&JobPlace> {
-        self.job.as_ref().filter(|note| note.kind == NoteKind::Checkpoint).map(|note| &note.place)
-    }
-
     /// A transaction that only pushes.
     pub fn new(tenant: Tenant, parts: Vec<PushPart>) -> Self {
         Self {
-            is_own: false,
             tenant,
+            purpose: Purpose::Plain,
             acks: Vec::new(),
             parts,
+            links: Links::default(),
             positions: Vec::new(),
             kv: Vec::new(),
             timers: Vec::new(),
-            cycle: None,
-            letters: Vec::new(),
-            copies: Vec::new(),
-            request: None,
-            idempotency: None,
-            step: None,
-            positions_may_pass_end: false,
-            links: Vec::new(),
-            flush_group: None,
-            flush_read_at: None,
-            rollback: None,
+            identity: Identity::None,
             member: None,
-            job: None,
             writes: Writes::default(),
         }
+    }
+}
+
+/// The uses of a transaction, each with what only it needs.
+#[derive(Debug, Default)]
+pub enum Purpose {
+    /// It has only its operations, as the commit of a job does.
+    #[default]
+    Plain,
+    /// It stores the broker's own data, which no switch refuses.
+    Internal,
+    /// It stores the progress or the checkpoint of a job.
+    Note(Box<JobNote>),
+    /// It commits a cycle of a stream processor.
+    Stream(Box<StreamCycle>),
+    /// It comes from the Kafka listener.
+    Kafka(KafkaCommit),
+    /// Its pushes are the copies of these dead letters. They may have IDs that are stored already.
+    Replay(Vec<ReplayedLetter>),
+}
+
+impl Purpose {
+    /// The progress or the checkpoint that it stores.
+    pub fn note(&self) -> Option<&JobNote> {
+        if let Self::Note(note) = self { Some(note) } else { None }
+    }
+
+    /// The job whose checkpoint it stores.
+    pub(super) fn checkpoint(&self) -> Option<&JobPlace> {
+        self.note().filter(|note| note.kind == NoteKind::Checkpoint).map(|note| &note.place)
+    }
+
+    pub(super) fn stream(&self) -> Option<&StreamCycle> {
+        if let Self::Stream(cycle) = self { Some(cycle) } else { None }
+    }
+
+    /// What it does to a transaction that stays open over several entries.
+    pub fn step(&self) -> Option<&(OpenTransactionId, TransactionStep)> {
+        self.kafka()?.step.as_ref()
+    }
+
+    pub(super) fn kafka(&self) -> Option<&KafkaCommit> {
+        if let Self::Kafka(commit) = self { Some(commit) } else { None }
+    }
+}
+
+/// What only the transactions of Kafka clients do.
+#[derive(Debug)]
+pub struct KafkaCommit {
+    /// What it does to a transaction that stays open over several entries.
+    pub step: Option<(OpenTransactionId, TransactionStep)>,
+    /// Whether a position may be beyond the end of its partition.
+    pub positions_may_pass_end: bool,
+}
+
+impl From<(OpenTransactionId, TransactionStep)> for Purpose {
+    fn from(step: (OpenTransactionId, TransactionStep)) -> Self {
+        Self::Kafka(KafkaCommit { step: Some(step), positions_may_pass_end: false })
+    }
+}
+
+/// The pushes that copy stored messages. A link that is a duplicate is left out, and the rest commits.
+#[derive(Debug, Default)]
+pub struct Links {
+    /// The part and item of each, ascending.
+    pub places: Vec<(u32, u32)>,
+    /// Why a source cannot be copied. It is the outcome, unless the transaction has committed before.
+    pub failure: Option<Rollback>,
+}
+
+impl Links {
+    pub(super) fn contains(&self, part: usize, item: usize) -> bool {
+        let widened = |&(part, item): &(u32, u32)| (part as usize, item as usize);
+        self.places.binary_search_by_key(&(part, item), widened).is_ok()
+    }
+}
+
+/// What a repetition has in common with the first attempt of a transaction.
+#[derive(Clone, Copy, Debug)]
+pub enum Identity {
+    /// Nothing: it cannot arrive twice.
+    None,
+    /// The ID under which a node asks again after a change of leader.
+    Request(RequestId),
+    /// The client's idempotency key, which every leader remembers for longer than a request.
+    Key {
+        /// The key.
+        key: IdempotencyKey,
+        /// The bytes that the keys of its owner may take.
+        bytes_max: u64,
+    },
+}
+
+impl Identity {
+    pub(super) fn request(self) -> Option<RequestId> {
+        if let Self::Request(request) = self { Some(request) } else { None }
+    }
+}
+
+impl From<Option<RequestId>> for Identity {
+    fn from(request: Option<RequestId>) -> Self {
+        request.map_or(Self::None, Self::Request)
     }
 }

@@ -13,10 +13,10 @@ use queen_model::{Refusal, RefusalKind, Whereabouts};
 use queen_planner::consume::Passes;
 use queen_planner_ingest::caps::Earlier;
 use queen_planner_ingest::overlay::Original;
-use queen_planner_ingest::push::{PushContext, PushPart};
+use queen_planner_ingest::push::{Omissions, PushContext, PushPart};
 use queen_record::hash::queue_id;
 
-use super::{Duplicates, PendingTransaction};
+use super::{Duplicates, PendingTransaction, Purpose};
 
 use crate::participants::Participants;
 use crate::streams;
@@ -92,7 +92,7 @@ impl Judge<'_> {
             Rejection::from(TransactionOutcome::RolledBack(of_refusal(&refusal)))
         };
         let pushed: usize = pending.parts.iter().map(|(part, _)| part.bytes()).sum();
-        let kept = streams::bytes_of(pending.prepared.cycle.as_ref());
+        let kept = pending.prepared.purpose.stream().map_or(0, streams::bytes_of);
         let bytes = pushed + kept + timers::bytes_of(&pending.prepared.timers);
         let max = round.limits.planning.command_bytes_max;
         if bytes > max {
@@ -100,11 +100,12 @@ impl Judge<'_> {
         }
         let now = round.now;
         let mut capped = Ok(());
-        if !pending.prepared.copies.is_empty() {
+        if matches!(pending.prepared.purpose, Purpose::Replay(_)) {
             // A replay restores a backlog, so only the quota applies.
             let (mut earlier, mut parts) = (Earlier::ignoring_backlogs(), pending.parts.iter());
             let mut context = round.push_context();
-            let fits = parts.try_for_each(|(part, _)| context.check_caps(part, &[], &mut earlier));
+            let fits = parts
+                .try_for_each(|(part, _)| context.check_caps(part, Omissions::NONE, &mut earlier));
             return fits.map_err(refused);
         }
         if pending.parts.iter().any(|(part, _)| !part.jobs.is_empty()) {
@@ -113,12 +114,9 @@ impl Judge<'_> {
                 .map_err(refused)?;
         }
         for (at, (part, facts)) in pending.parts.iter().enumerate() {
-            let is_link = |item| {
-                u32::try_from(at)
-                    .is_ok_and(|at| pending.prepared.links.binary_search(&(at, item)).is_ok())
-            };
+            let is_link = |item| pending.prepared.links.contains(at, item);
             let context = round.push_context();
-            let judged = if pending.prepared.links.is_empty() {
+            let judged = if pending.prepared.links.places.is_empty() {
                 context.judge(now, part, facts)
             } else {
                 links::judge(&context, now, part, facts, is_link)
@@ -140,19 +138,17 @@ impl Judge<'_> {
                 }
             };
             for item in duplicates.batches.left_out(at) {
-                judged.leave_out(part, item);
+                judged.leave_out(item);
             }
             capped = capped.and_then(|()| {
-                let fits = round.push_context().check_caps(part, &judged.stored, &mut earlier);
+                let fits = round.push_context().check_caps(part, &judged.omitted, &mut earlier);
                 fits.map_err(|refusal| Rejection { full_part: Some(at), ..refused(refusal) })
             });
             // A duplicate link or job is left out, and the rest commits.
-            let may_repeat = |item: u32| {
-                pending.adds_to().is_some() || is_link(item) || part.job(item as usize).is_some()
-            };
-            let mut repeated =
-                (0..).zip(&judged.stored).filter_map(|(item, it)| it.filter(|_| !may_repeat(item)));
-            if let Some(original) = repeated.next() {
+            let may_repeat =
+                |item| pending.adds_to().is_some() || is_link(item) || part.job(item).is_some();
+            let repeated = judged.omitted.duplicates().find(|(item, _)| !may_repeat(*item));
+            if let Some((_, original)) = repeated {
                 return Err(duplicate(part, original).into());
             }
             duplicates.parts.push(judged);
@@ -199,7 +195,7 @@ fn check_new_partitions(
     if pending.prepared.positions.is_empty() || context.overlay.caps().is_empty() {
         return Ok(());
     }
-    let is_kafka = pending.prepared.positions_may_pass_end || pending.prepared.step.is_some();
+    let is_kafka = pending.prepared.purpose.kafka().is_some();
     let earlier = if is_kafka { &mut Earlier::for_kafka_offsets() } else { earlier };
     let positions = pending.prepared.positions.iter().filter(|set| set.offset.is_some());
     let mut places: BTreeSet<_> = positions.map(|set| (&*set.queue, &*set.partition)).collect();

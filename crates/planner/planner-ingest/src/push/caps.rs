@@ -3,38 +3,37 @@
 use queen_model::Refusal;
 use queen_record::ids::Tenant;
 
-use super::{Place, PushContext, PushPart};
+use super::{Omissions, Place, PushContext, PushPart};
 use crate::caps::{Addition, Earlier};
-use crate::overlay::Original;
 
 impl PushContext<'_> {
-    /// Checks that the caps allow the items that are not `stored`, after the `earlier` parts of their transaction.
+    /// Checks that the caps allow the items that are not `omitted`, after the `earlier` parts of their transaction.
     ///
     /// # Errors
     /// The code is `backlog_full` or `quota_exceeded`.
     pub fn check_caps(
         &mut self,
         part: &PushPart,
-        stored: &[Option<Original>],
+        omitted: &Omissions,
         earlier: &mut Earlier,
     ) -> Result<(), Refusal> {
         if self.overlay.caps.is_empty() {
             return Ok(());
         }
-        self.check_caps_in(self.known_place(part), part, stored, Some(earlier))
+        self.check_caps_in(self.known_place(part), part, omitted, Some(earlier))
     }
 
     pub(super) fn check_caps_in(
         &mut self,
         place: Place,
         part: &PushPart,
-        stored: &[Option<Original>],
+        omitted: &Omissions,
         earlier: Option<&mut Earlier>,
     ) -> Result<(), Refusal> {
         let (mut messages, mut bytes, mut start) = (0, 0, 0);
         for (at, item) in part.items.iter().enumerate() {
             let len = item.end - std::mem::replace(&mut start, item.end);
-            if item.leader.is_none() && stored.get(at).is_none_or(Option::is_none) {
+            if item.leader.is_none() && omitted.get(at).is_none() {
                 (messages, bytes) = (messages + 1, bytes + u64::from(len));
             }
         }

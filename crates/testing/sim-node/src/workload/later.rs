@@ -5,7 +5,7 @@ use queen_broker::api::{
     QueryCycle, Registered, Registration, StateOp, TimerAction, TimerChange, TimerOp,
 };
 use queen_broker::cycle::{
-    Command, PreparedTransaction, RegisterCommand, TimerChanges, TransactionOutcome,
+    Command, PreparedTransaction, Purpose, RegisterCommand, TimerChanges, TransactionOutcome,
 };
 use queen_record::ids::{PartitionId, Tenant, Uuid};
 use queen_state::State;
@@ -86,9 +86,9 @@ impl Script {
         (query, partition): (Uuid, PartitionId),
         ops: Vec<StateOp>,
     ) -> Result<(), String> {
-        let cycle = Some(QueryCycle { query, partition, settle: None, ops });
+        let cycle = QueryCycle { query, partition, settle: None, ops };
         let mut transaction = PreparedTransaction::new(Tenant::DEFAULT, Vec::new());
-        transaction.cycle = cycle;
+        transaction.purpose = Purpose::Stream(Box::new(cycle.into()));
         match node.ask(|reply| Command::Transaction(Box::new(transaction), reply))? {
             TransactionOutcome::Committed { .. } => Ok(()),
             other => Err(format!("a cycle came to {other:?}")),

@@ -7,7 +7,7 @@ use queen_http_core::call::Call;
 use queen_http_core::error::ApiError;
 use queen_http_core::headers;
 use queen_http_core::read::{List, Text};
-use queen_model::Batch;
+use queen_model::{Batch, Sealer};
 use queen_record::hash::tx_hash;
 use queen_record::headers::{HeadersBuilder, own};
 use queen_record::ids::Uuid;
@@ -204,9 +204,9 @@ pub(super) fn role(
                 deadline_us: batch
                     .deadline_ms
                     .map_or(Ok(Batch::DEADLINE_S * 1_000_000), |it| positive("deadlineMs", it))?,
-                sealed_by: batch
-                    .seal
-                    .then(|| job.idempotency_key().map(of_key).unwrap_or_default()),
+                sealed_by: batch.seal.then(|| {
+                    job.idempotency_key().map(of_key).map_or(Sealer::Unnamed, Sealer::Call)
+                }),
                 message_id: text(batch.message_id.as_ref())
                     .map(|id| Uuid::parse(id).ok_or_else(invalid))
                     .transpose()?,

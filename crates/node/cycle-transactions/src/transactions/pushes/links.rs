@@ -6,7 +6,9 @@
 
 use queen_cycle_core::Table;
 use queen_kafka_wire::record_id;
-use queen_planner_ingest::push::{PushContext, PushFacts, PushJudged, PushPart, PushPartItem};
+use queen_planner_ingest::push::{
+    Omission, PushContext, PushFacts, PushJudged, PushPart, PushPartItem,
+};
 use queen_record::frame::FrameReader;
 use queen_record::hash::tx_hash;
 use queen_record::ids::Micros;
@@ -17,7 +19,7 @@ pub(super) fn judge(
     now: Micros,
     part: &PushPart,
     facts: &PushFacts,
-    is_link: impl Fn(u32) -> bool,
+    is_link: impl Fn(usize) -> bool,
 ) -> PushJudged {
     // Each former ID is looked up as one more item, behind those of the part.
     let (mut added, mut positions, mut renamed) = (Vec::new(), Table::default(), Vec::new());
@@ -30,7 +32,7 @@ pub(super) fn judge(
             added.push(PushPartItem { hash: tx_hash(former), ..*item });
             part.items.len() + added.len() - 1
         });
-        renamed.push((at as usize, item.id, position));
+        renamed.push((at, item.id, position));
     }
     if added.is_empty() {
         return context.judge(now, part, facts);
@@ -38,14 +40,14 @@ pub(super) fn judge(
     let mut extended = part.clone();
     extended.items.extend(added);
     let mut judged = context.judge(now, &extended, facts);
-    if let PushJudged::Decided(stored) = &mut judged {
+    if let PushJudged::Decided(omitted) = &mut judged {
         for (at, id, position) in renamed {
-            let earlier = stored.get(position).copied().flatten().filter(|copy| copy.id == id);
-            if let Some(own) = stored.get_mut(at) {
-                *own = own.or(earlier);
+            let earlier = omitted.original(position).filter(|copy| copy.id == id);
+            if let (None, Some(earlier)) = (omitted.get(at), earlier) {
+                omitted.set(at, Omission::Duplicate(earlier));
             }
         }
-        stored.truncate(part.items.len());
+        omitted.truncate(part.items.len());
     }
     judged
 }

@@ -6,7 +6,7 @@ use queen_planner::consume::{AckFacts, AckQuestion, BundleStep, BundleVerdict, G
 use queen_planner_ingest::catalog::{Catalog, GroupTerms};
 use queen_planner_ingest::consume::Start;
 use queen_planner_ingest::draft::Draft;
-use queen_planner_ingest::push::{HashQuestion, PushFacts, PushJudged};
+use queen_planner_ingest::push::{HashQuestion, Omissions, PushFacts, PushJudged};
 use queen_record::ids::{Offset, PartitionId};
 
 use super::names::parse_time;
@@ -139,10 +139,9 @@ impl World {
             let judged = self.push_context().judge(draft.now(), &prepared.part, facts);
             self.seen.push_judged(&judged);
             match judged {
-                PushJudged::Decided(stored) => {
-                    let mut stored = prepared.shown.iter().zip(stored);
-                    let first = stored.find_map(|(shown, original)| Some((shown, original?)));
-                    if let Some((shown, original)) = first {
+                PushJudged::Decided(omitted) => {
+                    if let Some((item, original)) = omitted.duplicates().next() {
+                        let shown = &prepared.shown[item];
                         let original = self.original(&original);
                         return Judged::RolledBack(format!("{shown} is stored {original}"));
                     }
@@ -179,7 +178,7 @@ impl World {
             self.tell_results(acks, result, says);
         }
         for (prepared, _) in &bundle.pushes {
-            let verdicts = self.push_context().carry_out(draft, &prepared.part, &[]);
+            let verdicts = self.push_context().carry_out(draft, &prepared.part, Omissions::NONE);
             self.tell_verdicts(prepared, &verdicts, says);
         }
         for position in bundle.positions {

@@ -15,7 +15,7 @@ use queen_broker::api::{
     Ack, AckStatus, ClaimedMessages, GroupAck, NewBatch, NewJob, PushStatus, Pushes, Transaction,
     TransactionAnswer, batch_id,
 };
-use queen_model::{Batch, BatchCounts, BatchEnd, BatchResult, OptionChanges, Priority};
+use queen_model::{Batch, BatchCounts, BatchEnd, BatchResult, OptionChanges, Priority, Sealer};
 use queen_record::headers::{KIND_HEADER, own};
 use queen_record::ids::{Offset, PartitionId, Tenant, Uuid};
 use queen_sim_node::jobs::{BuiltJob, FAILURE, GROUP, HeaderTerms};
@@ -86,7 +86,7 @@ impl Planned {
             key: None,
             other_partitions: Vec::new(),
             deadline_us: Batch::DEADLINE_S * 1_000_000,
-            sealed_by: self.message_id.map(|_| Uuid::default()),
+            sealed_by: self.message_id.map(|_| Sealer::Unnamed),
             message_id: self.message_id,
         });
         let finishing = BuiltJob::new(

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use queen_broker::api::{Ack, AckStatus, Acks, BatchSettle, BatchStep, GroupAck, QueryCycle};
-use queen_broker::cycle::{Command, PreparedTransaction, TransactionOutcome};
+use queen_broker::cycle::{Command, PreparedTransaction, Purpose, TransactionOutcome};
 use queen_model::RetryPolicy;
 use queen_planner_ingest::push::PushVerdict;
 use queen_record::ids::{PartitionId, Uuid};
@@ -121,8 +121,8 @@ impl World {
         let settle =
             Some(BatchSettle { group: GROUPS[key.0].name.into(), lease: Some(lease.id), step });
         let mut transaction = PreparedTransaction::new(self.tenant, Vec::new());
-        transaction.cycle =
-            Some(QueryCycle { query: self.query, partition, settle, ops: Vec::new() });
+        let cycle = QueryCycle { query: self.query, partition, settle, ops: Vec::new() };
+        transaction.purpose = Purpose::Stream(Box::new(cycle.into()));
         if !self.commit(transaction)? {
             let Partition { start, cancelled, .. } = &self.model.partitions[key.1];
             let is_ambiguous = GROUPS[key.0].is_filtered

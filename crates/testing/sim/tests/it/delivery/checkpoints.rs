@@ -1,7 +1,7 @@
 //! The checkpoints of jobs, and the sweep that removes them.
 
 use queen_broker::api::{JobNote, JobPlace, NoteKind};
-use queen_broker::cycle::PreparedTransaction;
+use queen_broker::cycle::{PreparedTransaction, Purpose};
 use queen_record::ids::{Offset, Uuid};
 use queen_state::internal::{JobNoteTable, NoteKey, Prefix};
 
@@ -29,8 +29,13 @@ impl World {
                 };
                 let (kind, value) = (NoteKind::Checkpoint, self.counter.to_string().into());
                 let mut transaction = PreparedTransaction::new(self.tenant, Vec::new());
-                transaction.job =
-                    Some(Box::new(JobNote { place, lease: id, kind, value, is_encrypted: false }));
+                transaction.purpose = Purpose::Note(Box::new(JobNote {
+                    place,
+                    lease: id,
+                    kind,
+                    value,
+                    is_encrypted: false,
+                }));
                 let is_stored = self.commit(transaction)?;
                 check!(
                     is_stored == expected,

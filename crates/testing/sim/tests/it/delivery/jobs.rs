@@ -37,7 +37,7 @@ impl World {
         let ack = input.map(|offset| self.ack_of((key.1, offset), lease, item));
         transaction.acks.extend(ack.map(|ack| GroupAck::new(GROUPS[key.0].name.into(), ack)));
         let is_link = matches!(writes, Writes::Link(_));
-        transaction.links.extend(is_link.then_some((0, 0)));
+        transaction.links.places.extend(is_link.then_some((0, 0)));
 
         let counts: Vec<_> = outputs.iter().map(|(to, it)| (*to, it.len() as u64)).collect();
         let sizes: Vec<_> = transaction.parts.iter().map(|part| bytes_of(part, 0)).collect();

@@ -4,8 +4,8 @@ use queen_broker::api::{
     CursorName, FilterChange, NotUnblocked, PauseChange, PositionSet, Unblock, UnblockAction,
 };
 use queen_broker::cycle::{
-    Command, DeleteGroupCommand, DeleteLettersCommand, PreparedTransaction, ReplayedLetter,
-    ResubscribeCommand, RetryCommand, SeekCommand, TransactionOutcome,
+    Command, DeleteGroupCommand, DeleteLettersCommand, PreparedTransaction, Purpose,
+    ReplayedLetter, ResubscribeCommand, RetryCommand, SeekCommand, TransactionOutcome,
 };
 use queen_model::{DeliveryLimits, Partitions, PauseScope, Share};
 use queen_planner::consume::Place;
@@ -323,11 +323,11 @@ impl World {
         let prepared = self.prepare(key.1, std::slice::from_ref(&original));
         let write = self.write_of(Way::Replay, &prepared.parts);
         let mut transaction = PreparedTransaction::new(self.tenant, prepared.parts);
-        let only_for = is_group_only.then(|| (kind.name.to_owned(), (0, 0)));
+        let only_for = is_group_only.then(|| kind.name.to_owned());
         let (is_repaired, is_fresh) = (is_group_only && pick % 2 == 1, pick % 5 == 4);
-        transaction.letters =
-            vec![ReplayedLetter { queue: QUEUE.into(), id, only_for, is_repaired, is_fresh }];
-        transaction.copies = prepared.places;
+        let (queue, copy) = (QUEUE.into(), prepared.places[0]);
+        let letter = ReplayedLetter { queue, id, copy, only_for, is_repaired, is_fresh };
+        transaction.purpose = Purpose::Replay(vec![letter]);
         let is_superseded = model.is_superseded(key.1, offset, None, 0..usize::MAX);
         let conflates = kind.conflates && model.groups[key.0].start.is_some();
         let has_newer = |among| conflates && model.is_superseded(key.1, offset, Some(key.0), among);

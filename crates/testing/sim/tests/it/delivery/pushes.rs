@@ -53,7 +53,10 @@ impl World {
         let write = self.write(if is_uncommitted { Way::UncommittedPush } else { Way::Push });
         let outcome = if is_uncommitted {
             let mut transaction = PreparedTransaction::new(self.tenant, parts);
-            transaction.step = self.transaction.map(|(id, _)| (id, TransactionStep::Add));
+            transaction.purpose = self
+                .transaction
+                .map(|(id, _)| (id, TransactionStep::Add).into())
+                .unwrap_or_default();
             // Whether the first message of a refused part is a duplicate is not reported.
             self.try_commit(transaction)?.map(|mut parts| parts.remove(0)).map_err(|it| (it, 0))
         } else {
@@ -145,7 +148,7 @@ impl World {
     /// Begins or ends the open transaction.
     fn transact(&mut self, step: TransactionStep) -> Result<(), String> {
         let mut transaction = PreparedTransaction::new(self.tenant, Vec::new());
-        transaction.step = self.transaction.map(|(id, _)| (id, step));
+        transaction.purpose = self.transaction.map(|(id, _)| (id, step).into()).unwrap_or_default();
         self.try_commit(transaction)?.map(drop).map_err(|full| format!("refused: {full:?}"))
     }
 

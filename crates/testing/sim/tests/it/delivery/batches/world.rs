@@ -8,7 +8,7 @@ use queen_broker::api::{
 use queen_broker::cycle::{Command, PreparedTransaction};
 use queen_broker::prepare::Prepared;
 use queen_model::OptionValue::{Boolean, Number, Text};
-use queen_model::{BatchResult, OptionChanges, Patch, QueueOption};
+use queen_model::{BatchResult, OptionChanges, Patch, QueueOption, Sealer};
 use queen_planner_ingest::push::PushVerdict;
 use queen_record::headers::{KIND_HEADER, own};
 use queen_record::ids::{Micros, Offset, PartitionId, Uuid};
@@ -149,7 +149,7 @@ impl World {
             key: Some(name.key.into()),
             other_partitions: Vec::new(),
             deadline_us: DEADLINE_S * SECOND,
-            sealed_by: seals.then(Uuid::default),
+            sealed_by: seals.then_some(Sealer::Unnamed),
             message_id: None,
         };
         let mut jobs =

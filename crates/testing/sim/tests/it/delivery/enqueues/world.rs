@@ -223,7 +223,7 @@ impl World {
         let stored = match verdict {
             PushVerdict::Queued { id, .. } => Some(id),
             PushVerdict::Timer(timer) => (!timer.is_duplicate).then_some(timer.id),
-            PushVerdict::Duplicate(_) | PushVerdict::OtherLevel(..) => None,
+            PushVerdict::Duplicate(_) | PushVerdict::OtherLevel(..) | PushVerdict::LeftOut => None,
         };
         let first = self.model.jobs.iter().find(|job| job.call.repetition == call.repetition);
         check!(
