@@ -1,6 +1,7 @@
 //! What a JSON answer takes up: counted where it is decided what the answer holds, and reserved before it is rendered.
 
-use queen_record::headers::{HeaderBlock, is_reserved, own};
+use queen_record::headers::{HeaderBlock, is_reserved};
+use queen_record::job::JobHeaders;
 
 /// Bytes of a delivered message in a JSON answer at most, its payload, its texts and the names around it aside.
 pub const MESSAGE_JSON_MAX: u64 = 384;
@@ -35,11 +36,13 @@ pub fn headers_json_len(headers: HeaderBlock<'_>) -> u64 {
 
 /// The broker's own headers are shown as fields, which are longer.
 fn value_len(name: &str, value: &str) -> u64 {
-    match name {
+    if JobHeaders::is_error_header(name) {
         // It may have yet to be decrypted.
-        own::ERROR => 6 * value.len() as u64,
-        _ if is_reserved(name) => 96 + escaped_len(value),
-        _ => escaped_len(value),
+        6 * value.len() as u64
+    } else if is_reserved(name) {
+        96 + escaped_len(value)
+    } else {
+        escaped_len(value)
     }
 }
 

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use queen_model::MessageMetadata;
 use queen_model::{OWN_TIMER_PREFIX, PartitionTraits, Priority};
-use queen_record::headers::{HeaderLimits, HeadersBuilder, own};
 use queen_record::ids::{Micros, Uuid};
+use queen_record::job::JobHeaders;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
 
@@ -147,7 +147,7 @@ impl Item {
     pub fn traits(&self) -> PartitionTraits {
         PartitionTraits {
             conflates: self.conflates,
-            expires: self.headers.contains_key(own::EXPIRY),
+            expires: self.job().has_expiry(),
             priority: self.priority.as_deref().and_then(Priority::named).unwrap_or_default(),
         }
     }
@@ -159,24 +159,24 @@ impl Item {
         Self { conflates: traits.conflates, priority, ..Self::default() }
     }
 
-    /// The ID of a batch in one of its headers.
-    pub fn batch_id(&self, header: &str) -> Option<Uuid> {
-        Uuid::parse(self.headers.get(header)?)
+    /// Reads its headers as those of a job.
+    pub fn job(&self) -> JobHeaders<&BTreeMap<String, String>> {
+        JobHeaders::of(&self.headers)
     }
 
     /// Whether its fields about priorities and batches agree with each other.
     fn has_valid_job_fields(&self) -> bool {
-        let has = |name| self.headers.contains_key(name);
+        let job = self.job();
         let is_own = self.kind == Kind::Timer
             && self.timer_key.as_ref().is_some_and(|it| it.starts_with(OWN_TIMER_PREFIX));
         let is_part =
-            self.kind == Kind::Message && self.batch_id(own::PART_OF).is_some() && has(own::GROUP);
+            self.kind == Kind::Message && job.part_of().is_some() && job.group().is_some();
         let is_batch = |it: &ExportedBatch| {
-            it.batch().is_some() && self.batch_id(own::FINISHES).is_some() && self.due().is_some()
+            it.batch().is_some() && job.finishes().is_some() && self.due().is_some()
         };
         self.priority.as_deref().is_none_or(|it| Priority::named(it).is_some())
             && (self.batch_part.is_none() || is_part)
-            && self.batch.is_some() == (is_own && has(own::FINISHES) && !has(own::RESULT))
+            && self.batch.is_some() == (is_own && job.awaits_batch())
             && self.batch.as_ref().is_none_or(is_batch)
     }
 
@@ -257,18 +257,12 @@ impl Item {
         if let Some((_, problem)) = problems.iter().find(|(is_wrong, _)| *is_wrong) {
             return Err((*problem).to_owned());
         }
-        let mut headers = HeadersBuilder::new(HeaderLimits::WIDEST);
-        for (name, value) in &self.headers {
-            headers.add_any(name, value).map_err(|error| format!("invalid headers: {error}"))?;
-        }
+        let headers = self.job().encode().map_err(|error| format!("invalid headers: {error}"))?;
         let metadata = MessageMetadata::new(
             uuid("traceId", self.trace_id.as_deref())?,
             self.producer_sub.clone(),
         );
-        Ok((
-            uuid("messageId", self.message_id.as_deref())?,
-            metadata.with_headers(headers.finish()),
-        ))
+        Ok((uuid("messageId", self.message_id.as_deref())?, metadata.with_headers(headers)))
     }
 }
 

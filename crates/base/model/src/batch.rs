@@ -8,11 +8,11 @@
 //! | 0x81e4 | number u64, reason u8, reopens i64, kept until i64 |
 //! | 0x81e5 | number u64 |
 
-use std::fmt;
 use std::ops::Range;
 
 use queen_record::hash::checksum;
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant, TxHash, Uuid};
+use queen_record::job::{BatchCounts, BatchEnd};
 
 use crate::codec::{DecodeError, Put, Take, length};
 
@@ -31,79 +31,6 @@ impl BatchNumber {
     /// The number of a tenant's batch with this [`Batch::id`].
     pub fn of(tenant: Tenant, id: Uuid) -> Self {
         Self(checksum([tenant.0.0, id.0].as_flattened()))
-    }
-}
-
-/// The parts of a batch, by their first endings.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct BatchCounts {
-    /// All parts.
-    pub total: u64,
-    /// Those that their group has completed.
-    pub completed: u64,
-    /// Those that have become dead letters, or were dropped.
-    pub failed: u64,
-    /// Those that were cancelled, removed or skipped.
-    pub cancelled: u64,
-}
-
-impl BatchCounts {
-    /// The parts that have not ended.
-    pub fn pending(self) -> u64 {
-        self.total.saturating_sub(self.completed + self.failed + self.cancelled)
-    }
-}
-
-/// Why a batch has finished. The numbers are stored.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum BatchEnd {
-    /// It was sealed, and every part has ended.
-    Done = 0,
-    /// Its deadline has passed.
-    Deadline = 1,
-    /// It was cancelled.
-    Cancelled = 2,
-}
-
-impl BatchEnd {
-    const ALL: [Self; 3] = [Self::Done, Self::Deadline, Self::Cancelled];
-
-    /// The name in responses.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Done => "done",
-            Self::Deadline => "deadline",
-            Self::Cancelled => "cancelled",
-        }
-    }
-}
-
-/// What a finishing job is told. Its text is the reason and the four counts, between spaces.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct BatchResult {
-    /// Why it runs.
-    pub reason: BatchEnd,
-    /// The counts at that moment.
-    pub counts: BatchCounts,
-}
-
-impl BatchResult {
-    /// Reads its text.
-    pub fn parse(text: &str) -> Option<Self> {
-        let (name, numbers) = text.split_once(' ')?;
-        let reason = BatchEnd::ALL.into_iter().find(|it| it.name() == name)?;
-        let mut numbers = numbers.split(' ').map(|it| it.parse::<u32>().ok().map(u64::from));
-        let mut next = || numbers.next().flatten();
-        let counts =
-            BatchCounts { total: next()?, completed: next()?, failed: next()?, cancelled: next()? };
-        Some(Self { reason, counts })
-    }
-}
-
-impl fmt::Display for BatchResult {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let BatchCounts { total, completed, failed, cancelled } = self.counts;
-        write!(out, "{} {total} {completed} {failed} {cancelled}", self.reason.name())
     }
 }
 
@@ -129,7 +56,7 @@ impl Finished {
         let found = body.u8("reason")?;
         let unknown = DecodeError::Unknown { what: "end of a batch", found: found.into() };
         Ok(Self {
-            reason: *BatchEnd::ALL.get(usize::from(found)).ok_or(unknown)?,
+            reason: BatchEnd::numbered(found).ok_or(unknown)?,
             reopens: Micros(body.i64("reopens")?),
             kept_until: Micros(body.i64("kept until")?),
         })

@@ -1,6 +1,6 @@
 //! What the broker stores about jobs besides their messages.
 
-use queen_record::headers::{HeaderBlock, own};
+use queen_record::headers::HeaderBlock;
 
 use crate::codec::{DecodeError, Take};
 
@@ -104,9 +104,9 @@ pub struct Expiry {
 impl Expiry {
     /// The expiry that a job has for a consumer group.
     pub fn of(headers: HeaderBlock<'_>, group: &str) -> Option<Self> {
-        let micros = |name| Some(headers.get(name)?.parse::<i64>().ok()?.saturating_mul(1000));
-        let length_us = micros(own::EXPIRY).filter(|_| headers.get(own::GROUP) == Some(group))?;
-        Some(Self { length_us, late_us: micros(own::LATE).unwrap_or(0) })
+        let job = headers.job();
+        let length_us = job.expiry_us().filter(|_| job.group() == Some(group))?;
+        Some(Self { length_us, late_us: job.late_us().unwrap_or(0) })
     }
 
     /// The time that is left `age_us` after the job's append. It is negative if the job has expired.

@@ -41,9 +41,7 @@ mod timeline;
 mod timer;
 
 pub use ahead::Ahead;
-pub use batch::{
-    Batch, BatchCounts, BatchEffect, BatchEnd, BatchNumber, BatchResult, Finished, Sealer,
-};
+pub use batch::{Batch, BatchEffect, BatchNumber, Finished, Sealer};
 pub use cleanup::{CleanupOptions, Compaction, CompactionMarks};
 pub use clock_reading::ClockReading;
 pub use codec::DecodeError;
@@ -84,6 +82,7 @@ pub use options::{
     OptionRange, OptionUnit, OptionValue, Patch, Preset, QUEUE_OPTIONS, QueueOption, QueueOptions,
     SINK_HOLD_MAX_SECONDS_DEFAULT, STREAM_GROUP_PREFIX,
 };
+pub use queen_record::job::{BatchCounts, BatchEnd, BatchResult};
 pub use quota::Quota;
 pub use refusal::{
     Excess, FilterConflict, NAMES_BYTES_MAX, Refusal, RefusalKind, TRANSACTION_ID_BYTES_MAX,

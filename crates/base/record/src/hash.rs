@@ -2,7 +2,6 @@
 
 use xxhash_rust::xxh3::{Xxh3Default, xxh3_64, xxh3_128};
 
-use crate::headers::{HeaderBlock, KIND_HEADER, own};
 use crate::ids::{QueueId, Tenant, TxHash};
 
 /// Digest of a transactionId: XXH3-128, seed 0, of its UTF-8 bytes alone.
@@ -45,19 +44,6 @@ impl KindHash {
     #[must_use]
     pub fn of_part(self) -> Self {
         Self((!self.0).max(2))
-    }
-
-    /// The digest of the kind in these headers.
-    #[must_use]
-    pub fn in_headers(headers: HeaderBlock<'_>) -> Self {
-        let mut all = headers.iter();
-        let Some((_, kind)) = all.find(|(name, _)| *name == KIND_HEADER) else { return Self::NONE };
-        // The names ascend.
-        if all.any(|(name, _)| name == own::PART_OF) {
-            Self::of(kind).of_part()
-        } else {
-            Self::of(kind)
-        }
     }
 }
 

@@ -14,38 +14,8 @@ use crate::le::Reader;
 pub const NAME_BYTES_MAX: usize = 64;
 /// The largest block, in bytes.
 pub const BLOCK_BYTES_MAX: usize = 65_535;
-/// Clients cannot set names with this prefix.
+/// Clients cannot set names with this prefix. [`crate::job`] has the headers that use it.
 pub const RESERVED_PREFIX: &str = "queen-";
-/// The header that names a job's kind.
-pub const KIND_HEADER: &str = "kind";
-/// The headers that only the broker sets. They need cluster version 15, and clients never see them.
-pub mod own {
-    /// The consumer group to which the next three apply, or the only one that gets a failure job.
-    pub const GROUP: &str = "queen-group";
-    /// The kind of the job that follows a dead letter of this one.
-    pub const ON_FAILURE: &str = "queen-on-failure";
-    /// The milliseconds within which the job must start, once it is ready.
-    pub const EXPIRY: &str = "queen-expiry";
-    /// The milliseconds for which a job with an expiry had been ready when its timer appended it.
-    /// It needs cluster version 16.
-    pub const LATE: &str = "queen-late";
-    /// The ID of the batch of which the job is a part.
-    pub const PART_OF: &str = "queen-part-of";
-    /// When a delayed job was enqueued, in microseconds.
-    pub const ENQUEUED: &str = "queen-enqueued";
-    /// The ID of the batch whose finishing job this is.
-    pub const FINISHES: &str = "queen-finishes";
-    /// How that batch has finished, as a `BatchResult` writes it.
-    pub const RESULT: &str = "queen-result";
-    /// The ID of the dead letter whose failure job this is.
-    pub const LETTER: &str = "queen-letter";
-    /// The kind of that dead letter.
-    pub const FAILED_KIND: &str = "queen-failed-kind";
-    /// Its error text, in the stored form, which is encrypted if its queue is.
-    pub const ERROR: &str = "queen-error";
-    /// Present if it has expired.
-    pub const EXPIRED: &str = "queen-expired";
-}
 
 /// Whether only the broker may set a header.
 pub fn is_reserved(name: &str) -> bool {
@@ -205,7 +175,7 @@ impl<'a> HeaderBlock<'a> {
     ///
     /// # Errors
     /// A name is invalid or added twice, or the block would be too large for its format.
-    pub fn edited(
+    pub(crate) fn edited(
         self,
         is_kept: impl Fn(&str) -> bool,
         added: &[(&str, &str)],
@@ -292,7 +262,7 @@ impl<S: AsRef<str>> HeadersBuilder<S> {
     ///
     /// # Errors
     /// As [`HeadersBuilder::add`].
-    pub fn add_any(&mut self, name: S, value: S) -> Result<(), HeaderError> {
+    pub(crate) fn add_any(&mut self, name: S, value: S) -> Result<(), HeaderError> {
         let text = name.as_ref();
         check_name(text)?;
         let Err(at) = self.sorted.binary_search_by(|(other, _)| other.as_ref().cmp(text)) else {

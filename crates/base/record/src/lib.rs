@@ -17,6 +17,7 @@ pub mod hash;
 pub mod header;
 pub mod headers;
 pub mod ids;
+pub mod job;
 pub mod layout;
 pub mod le;
 pub mod passing;

@@ -65,8 +65,7 @@ impl Record<'_> {
     pub fn stripped(&self, keeps_kinds: bool) -> Option<Vec<u8>> {
         let unpacked = self.head.compressed.then(|| decompress(self.payload)).transpose().ok()?;
         let frames = FrameReader::new(unpacked.as_deref().unwrap_or(self.payload));
-        let messages =
-            frames.map(|frame| frame.map(|it| (it.id, KindHash::in_headers(it.headers))));
+        let messages = frames.map(|frame| frame.map(|it| (it.id, it.headers.job().kind_hash())));
         let messages: Vec<_> = messages.collect::<Result<_, _>>().ok()?;
         let hashes: Vec<TxHash> = self.tx_hashes().collect();
         if messages.len() != hashes.len() {

@@ -6,6 +6,7 @@ mod redrive;
 use clap::Subcommand;
 use clap::builder::NonEmptyStringValueParser;
 use queen_model::{Whereabouts, error_summary};
+use queen_record::job::{HeaderSource, JobHeaders};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use serde_json::value::RawValue;
@@ -171,9 +172,15 @@ struct Letter {
     headers: Value,
 }
 
+impl<'a> HeaderSource<'a> for &'a Letter {
+    fn header(self, name: &str) -> Option<&'a str> {
+        self.headers.get(name)?.as_str()
+    }
+}
+
 impl Letter {
     fn kind(&self) -> Option<&str> {
-        self.headers.get("kind")?.as_str()
+        JobHeaders::of(self).kind()
     }
 
     /// The customer key, or a dash, if this is a job of a kind whose partition the broker has chosen.

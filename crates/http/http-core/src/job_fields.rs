@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use queen_model::{Batch, BatchCounts, BatchEnd, BatchResult};
-use queen_record::headers::{HeaderBlock, own};
-use queen_record::ids::{Micros, Uuid};
+use queen_record::headers::HeaderBlock;
+use queen_record::job::{FailureCause, JobField};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -100,35 +100,25 @@ pub struct PoppedFailure {
 
 /// Appends the fields of a popped job that come from the broker's own headers.
 pub(crate) fn write(json: &mut Json, headers: HeaderBlock<'_>) {
-    for (name, value) in headers.iter() {
-        match name {
-            own::PART_OF => {
-                json.field("partOf").string(value);
+    for field in headers.job().fields() {
+        match field {
+            JobField::PartOf(batch) => {
+                json.field("partOf").string(batch);
             }
-            own::ENQUEUED => {
-                let Ok(time) = value.parse() else { continue };
-                json.field("enqueuedAt").iso3(Micros(time));
+            JobField::Enqueued(time) => {
+                json.field("enqueuedAt").iso3(time);
             }
-            own::RESULT => {
-                let Some(BatchResult { reason, counts }) = BatchResult::parse(value) else {
-                    continue;
-                };
+            JobField::Result(BatchResult { reason, counts }) => {
                 json.field("batch").raw("{").field("reason").string(reason.name());
                 json.field("total").u64(counts.total).field("pending").u64(counts.pending());
                 json.field("completed").u64(counts.completed).field("failed").u64(counts.failed);
                 json.field("cancelled").u64(counts.cancelled).raw("}");
             }
-            own::LETTER => {
-                let Some(id) = Uuid::parse(value) else { continue };
-                let text = |name| headers.get(name).unwrap_or_default();
-                json.field("failure").raw("{").field("kind").string(text(own::FAILED_KIND));
-                json.field("error")
-                    .string(text(own::ERROR))
-                    .field("expired")
-                    .bool(headers.get(own::EXPIRED).is_some());
-                json.field("deadLetterId").uuid(&id).raw("}");
+            JobField::Failure(FailureCause { letter, kind, error, is_expired }) => {
+                json.field("failure").raw("{").field("kind").string(kind);
+                json.field("error").string(error).field("expired").bool(is_expired);
+                json.field("deadLetterId").uuid(&letter).raw("}");
             }
-            _ => {}
         }
     }
 }

@@ -4,15 +4,11 @@ use queen_cycle_core::Round;
 use queen_model::{DlqInsert, PartitionTraits, TimerOptions};
 use queen_ops::timer::TimerAction;
 use queen_planner::consume::FailedJob;
-use queen_record::headers::{HeaderError, Headers, KIND_HEADER, is_reserved, own};
+use queen_record::headers::{HeaderError, Headers};
+use queen_record::job::NewFailure;
 use queen_state::{Queue, State};
 
 use crate::timers::Timers;
-
-/// Whether a header stays when there is no room for all.
-pub(crate) fn is_essential(name: &str) -> bool {
-    name == KIND_HEADER || is_reserved(name)
-}
 
 /// Enqueues the failure jobs of this plan. Call it after the last step that can file a dead letter.
 pub fn enqueue(round: &mut Round<'_>, timers: &mut Timers) {
@@ -75,14 +71,10 @@ fn customer_prefix<'n>(state: &State, queue: &Queue, partition: &'n str) -> &'n 
 
 /// The failed job's own headers, and what the broker says about its failure.
 fn headers(FailedJob { letter, metadata, is_expired }: &FailedJob) -> Result<Headers, HeaderError> {
-    let (block, id) = (metadata.headers.block(), letter.id.to_string());
-    let mut added = vec![
-        (KIND_HEADER, block.get(own::ON_FAILURE).unwrap_or_default()),
-        (own::FAILED_KIND, block.get(KIND_HEADER).unwrap_or_default()),
-        (own::GROUP, &*letter.group),
-        (own::LETTER, &*id),
-        (own::ERROR, &*letter.error),
-    ];
-    added.extend(is_expired.then_some((own::EXPIRED, "")));
-    block.edited(|name| !is_reserved(name), &added).or_else(|_| block.edited(|_| false, &added))
+    metadata.headers.job().for_failure_job(&NewFailure {
+        letter: letter.id,
+        group: &letter.group,
+        error: &letter.error,
+        is_expired: *is_expired,
+    })
 }

@@ -7,7 +7,6 @@ use queen_cycle_core::Round;
 use queen_planner::consume::Delivered;
 use queen_qlog::StoredRecord;
 use queen_record::frame::FrameReader;
-use queen_record::headers::KIND_HEADER;
 use queen_record::ids::PartitionId;
 
 /// Ends a claim before its first job of a kind, or behind that job if the claim begins with it.
@@ -28,7 +27,7 @@ pub fn isolate_job(
     {
         let all = (record.base.0..).zip(FrameReader::new(&frames).map_while(Result::ok));
         for (_, frame) in all.filter(|(offset, _)| *offset >= delivered.first.0) {
-            if frame.headers.get(KIND_HEADER).is_some() {
+            if frame.headers.job().kind().is_some() {
                 return delivered.hashes.truncate(before.max(1));
             }
             before += 1;

@@ -8,7 +8,7 @@ use queen_cipher::{CipherError, Vault};
 use queen_model::sealed_text::is_sealed;
 use queen_qlog::StoredRecord;
 use queen_record::frame::{Frame, FrameReader};
-use queen_record::headers::{Headers, own};
+use queen_record::headers::Headers;
 use queen_record::ids::{Offset, PartitionId};
 
 use crate::{ClaimRead, LookupError, frames_of};
@@ -79,10 +79,9 @@ fn open_frames(
     for offset in (base.0..).map(Offset) {
         let Some(frame) = walk.next() else { break };
         let frame = frame.ok()?;
-        let error = frame.headers.get(own::ERROR).filter(|it| is_sealed(it));
+        let error = frame.headers.job().error().filter(|it| is_sealed(it));
         if (frame.encrypted || error.is_some()) && wanted.contains(&offset) {
-            let shown = error
-                .map(|it| frame.headers.edited(|_| true, &[(own::ERROR, &vault.shown_error(it))]));
+            let shown = error.map(|it| frame.headers.job().with_error(&vault.shown_error(it)));
             let shown = shown.transpose().ok()?;
             let data = match vault.opened(frame.data, frame.encrypted) {
                 Ok(data) => data,

@@ -37,7 +37,7 @@ impl Messages {
         } else {
             let frames = frames_of(record).unwrap_or_default();
             let frames = FrameReader::new(&frames).map_while(Result::ok);
-            frames.map(|frame| (frame.id, KindHash::in_headers(frame.headers))).collect()
+            frames.map(|frame| (frame.id, frame.headers.job().kind_hash())).collect()
         };
         Self { base: record.base, all }
     }

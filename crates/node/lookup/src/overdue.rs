@@ -6,7 +6,6 @@ use queen_planner::retention::{Cutoffs, RetentionTerms, holds};
 use queen_planner_ingest::overlay::Overlay;
 use queen_qlog::{Qlog, ReadError, ReadLimit};
 use queen_record::frame::FrameReader;
-use queen_record::headers::own;
 use queen_record::ids::{Micros, Offset, PartitionId};
 use queen_state::internal::{JobNoteTable, NoteKey, NoteKind};
 use queen_state::{Queue, State};
@@ -118,7 +117,7 @@ pub fn expired_jobs(
                     .map(Offset)
                     .zip(FrameReader::new(&frames).map_while(Result::ok));
                 let expired = all.filter(|(offset, frame)| {
-                    let group = frame.headers.get(own::GROUP).unwrap_or_default();
+                    let group = frame.headers.job().group().unwrap_or_default();
                     *offset >= from
                         && Expiry::of(frame.headers, group).is_some_and(|it| it.left_us(age_us) < 0)
                         && would_expire(state, queue, (id, *offset), group)

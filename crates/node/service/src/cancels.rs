@@ -6,7 +6,6 @@ use queen_api::{CallError, CancelRequest, Cancelled, DeliveryStatus};
 use queen_cycle::Command;
 use queen_lookup::Known;
 use queen_record::hash::tx_hash;
-use queen_record::headers::KIND_HEADER;
 use queen_record::ids::{Micros, Offset, PartitionId};
 use queen_state::State;
 
@@ -73,8 +72,7 @@ fn find(
     if kind.is_some() || message_ids.is_some() {
         let mut named = Vec::new();
         let read = data.reader.read_frames(log, id, &offsets, |offset, frame| {
-            let has_kind =
-                kind.as_deref().is_none_or(|it| frame.headers.get(KIND_HEADER) == Some(it));
+            let has_kind = kind.as_deref().is_none_or(|it| frame.headers.job().kind() == Some(it));
             let has_id = message_ids.as_ref().is_none_or(|ids| ids.contains(&frame.id));
             named.extend((has_kind && has_id).then_some(offset));
             true

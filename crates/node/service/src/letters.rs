@@ -16,7 +16,6 @@ use queen_kafka_wire::envelope::Record;
 use queen_kafka_wire::record_id;
 use queen_model::{DlqInsert, MessageMetadata, NIL, Partitions, Refusal};
 use queen_record::hash::tx_hash;
-use queen_record::headers::own;
 use queen_record::ids::{Micros, Tenant, Uuid};
 use queen_state::LetterEntry;
 use queen_views::{self as views, LoadedLetter};
@@ -92,9 +91,7 @@ impl<N: Node> Service<N> {
         }
         found.partition.clone_from(&partition);
         if let Some(metadata) = metadata.as_mut().filter(|_| is_moved) {
-            // These terms belong to the job's own place.
-            let is_term = |name: &str| [own::ON_FAILURE, own::EXPIRY, own::PART_OF].contains(&name);
-            metadata.headers = metadata.headers.block().without(is_term);
+            metadata.headers = metadata.headers.job().for_other_place();
         }
         let copies = Copies { is_group_only, is_repaired: repair.is_some(), is_fresh };
         if let Some(Repair { payload, subject }) = repair {
@@ -185,7 +182,7 @@ impl<N: Node> Service<N> {
         let headers: Vec<_> = letters
             .iter()
             .map(|(_, metadata)| metadata.as_ref().map(|it| it.headers.block()).unwrap_or_default())
-            .map(|block| block.without(|name| name == own::LATE))
+            .map(|block| block.job().without_lateness())
             .collect();
         let items: Vec<_> = letters
             .iter()

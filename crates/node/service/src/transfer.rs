@@ -17,8 +17,8 @@ use queen_model::{
     TimerSchedule,
 };
 use queen_planner_ingest::limits::cut_reason;
-use queen_record::headers::own;
 use queen_record::ids::{Micros, PartitionId, Tenant, Uuid};
+use queen_record::job::JobHeaders;
 use queen_state::internal::{ImportKey, ImportPositionTable};
 use queen_transfer::{ConsumedRuns, Item, Kind};
 
@@ -149,7 +149,7 @@ impl<N: Node> Service<N> {
 
     /// An export has the error of a failure job in plain text.
     fn seal_error_header(&self, (tenant, queue): (Tenant, &str), item: &mut Item) {
-        if let Some(error) = item.headers.get_mut(own::ERROR) {
+        if let Some(error) = JobHeaders::error_mut(&mut item.headers) {
             let is_encrypted = self.sealing().of(tenant, queue).is_due();
             *error = self.data.reader.vault().stored_error(cut_reason(error), is_encrypted);
         }

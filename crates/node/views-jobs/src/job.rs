@@ -20,8 +20,6 @@ use queen_qlog::{FoundHash, SeqRange};
 use queen_record::frame::FrameReader;
 use queen_record::hash::tx_hash;
 use queen_record::headers::HeaderBlock;
-use queen_record::headers::KIND_HEADER;
-use queen_record::headers::own;
 use queen_record::ids::{EntryIndex, LogId, Micros, Offset, PartitionId, TxHash, Uuid};
 use queen_views::backlog::only_name;
 use queen_views::walk::{self, At, Target, Walked};
@@ -448,15 +446,13 @@ pub(crate) fn stamp(
     headers: HeaderBlock<'_>,
     producer: Option<&str>,
 ) -> JobStamp {
-    let kind = headers.get(KIND_HEADER).map(str::to_owned);
-    let batch =
-        headers.get(own::PART_OF).or_else(|| headers.get(own::FINISHES)).and_then(Uuid::parse);
+    let job = headers.job();
     JobStamp {
         message_id,
-        kind,
+        kind: job.kind().map(str::to_owned),
         producer: producer.map(str::to_owned),
-        batch,
-        is_failure_job: headers.get(own::LETTER).is_some(),
+        batch: job.batch(),
+        is_failure_job: job.is_failure_job(),
     }
 }
 

@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use queen_api::{CallError, ExportPage, Selection};
 use queen_model::{MessageMetadata, Refusal};
-use queen_record::headers::own;
 use queen_record::ids::{LogId, Micros, Offset, PartitionId, Uuid};
+use queen_record::job::JobHeaders;
 use queen_state::{Queue, State};
 use queen_transfer::{End, Group, Header, Item, Kind};
 use serde::{Deserialize, Serialize};
@@ -434,7 +434,7 @@ impl Page<'_> {
         metadata: &MessageMetadata,
     ) -> Result<(), CallError> {
         item.set_metadata(metadata);
-        if let Some(error) = item.headers.get_mut(own::ERROR) {
+        if let Some(error) = JobHeaders::error_mut(&mut item.headers) {
             *error = self.views.reader.vault().shown_error(error).into_owned();
         }
         item.set_payload(payload).map_err(|error| not_json(&error))?;

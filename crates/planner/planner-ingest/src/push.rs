@@ -116,7 +116,7 @@ impl PushPart {
         if !has_headers {
             return KindHash::NONE;
         }
-        self.frame(at).map_or(KindHash::NONE, |it| KindHash::in_headers(it.headers))
+        self.frame(at).map_or(KindHash::NONE, |it| it.headers.job().kind_hash())
     }
 
     /// About how many bytes it takes in the logs.

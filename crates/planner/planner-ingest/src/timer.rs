@@ -7,7 +7,6 @@ use bytes::Bytes;
 use queen_model::{Effect, ExtensionEffect, TimerEffect, TimerOptions, TimerSchedule, TimerSet};
 use queen_ops::timer::{TimerAction, TimerChange, TimerOp, TimerResult};
 use queen_record::hash::tx_hash;
-use queen_record::headers::KIND_HEADER;
 use queen_record::ids::{Micros, Tenant, Uuid};
 use queen_state::{State, StoredTimer};
 
@@ -48,7 +47,7 @@ pub struct PendingJob {
 
 impl PendingJob {
     fn of(options: &TimerOptions, partition: &str, producer: Option<&str>) -> Option<Box<Self>> {
-        let kind = options.headers.block().get(KIND_HEADER)?.to_owned();
+        let kind = options.headers.job().kind()?.to_owned();
         Some(Box::new(Self {
             partition: partition.to_owned(),
             kind,

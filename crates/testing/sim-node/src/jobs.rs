@@ -3,8 +3,9 @@
 use queen_broker::api::{
     BatchRole, NewBatch, NewJob, NewMessage, NewPart, PartIdentity, PlacedJob,
 };
-use queen_record::headers::{HeaderLimits, Headers, HeadersBuilder, KIND_HEADER, own};
+use queen_record::headers::{HeaderBlock, HeaderError, HeaderLimits, Headers};
 use queen_record::ids::Uuid;
+use queen_record::job::JobHeadersBuilder;
 
 /// The consumer group of all these jobs.
 pub const GROUP: &str = "workers";
@@ -22,6 +23,27 @@ pub struct HeaderTerms {
     pub part_of: Option<(Uuid, bool)>,
     /// The call on the batch whose finishing job it is.
     pub finishes: Option<NewBatch>,
+}
+
+impl HeaderTerms {
+    fn headers(&self, kind: &str) -> Result<Headers, HeaderError> {
+        let mut all =
+            JobHeadersBuilder::new(kind, HeaderBlock::default(), HeaderLimits::default())?;
+        all.group(GROUP)?;
+        if self.has_failure_job {
+            all.on_failure(FAILURE)?;
+        }
+        if let Some(millis) = self.expiry_ms {
+            all.expiry_ms(millis)?;
+        }
+        if let Some((batch, _)) = self.part_of {
+            all.part_of(batch)?;
+        }
+        if let Some(batch) = &self.finishes {
+            all.finishes(batch.id)?;
+        }
+        Ok(all.finish())
+    }
 }
 
 /// A job that is ready to be sent.
@@ -42,26 +64,18 @@ impl BuiltJob {
     pub fn new(mut job: NewJob<'_>, terms: &HeaderTerms, payload: String) -> Result<Self, String> {
         job.expires = terms.expiry_ms.is_some();
         let mut placed = job.place(Some("/")).map_err(|refusal| refusal.to_string())?;
-        let mut all = vec![(KIND_HEADER, job.kind.to_owned()), (own::GROUP, GROUP.to_owned())];
-        all.extend(terms.has_failure_job.then(|| (own::ON_FAILURE, FAILURE.to_owned())));
-        all.extend(terms.expiry_ms.map(|millis| (own::EXPIRY, millis.to_string())));
         if let Some((batch, is_from_part)) = terms.part_of {
-            all.push((own::PART_OF, batch.to_string()));
             let identity =
                 PartIdentity::new(job.queue, &placed.partition, job.priority, job.kind, job.id);
             let group = GROUP.to_owned();
             placed.terms.join(BatchRole::Part(NewPart { batch, identity, group, is_from_part }));
         }
         if let Some(batch) = &terms.finishes {
-            all.push((own::FINISHES, batch.id.to_string()));
             placed.terms.join(BatchRole::Finishes(batch.clone()));
         }
-        let mut headers = HeadersBuilder::new(HeaderLimits::default());
-        for (name, value) in &all {
-            headers.add_any(*name, value.as_str()).map_err(|error| error.to_string())?;
-        }
+        let headers = terms.headers(job.kind).map_err(|error| error.to_string())?;
         let (queue, id) = (job.queue.to_owned(), job.id.to_owned());
-        Ok(Self { placed, queue, id, payload, headers: headers.finish() })
+        Ok(Self { placed, queue, id, payload, headers })
     }
 
     /// The item of a push or a transaction.

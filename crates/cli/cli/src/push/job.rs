@@ -3,6 +3,7 @@
 use clap::builder::NonEmptyStringValueParser as Text;
 use clap::{ArgGroup, ValueEnum};
 use queen_input::durations::millis;
+use queen_record::job::JobHeaders;
 use serde::Serialize;
 
 use super::replacements::SharedName;
@@ -121,7 +122,7 @@ fn expiry_ms(text: &str) -> Result<u64, String> {
 
 pub(crate) fn run(args: &Args) -> Result<(), Failure> {
     let Messages { payload, partition_field, headers, .. } = &args.messages;
-    if headers.by_name()?.contains_key("kind") {
+    if JobHeaders::of(&headers.by_name()?).kind().is_some() {
         return Err(Failure::said("the argument KIND sets the header kind: remove that --header"));
     }
     if args.schedule.is_some()

@@ -10,7 +10,6 @@ use queen_ops::timer::TimerAction;
 use queen_planner::consume::Passes;
 use queen_planner_ingest::push::{PushFacts, PushPart, PushVerdict};
 use queen_record::hash::tx_hash;
-use queen_record::headers::KIND_HEADER;
 use queen_record::ids::{Micros, Offset, Tenant, TxHash, Uuid};
 
 use super::{Batches, Standing};
@@ -298,7 +297,7 @@ impl Batches {
             id: new.id,
             queue: part.queue.clone(),
             partition: part.partition.clone(),
-            kind: frame.headers.get(KIND_HEADER).unwrap_or_default().to_owned(),
+            kind: frame.headers.job().kind().unwrap_or_default().to_owned(),
             key: new.key.clone(),
             name: frame.transaction_id.to_owned(),
             timer_key,

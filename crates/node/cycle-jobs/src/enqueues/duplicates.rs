@@ -7,7 +7,6 @@ use queen_planner::consume::Passes;
 use queen_planner_ingest::overlay::{Namesake, Original};
 use queen_planner_ingest::push::{HashQuestion, Namesakes, PushPart, PushVerdict};
 use queen_record::hash::KindHash;
-use queen_record::headers::KIND_HEADER;
 use queen_record::ids::{PartitionId, TxHash};
 use queen_state::internal::{EndedTimerKey, EndedTimerTable};
 
@@ -115,7 +114,7 @@ impl Judge<'_, '_> {
     /// The ID and the kind of an item.
     fn names(&self, at: usize) -> Option<(&str, &str)> {
         let frame = self.part.frame(at)?;
-        Some((frame.transaction_id, frame.headers.get(KIND_HEADER)?))
+        Some((frame.transaction_id, frame.headers.job().kind()?))
     }
 
     fn pending_timer(&self, at: usize, job: &JobTerms) -> Option<PushVerdict> {

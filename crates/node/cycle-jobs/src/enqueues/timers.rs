@@ -8,7 +8,6 @@ use queen_ops::timer::{TimerAction, TimerChange, TimerOp, TimerResult};
 use queen_planner_ingest::push::PushPart;
 use queen_planner_ingest::timer::Pending;
 use queen_record::hash::KindHash;
-use queen_record::headers::own;
 
 use crate::timers::Timers;
 
@@ -112,11 +111,8 @@ pub(super) fn set(
         displaced.filter(|it| **it != key).filter(is_own).cloned().collect();
     // A schedule that moves to another key keeps its next occurrence.
     let previous = replaced.first().filter(|_| !is_own(&&key)).unwrap_or(&key).clone();
-    let enqueued = round.now.0.to_string();
     // Headers that fill their block leave no room for the time, which is then that of the append.
-    let with_time = schedule
-        .is_none()
-        .then(|| frame.headers.edited(|_| true, &[(own::ENQUEUED, &enqueued)]).ok());
+    let with_time = schedule.is_none().then(|| frame.headers.job().with_enqueued(round.now).ok());
     let headers = with_time.flatten().unwrap_or_else(|| frame.headers.into());
     let mut changes = vec![TimerChange {
         at: due,

@@ -5,7 +5,6 @@
 
 use queen_cycle_core::Round;
 use queen_model::Feature;
-use queen_record::headers::own;
 use queen_record::ids::Micros;
 use queen_state::StoredTimer;
 use queen_time::Schedule;
@@ -19,14 +18,14 @@ pub(super) fn recorded<'s>(
     mut timer: StoredTimer<'s>,
     schedule: Option<&Schedule>,
 ) -> StoredTimer<'s> {
-    let headers = timer.options.headers.block();
-    if headers.get(own::EXPIRY).is_none() || !round.features().has(Feature::LateJobs) {
+    let job = timer.options.headers.job();
+    if !job.has_expiry() || !round.features().has(Feature::LateJobs) {
         return timer;
     }
     let millis = late_us(round, timer.view.due, schedule) / MILLI_US;
     // Headers that fill their block leave no room. The expiry then counts from the append.
     if millis > 0
-        && let Ok(headers) = headers.edited(|_| true, &[(own::LATE, &millis.to_string())])
+        && let Ok(headers) = job.with_late_ms(millis)
     {
         timer.options.headers = headers;
     }

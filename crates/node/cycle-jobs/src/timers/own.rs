@@ -15,7 +15,6 @@ use queen_ops::timer::{TimerAction, TimerChange, TimerOp, TimerResult};
 use queen_planner_ingest::caps::Earlier;
 use queen_planner_ingest::push::{PushPart, PushVerdict};
 use queen_planner_ingest::timer;
-use queen_record::headers::own;
 use queen_record::ids::{Micros, Tenant, Uuid};
 use queen_state::StoredTimer;
 
@@ -23,17 +22,14 @@ use super::{Fired, Timers};
 
 /// Whether it is the finishing job of a batch that has not finished.
 pub(super) fn awaits_batch(timer: &StoredTimer<'_>) -> bool {
-    let headers = timer.options.headers.block();
-    timer.view.key.starts_with(OWN_TIMER_PREFIX)
-        && headers.get(own::FINISHES).is_some()
-        && headers.get(own::RESULT).is_none()
+    timer.view.key.starts_with(OWN_TIMER_PREFIX) && timer.options.headers.job().awaits_batch()
 }
 
 /// The group whose dead letter has led to this timer. `None` unless it is a failure job.
 pub(super) fn addressee<'t>(timer: &'t StoredTimer<'_>) -> Option<&'t str> {
-    let headers = Some(timer.options.headers.block())
-        .filter(|_| timer.view.key.starts_with(OWN_TIMER_PREFIX))?;
-    headers.get(own::LETTER).and(headers.get(own::GROUP))
+    let job = timer.options.headers.job();
+    let is_failure_job = timer.view.key.starts_with(OWN_TIMER_PREFIX) && job.is_failure_job();
+    if is_failure_job { job.group() } else { None }
 }
 
 /// If a part has failure jobs, asks the caps about its other messages. It then returns the exemption
@@ -113,13 +109,8 @@ impl Timers {
         else {
             return false;
         };
-        let (block, text) = (stored.options.headers.block(), result.to_string());
-        let added = [(own::RESULT, &*text)];
         // Only headers that fill their block leave no room.
-        let headers = block
-            .edited(|_| true, &added)
-            .or_else(|_| block.edited(crate::failure_jobs::is_essential, &added));
-        let Ok(headers) = headers else { return false };
+        let Ok(headers) = stored.options.headers.job().with_result(result) else { return false };
         let options = TimerOptions { headers, ..stored.options.clone() };
         timer::release(
             &mut self.in_flight.overlay,

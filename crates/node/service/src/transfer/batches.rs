@@ -3,22 +3,21 @@
 use queen_api::{NewPart, PartIdentity, TimerChange};
 use queen_cycle::{ImportStep, ImportedPart};
 use queen_model::Batch;
-use queen_record::headers::{KIND_HEADER, own};
 use queen_transfer::{BatchPart, Item};
 
 /// `None` unless the message is a part of an unfinished batch.
 pub(super) fn part(queue: &str, item: &Item, place: (u32, u32)) -> Option<ImportedPart> {
     let is_pending = item.batch_part? == BatchPart::Pending;
     let part = NewPart {
-        batch: item.batch_id(own::PART_OF)?,
+        batch: item.job().part_of()?,
         identity: PartIdentity::new(
             queue,
             &item.partition,
             item.traits().priority,
-            item.headers.get(KIND_HEADER)?,
+            item.job().kind()?,
             &item.transaction_id,
         ),
-        group: item.headers.get(own::GROUP)?.clone(),
+        group: item.job().group()?.to_owned(),
         is_from_part: false,
     };
     Some(ImportedPart { place, part, is_pending })
@@ -29,10 +28,10 @@ pub(super) fn add_timer(step: &mut ImportStep, item: &Item, timer: TimerChange) 
     let batch = || {
         Some(Batch {
             tenant: step.tenant,
-            id: item.batch_id(own::FINISHES)?,
+            id: item.job().finishes()?,
             queue: timer.op.queue.clone(),
             partition: item.partition.clone(),
-            kind: item.headers.get(KIND_HEADER).cloned().unwrap_or_default(),
+            kind: item.job().kind().unwrap_or_default().to_owned(),
             name: item.transaction_id.clone(),
             producer: item.producer_sub.clone(),
             deadline: item.due()?,

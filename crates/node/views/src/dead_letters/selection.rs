@@ -7,7 +7,6 @@ use std::ops::Bound;
 use queen_api::{CallError, DeadLetterQuery};
 use queen_filter::Subject;
 use queen_model::{Partitions, error_signature, error_summary};
-use queen_record::headers::own;
 use queen_record::ids::Uuid;
 use queen_state::{LetterEntry, State};
 
@@ -108,11 +107,16 @@ impl Content {
         let payload = || Ok::<_, Infallible>(&letter.payload);
         query.error.as_deref().is_none_or(|text| error_summary(&letter.error).contains(text))
             && query.signature.as_ref().is_none_or(|it| error_signature(&letter.error) == *it)
-            && query.batch.is_none_or(|id| {
-                self.header(own::PART_OF).and_then(Uuid::parse) == Some(id)
-                    && self.header(own::GROUP) == Some(&*letter.group)
-            })
+            && query.batch.is_none_or(|id| self.is_part_of(id))
             && query.filter.as_ref().is_none_or(|it| it.matches(self, payload) == Ok(true))
+    }
+
+    /// Whether the job is a part of this batch, and the dead letter is of the group that runs it.
+    fn is_part_of(&self, batch: Uuid) -> bool {
+        self.0.1.as_ref().is_some_and(|metadata| {
+            let job = metadata.headers.job();
+            job.part_of() == Some(batch) && job.group() == Some(&*self.0.0.letter.group)
+        })
     }
 }
 

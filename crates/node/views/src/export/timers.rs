@@ -4,7 +4,6 @@ use std::ops::Bound;
 
 use queen_api::{CallError, Selection};
 use queen_model::MessageMetadata;
-use queen_record::headers::own;
 use queen_transfer::{Item, Kind};
 
 use super::{PER_HOLD, Page, batches};
@@ -47,10 +46,10 @@ impl Page<'_> {
         let Some(timer) = timer.filter(|it| selection.partitions.covers(&it.partition)) else {
             return Ok(());
         };
-        let headers = timer.options.headers.block();
-        let awaited = headers.get(own::FINISHES).filter(|_| headers.get(own::RESULT).is_none());
-        let batch =
-            awaited.map(|id| batches::exported(&self.views.state.read(), selection.tenant, id));
+        let job = timer.options.headers.job();
+        let batch = job.awaits_batch().then(|| {
+            batches::exported(&self.views.state.read(), selection.tenant, job.finishes()?)
+        });
         if batch.as_ref().is_some_and(Option::is_none) {
             return Ok(());
         }

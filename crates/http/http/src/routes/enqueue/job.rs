@@ -10,8 +10,9 @@ use queen_http_core::item::check_named_id;
 use queen_http_core::read::{self, Raw, Text};
 use queen_model::{Priority, TimerSchedule};
 use queen_record::hash::tx_hash;
-use queen_record::headers::{Headers, HeadersBuilder, KIND_HEADER};
+use queen_record::headers::Headers;
 use queen_record::ids::{Tenant, Uuid};
+use queen_record::job::JobHeadersBuilder;
 use queen_time::Schedule;
 use serde::Deserialize;
 use utoipa::ToSchema;
@@ -205,15 +206,9 @@ impl EnqueuedJob<'_> {
 
     /// Its headers with its kind, which replaces a header of that name.
     fn all_headers(&self, call: &Call<'_>, membership: Membership) -> Result<Headers, ApiError> {
-        let mut all = HeadersBuilder::new(call.header_limits);
-        let own = self
-            .headers
-            .iter()
-            .flat_map(|it| it.0.block().iter())
-            .filter(|(name, _)| *name != KIND_HEADER);
-        for (name, value) in own.chain([(KIND_HEADER, &*self.kind.0)]) {
-            all.add(Cow::Borrowed(name), Cow::Borrowed(value)).map_err(headers::invalid)?;
-        }
+        let given = self.headers.as_ref().map(|it| it.0.block()).unwrap_or_default();
+        let mut all = JobHeadersBuilder::new(&self.kind.0, given, call.header_limits)
+            .map_err(headers::invalid)?;
         terms::add_headers(self, membership, &mut all)?;
         Ok(all.finish())
     }

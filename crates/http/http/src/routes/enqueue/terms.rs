@@ -9,8 +9,8 @@ use queen_http_core::headers;
 use queen_http_core::read::{List, Text};
 use queen_model::{Batch, Sealer};
 use queen_record::hash::tx_hash;
-use queen_record::headers::{HeadersBuilder, own};
 use queen_record::ids::Uuid;
+use queen_record::job::JobHeadersBuilder;
 use serde::Deserialize;
 use utoipa::ToSchema;
 
@@ -128,15 +128,17 @@ pub(super) fn are_same(one: &EnqueuedJob<'_>, other: &EnqueuedJob<'_>) -> bool {
 pub(super) fn add_headers<'t>(
     job: &'t EnqueuedJob<'_>,
     membership: Membership,
-    all: &mut HeadersBuilder<Cow<'t, str>>,
+    all: &mut JobHeadersBuilder<'t>,
 ) -> Result<(), ApiError> {
-    let mut add =
-        |name: &'static str, value| all.add_any(name.into(), value).map_err(headers::invalid);
     let is_part = match membership {
         Membership::None => false,
-        Membership::Finishes(id) => add(own::FINISHES, id.to_string().into()).map(|()| false)?,
+        Membership::Finishes(id) => {
+            all.finishes(id).map_err(headers::invalid)?;
+            false
+        }
         Membership::Listed(id) | Membership::Joins(id) => {
-            add(own::PART_OF, id.to_string().into()).map(|()| true)?
+            all.part_of(id).map_err(headers::invalid)?;
+            true
         }
     };
     if !is_part && job.on_failure.is_none() && job.expiry_ms.is_none() {
@@ -145,21 +147,18 @@ pub(super) fn add_headers<'t>(
     let name = |field: &str, name: &'t str| {
         let invalid =
             || ApiError::bad_request(format!("{field} must have 1 to {NAME_BYTES_MAX} bytes"));
-        (1..=NAME_BYTES_MAX)
-            .contains(&name.len())
-            .then_some(Cow::Borrowed(name))
-            .ok_or_else(invalid)
+        (1..=NAME_BYTES_MAX).contains(&name.len()).then_some(name).ok_or_else(invalid)
     };
     let group = text(job.consumer_group.as_ref());
     let group = group.ok_or_else(|| {
         ApiError::bad_request("onFailure, expiryMs and a batch's parts need consumerGroup")
     })?;
-    add(own::GROUP, name("consumerGroup", group)?)?;
+    all.group(name("consumerGroup", group)?).map_err(headers::invalid)?;
     if let Some(kind) = text(job.on_failure.as_ref()) {
-        add(own::ON_FAILURE, name("onFailure", kind)?)?;
+        all.on_failure(name("onFailure", kind)?).map_err(headers::invalid)?;
     }
     if let Some(millis) = job.expiry_ms {
-        add(own::EXPIRY, (positive("expiryMs", millis)? / 1000).to_string().into())?;
+        all.expiry_ms(positive("expiryMs", millis)? / 1000).map_err(headers::invalid)?;
     }
     Ok(())
 }

@@ -7,7 +7,6 @@ use bytes::Bytes;
 use queen_model::{DlqInsert, Effect, ExtensionEffect, MessageMetadata, Refusal};
 use queen_planner_ingest::draft::{Draft, Route};
 use queen_planner_ingest::limits::{cut_reason, shorten};
-use queen_record::headers::own;
 use queen_record::ids::{Offset, PartitionId, Uuid};
 
 use super::DiskLedger;
@@ -159,9 +158,8 @@ impl Letters {
             let id = letter.id;
             let metadata = self.metadata.values().find_map(|read| read.get(&(key.0, *offset)));
             if let Some(metadata) = metadata.filter(|it| {
-                let headers = it.headers.block();
-                headers.get(own::ON_FAILURE).is_some()
-                    && headers.get(own::GROUP) == Some(&group.name)
+                let job = it.headers.job();
+                job.on_failure().is_some() && job.group() == Some(&group.name)
             }) {
                 self.failed.push(FailedJob {
                     letter: letter.clone(),

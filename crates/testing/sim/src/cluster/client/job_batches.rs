@@ -16,7 +16,6 @@ use queen_broker::api::{
     TransactionAnswer, batch_id,
 };
 use queen_model::{Batch, BatchCounts, BatchEnd, BatchResult, OptionChanges, Priority, Sealer};
-use queen_record::headers::{KIND_HEADER, own};
 use queen_record::ids::{Offset, PartitionId, Tenant, Uuid};
 use queen_sim_node::jobs::{BuiltJob, FAILURE, GROUP, HeaderTerms};
 use tokio::time::{Instant, sleep};
@@ -208,8 +207,8 @@ impl Client {
     ) -> Result<(), String> {
         let [message] = &*claim.messages else { return Err("a claim is not one job".to_owned()) };
         let (id, batch) = (text(&message.transaction_id), text(&message.data));
-        let headers = message.headers.block();
-        let kind = headers.get(KIND_HEADER).unwrap_or_default();
+        let job = message.headers.job();
+        let kind = job.kind().unwrap_or_default();
         let place = (claim.partition_id, message.offset);
         let earlier = ledger.places.insert((kind.to_owned(), id.clone()), place);
         self.require(earlier.is_none_or(|it| it == place), "F1 a job is stored twice", &id);
@@ -218,7 +217,7 @@ impl Client {
         let is_first = earlier.is_none() && !hurries;
         match kind {
             FAILURE => self.require(fails(&id), "F1 a failure job follows no failure", &id),
-            FINISH => self.note_result(ledger, &id, headers.get(own::RESULT)),
+            FINISH => self.note_result(ledger, &id, job.result()),
             _ if fails(&id) => ack.status = AckStatus::DeadLetter,
             _ if is_first && id.ends_with("is retried") => ack.status = AckStatus::Failed,
             _ if is_first && id.ends_with("is abandoned") => return Ok(()),
@@ -233,12 +232,12 @@ impl Client {
         Ok(())
     }
 
-    fn note_result(&self, ledger: &mut Ledger, name: &str, header: Option<&str>) {
+    fn note_result(&self, ledger: &mut Ledger, name: &str, result: Option<BatchResult>) {
         // After a failover, the batch can be that of an earlier client.
         let Some(batch) = ledger.batches.iter_mut().find(|it| it.name == name) else { return };
-        batch.result = header.and_then(BatchResult::parse);
+        batch.result = result;
         let is_right = batch.result.is_some_and(|result| batch.is_right(result));
-        self.require(is_right, "F2 wrong counts", &format!("{header:?} for {:?}", batch.parts));
+        self.require(is_right, "F2 wrong counts", &format!("{result:?} for {:?}", batch.parts));
         self.judge().count("batches finished");
     }
 

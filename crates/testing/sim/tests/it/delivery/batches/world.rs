@@ -8,9 +8,8 @@ use queen_broker::api::{
 use queen_broker::cycle::{Command, PreparedTransaction};
 use queen_broker::prepare::Prepared;
 use queen_model::OptionValue::{Boolean, Number, Text};
-use queen_model::{BatchResult, OptionChanges, Patch, QueueOption, Sealer};
+use queen_model::{OptionChanges, Patch, QueueOption, Sealer};
 use queen_planner_ingest::push::PushVerdict;
-use queen_record::headers::{KIND_HEADER, own};
 use queen_record::ids::{Micros, Offset, PartitionId, Uuid};
 use queen_sim_node::jobs::{BuiltJob, GROUP, HeaderTerms};
 use queen_sim_node::node::EPOCH;
@@ -331,8 +330,8 @@ impl World {
             for id in ids {
                 self.node.read_frames(id, |offset, frame| {
                     if self.seen.insert(frame.id) {
-                        let kind = frame.headers.get(KIND_HEADER).unwrap().to_owned();
-                        let result = frame.headers.get(own::RESULT).and_then(BatchResult::parse);
+                        let kind = frame.headers.job().kind().unwrap().to_owned();
+                        let result = frame.headers.job().result();
                         new.push(((queue, kind, frame.data.to_vec(), result), (id, offset)));
                     }
                 });
