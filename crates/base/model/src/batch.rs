@@ -14,6 +14,7 @@ use queen_record::hash::checksum;
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant, TxHash, Uuid};
 use queen_record::job::{BatchCounts, BatchEnd};
 
+use crate::Partitions;
 use crate::codec::{DecodeError, Put, Take, length};
 
 pub(crate) const OPEN: u16 = 0x81e1;
@@ -133,6 +134,11 @@ impl Batch {
     pub const GROUPS_MAX: usize = 64;
     /// The time from its opening to its deadline, unless its producer says otherwise.
     pub const DEADLINE_S: i64 = 7 * 86_400;
+
+    /// The partitions of its customer, in a queue with this separator. `None` if it has no key.
+    pub fn customer_partitions(&self, separator: &str) -> Option<Partitions> {
+        Some(Partitions::Prefix([self.key.as_deref()?, separator].concat()))
+    }
 
     /// Its number.
     pub fn number(&self) -> BatchNumber {

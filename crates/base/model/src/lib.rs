@@ -29,6 +29,7 @@ mod limits_patch;
 mod link;
 mod open_transaction;
 mod options;
+mod partition_name;
 mod quota;
 mod refusal;
 mod retry;
@@ -36,7 +37,6 @@ mod runs;
 mod scope;
 pub mod sealed_text;
 mod span;
-mod spread;
 mod timeline;
 mod timer;
 
@@ -82,6 +82,7 @@ pub use options::{
     OptionRange, OptionUnit, OptionValue, Patch, Preset, QUEUE_OPTIONS, QueueOption, QueueOptions,
     SINK_HOLD_MAX_SECONDS_DEFAULT, STREAM_GROUP_PREFIX,
 };
+pub use partition_name::{KeyPrefix, PartitionName, Whereabouts};
 pub use queen_record::job::{BatchCounts, BatchEnd, BatchResult};
 pub use quota::Quota;
 pub use refusal::{
@@ -91,7 +92,6 @@ pub use refusal::{
 pub use retry::{DelaySource, RETRY_DELAY_DEFAULT_MS, RetryPolicy, RetryState};
 pub use scope::{Partitions, PauseScope};
 pub use span::{Breaker, Span, SpanChanges, Trial};
-pub use spread::{Whereabouts, is_kept_for_name, spread_at, spread_prefix};
 pub use timeline::JobEventKind;
 pub use timer::{OWN_TIMER_PREFIX, TimerEffect, TimerOptions, TimerSchedule};
 

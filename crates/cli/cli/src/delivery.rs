@@ -291,7 +291,10 @@ fn unblock_all(args: &Unblock, node: &Node) -> Result<(), Failure> {
     sent?;
     // Each request gives up one job, and an unordered partition can hold several.
     if args.action == "dlq"
-        && held.partitions.iter().any(|row| queen_model::spread_prefix(&row.partition).is_some())
+        && held
+            .partitions
+            .iter()
+            .any(|row| queen_model::PartitionName::new(&row.partition).is_spread())
     {
         let again = listing.query("consumerGroup", group).query("limit", 1);
         if node.call(&again)?.read::<Held>()?.total > 0 {

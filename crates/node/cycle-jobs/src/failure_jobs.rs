@@ -1,12 +1,11 @@
 //! Enqueues the failure job of a dead letter, as a timer in the entry that files the letter.
 
 use queen_cycle_core::Round;
-use queen_model::{DlqInsert, PartitionTraits, TimerOptions};
+use queen_model::{DlqInsert, PartitionName, PartitionTraits, TimerOptions};
 use queen_ops::timer::TimerAction;
 use queen_planner::consume::FailedJob;
 use queen_record::headers::{HeaderError, Headers};
 use queen_record::job::NewFailure;
-use queen_state::{Queue, State};
 
 use crate::timers::Timers;
 
@@ -55,18 +54,10 @@ fn place(round: &Round<'_>, letter: &DlqInsert) -> Option<(String, PartitionTrai
         return Some((name.to_owned(), row.traits));
     }
     // There, it would replace a newer job, or be replaced by one.
-    let own = format!(
-        "{}spread-one-{:032x}",
-        customer_prefix(state, queue, name),
-        u128::from_le_bytes(letter.id.0)
-    );
+    let separator = state.key_rule(queue).separator;
+    let prefix = separator.as_deref().map(|it| PartitionName::new(name).key_prefix(it));
+    let own = PartitionName::of_one(prefix.unwrap_or_default(), u128::from_le_bytes(letter.id.0));
     Some((own, PartitionTraits { conflates: true, expires: false, priority: row.traits.priority }))
-}
-
-/// The customer key of a partition with its separator, or an empty text.
-fn customer_prefix<'n>(state: &State, queue: &Queue, partition: &'n str) -> &'n str {
-    let end = state.key_rule(queue).separator.and_then(|it| Some(partition.find(&it)? + it.len()));
-    partition.get(..end.unwrap_or(0)).unwrap_or_default()
 }
 
 /// The failed job's own headers, and what the broker says about its failure.

@@ -1,7 +1,7 @@
 //! Reads what stops deliveries: failures, holds, pauses and the holders of leases.
 
 use queen_api::{Attempts, CursorName, CursorStatus, HeldGroup, Pause, StopQuery};
-use queen_model::{PauseScope, spread_prefix};
+use queen_model::{PartitionName, PauseScope};
 use queen_record::ids::{Offset, PartitionId};
 use queen_state::{Cursor, Group, Queue, State, Stop};
 
@@ -36,7 +36,7 @@ pub fn cursor_status(views: &Views, name: &CursorName) -> Option<CursorStatus> {
     });
     status.failing = failing.filter_map(|it| it.log.blocker(&it.progress, conflates)).collect();
     let could_be_unordered = parts.is_ordered()
-        && spread_prefix(&name.partition).is_some()
+        && PartitionName::new(&name.partition).is_spread()
         && !(conflates || queue.options.cleanup.compaction);
     status.blocks_spread = could_be_unordered
         && part.blocked_from(now).is_some_and(|from| log.first(from) < log.end());
@@ -130,7 +130,7 @@ pub fn is_suspect(
 #[inline]
 pub fn is_unordered(views: &Views, group: &str, (id, name): (PartitionId, &str)) -> bool {
     // The name spares most pops the lock.
-    spread_prefix(name).is_some() && {
+    PartitionName::new(name).is_spread() && {
         let state = views.state.read();
         state.partition(id).is_some_and(|row| {
             let spans = || {

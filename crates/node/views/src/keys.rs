@@ -11,7 +11,7 @@ use std::sync::Arc;
 pub(crate) use cache::KeyCache;
 use count::{KeyCount, KeySum, Worst};
 use queen_api::{CallError, KeyOrder, KeyPage, KeyQuery, KeyRow, LaggingCursor, RecentAttempts};
-use queen_model::{DeliveryLimits, Partitions, spread_prefix};
+use queen_model::{DeliveryLimits, PartitionName, Partitions};
 use queen_planner::consume::WorkerUsage;
 use queen_record::ids::Micros;
 use queen_state::{Group, QUEUE_MODE, Queue, State};
@@ -204,7 +204,7 @@ impl KeyedQueue {
 
     /// Whether `spread` jobs without a key are in use beside real keys.
     fn mixes_keyless_jobs(&self) -> bool {
-        let is_keyless = |key: &str| spread_prefix(key) == Some("");
+        let is_keyless = |key: &str| PartitionName::new(key).is_keyless_spread();
         let mut keyless = self.count.keys.iter().filter(|(key, _)| is_keyless(key));
         self.limits.separator.is_some()
             && keyless.any(|(key, sum)| sum.backlog > 0 || self.workers.has_served(key))

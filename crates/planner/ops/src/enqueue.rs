@@ -9,9 +9,7 @@ mod tests;
 
 use std::sync::Arc;
 
-use queen_model::{
-    PartitionTraits, Priority, Refusal, Sealer, TimerSchedule, is_kept_for_name, spread_prefix,
-};
+use queen_model::{PartitionName, PartitionTraits, Priority, Refusal, Sealer, TimerSchedule};
 use queen_record::hash::KindHash;
 use queen_record::ids::{Micros, Tenant, Uuid};
 
@@ -68,6 +66,15 @@ pub struct PlacedJob {
     pub partition: String,
     /// How the planner stores it.
     pub terms: JobTerms,
+}
+
+impl PlacedJob {
+    /// The partitions in which the same job is at the other priorities. Only a job in a spread
+    /// partition has any.
+    pub fn other_partitions(&self) -> impl Iterator<Item = String> {
+        let name = self.terms.is_spread.then(|| PartitionName::new(&self.partition));
+        name.into_iter().flat_map(PartitionName::other_levels).map(|(_, name)| name)
+    }
 }
 
 /// What makes a pushed message a job.
@@ -208,8 +215,8 @@ impl NewJob<'_> {
         let names = names::Names::new(self, separator)?;
         let is_schedule = matches!(self.start, JobStart::Recurring(_));
         let partition = names.partition();
-        if self.partition.is_some() && is_kept_for_name(&partition) {
-            return Err(Refusal::partition_kept_for_name(&partition));
+        if self.partition.is_some() {
+            PartitionName::new(&partition).check_not_kept()?;
         }
         let timer = (self.start != JobStart::Now).then(|| {
             let (key, replaces) = names.timer_key(&partition);
@@ -226,7 +233,7 @@ impl NewJob<'_> {
             kind: KindHash::of(self.kind),
             is_deduplicated: !(has_name || is_schedule),
             is_spread: self.partition.is_none() && !(has_name || is_schedule)
-                || spread_prefix(&partition).is_some(),
+                || PartitionName::new(&partition).is_spread(),
             traits: PartitionTraits {
                 conflates: has_name && self.partition.is_none(),
                 expires: self.expires,

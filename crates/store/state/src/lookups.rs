@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use queen_model::spread_prefix;
+use queen_model::PartitionName;
 use queen_record::ids::{Offset, PartitionId, Tenant, Uuid};
 
 use crate::progress::CursorAt;
@@ -158,7 +158,7 @@ impl State {
     pub fn is_unordered(&self, group: &str, row: &Partition) -> bool {
         self.queue_by_number(row.queue).is_some_and(|queue| {
             queue.options.unordered_spread
-                && spread_prefix(self.partition_name(row)).is_some()
+                && PartitionName::new(self.partition_name(row)).is_spread()
                 && !row.traits.conflates
                 && !queue.group(group).is_some_and(Group::conflates)
         })

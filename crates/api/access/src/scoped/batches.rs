@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use queen_api::{BatchStall, DeadLetterQuery, PlacedJob};
-use queen_model::{Batch, Partitions, Priority, spread_at};
+use queen_model::{Batch, Partitions};
 use queen_record::ids::{Tenant, Uuid};
 
 use super::Scoped;
@@ -53,12 +53,8 @@ impl Scoped<'_> {
                         produce: choose another ID";
             return Err(Forbidden(text.to_owned()).into());
         }
-        let levels = Priority::ALL.into_iter().filter(|_| finishing.terms.is_spread);
-        let names = levels.filter_map(|level| spread_at(&finishing.partition, level));
-        let is_other = |name: &String| {
-            *name != finishing.partition && self.allows(Produce, Resource::partition(queue, name))
-        };
-        Ok(names.filter(is_other).collect())
+        let may_produce = |name: &String| self.allows(Produce, Resource::partition(queue, name));
+        Ok(finishing.other_partitions().filter(may_produce).collect())
     }
 
     /// Needs `manage` for all groups on the batch's partition, or `produce` if the caller's subject
@@ -89,9 +85,9 @@ impl Scoped<'_> {
         scope: Partitions,
     ) -> Partitions {
         let of_customer = || {
-            let key = self.batch(query.tenant, query.batch?)?.key?;
+            let batch = self.batch(query.tenant, query.batch?)?;
             let separator = self.separator(query.tenant, query.queue.as_deref()?).ok()???;
-            Some(Partitions::Prefix(key + &separator))
+            batch.customer_partitions(&separator)
         };
         if scope == Partitions::All && !self.allows(action, letters_of(query)) {
             of_customer().unwrap_or(scope)

@@ -8,7 +8,7 @@ use queen_api::{
     PopTarget, PushAnswer, Pushes, Renewed, RequestId, Seek, Submitted, Transaction,
     TransactionAnswer, Write,
 };
-use queen_model::{Refusal, is_kept_for_name};
+use queen_model::PartitionName;
 use queen_record::ids::{Micros, Tenant};
 
 use super::Scoped;
@@ -18,10 +18,7 @@ use crate::{Error, Forbidden};
 
 /// Refuses a partition that the broker keeps for the jobs of one name.
 pub(super) fn check_destination(partition: &str) -> Result<(), Error> {
-    if is_kept_for_name(partition) {
-        return Err(CallError::from(Refusal::partition_kept_for_name(partition)).into());
-    }
-    Ok(())
+    Ok(PartitionName::new(partition).check_not_kept().map_err(CallError::from)?)
 }
 
 impl<'s> Scoped<'s> {

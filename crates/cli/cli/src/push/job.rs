@@ -3,6 +3,7 @@
 use clap::builder::NonEmptyStringValueParser as Text;
 use clap::{ArgGroup, ValueEnum};
 use queen_input::durations::millis;
+use queen_model::PartitionName;
 use queen_record::job::JobHeaders;
 use serde::Serialize;
 
@@ -191,9 +192,10 @@ impl Fields<'_> {
     /// Whether the broker gives this name to partitions of its own. Without a key, `KEY/spread-N`
     /// is not such a name, but asks for no order.
     pub(super) fn is_named_by_broker(&self, partition: &str) -> bool {
-        let prefix = queen_model::spread_prefix(partition);
-        prefix.is_some_and(|it| it.is_empty() || self.key.is_some())
-            || queen_model::is_kept_for_name(partition)
+        let name = PartitionName::new(partition);
+        let is_spread =
+            if self.key.is_some() { name.is_spread() } else { name.is_keyless_spread() };
+        is_spread || name.is_kept()
     }
 
     /// Whether it replaces an earlier job, and so is never a duplicate.

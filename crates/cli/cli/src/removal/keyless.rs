@@ -1,7 +1,7 @@
 //! Finds the queues with jobs that have no customer key. Such a job can hold a customer's data, but
 //! an erasure or an export of that customer's key does not reach it.
 
-use queen_model::Whereabouts;
+use queen_model::{PartitionName, Whereabouts};
 use serde_json::json;
 
 use super::Counts;
@@ -9,8 +9,6 @@ use crate::failure::Failure;
 use crate::node::{Call, Node};
 use crate::{names, note, retry};
 
-/// The start of the partition names that the broker gives to jobs without a key.
-const SPREAD: &str = "spread-";
 /// The partition of a message that names none.
 const DEFAULT: &str = "Default";
 
@@ -33,7 +31,8 @@ pub(super) fn warn(node: &Node, queue: &str, verb: &str) -> Result<(), Failure> 
 
 fn has_jobs(node: &Node, queue: &str) -> Result<bool, Failure> {
     let is_stored = |counts: &Counts| counts.messages + counts.dead_letters.unwrap_or(0) > 0;
-    let has_spread_jobs = count(node, queue, "partitionPrefix", SPREAD)?.is_some_and(|counts| {
+    let spread = count(node, queue, "partitionPrefix", PartitionName::KEYLESS_PREFIX)?;
+    let has_spread_jobs = spread.is_some_and(|counts| {
         // The prefix also covers a customer whose key starts with it.
         let is_keyless = counts.keys_truncated
             || counts.keys.iter().any(|key| Whereabouts::of(key) == Whereabouts::Anywhere);

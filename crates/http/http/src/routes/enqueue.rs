@@ -15,6 +15,7 @@ use queen_http_core::read::{self, List};
 use queen_http_core::routes;
 use queen_http_core::shared::ITEMS_MAX;
 use queen_http_core::wire::Id;
+use queen_model::PartitionName;
 use serde::Deserialize;
 use utoipa::ToSchema;
 
@@ -106,7 +107,7 @@ pub(super) fn write_result(json: &mut Json, job: &NewMessage<'_>, answer: &PushA
     json.field("transactionId").string(job.transaction_id.unwrap_or_default());
     let (mut status, mut partition) = (&answer.status, None);
     if let PushStatus::OtherLevel(level, original) = status {
-        (status, partition) = (original, queen_model::spread_at(job.partition, *level));
+        (status, partition) = (original, PartitionName::new(job.partition).at_level(*level));
     }
     json.raw(r#","partition":"#)
         .string(partition.as_deref().unwrap_or(job.partition))

@@ -1,7 +1,7 @@
 //! Finds the stored job that a new one repeats (J1 to J3).
 
 use queen_cycle_core::Round;
-use queen_model::{Priority, spread_at};
+use queen_model::{PartitionName, Priority};
 use queen_ops::enqueue::{JobTerms, TimerVerdict, key_of_delayed};
 use queen_planner::consume::Passes;
 use queen_planner_ingest::overlay::{Namesake, Original};
@@ -99,10 +99,8 @@ impl Judge<'_, '_> {
         let Some(view) = overlay.queue(state, *tenant, queue).filter(|_| has_levels) else {
             return Ok(None);
         };
-        for level in Priority::ALL {
-            let name = spread_at(partition, level).filter(|name| name != partition);
-            if let Some(id) =
-                name.and_then(|name| overlay.partition(state, *tenant, queue, &view, &name))
+        for (level, name) in PartitionName::new(partition).other_levels() {
+            if let Some(id) = overlay.partition(state, *tenant, queue, &view, &name)
                 && let Some(original) = self.message(&self.namesakes.of_partition(id), item, job)?
             {
                 return Ok(Some(PushVerdict::OtherLevel(level, Box::new(original))));
@@ -145,13 +143,12 @@ impl Judge<'_, '_> {
                 has_second_key: false,
             }))
         };
-        let at_level = |level| {
-            let name = spread_at(partition, level).filter(|name| name != partition)?;
+        let at_level = |(level, name): (Priority, String)| {
             Some(PushVerdict::OtherLevel(level, Box::new(find(&name)?)))
         };
         find(partition).or_else(|| {
             state.timers_named(*tenant, queue, id, None).next().filter(|_| job.is_spread)?;
-            Priority::ALL.into_iter().find_map(at_level)
+            PartitionName::new(partition).other_levels().find_map(at_level)
         })
     }
 

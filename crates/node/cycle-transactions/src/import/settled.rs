@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use queen_model::{Refusal, spread_prefix};
+use queen_model::{PartitionName, Refusal};
 use queen_state::State;
 
 use super::ImportStep;
@@ -29,7 +29,7 @@ pub(super) fn check(state: &State, step: &ImportStep) -> Result<(), Refusal> {
         let stored = state.queue(step.tenant, &step.queue).and_then(|queue| {
             state.progress().spans(state.partition_named(queue, name)?, queue.group(&group)?.number)
         });
-        let problem = if spread_prefix(name).is_none() {
+        let problem = if !PartitionName::new(name).is_spread() {
             "is ordered, so its messages cannot have settledBy".to_owned()
         } else if stored.map_or(0, |spans| spans.open().len()) + runs.len() > SPANS_MAX {
             format!(

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use queen_model::{DeliveryLimits, Limit, spread_prefix};
+use queen_model::{DeliveryLimits, Limit, PartitionName};
 use queen_record::hash::tx_hash;
 use queen_record::ids::PartitionId;
 
@@ -33,7 +33,7 @@ impl KeyNumbers {
             return *number;
         }
         let key = limits.key_of(at.name());
-        let is_counted = (limits.separator.is_some() || spread_prefix(key).is_some())
+        let is_counted = (limits.separator.is_some() || PartitionName::new(key).is_spread())
             && limits.of_key(key).limit != Limit::default();
         let number = is_counted.then(|| {
             let next = self.by_hash.len();

@@ -3,26 +3,21 @@
 //! The libraries of release 0.8.0 derived the same spread partitions, and the same keys for
 //! debounced and recurring jobs. Stored jobs have those names, so they must not change.
 
-use queen_model::{Feature, Features, Priority, Refusal, spread_at, spread_prefix};
+use queen_model::{Feature, Features, KeyPrefix, PartitionName, Priority, Refusal};
 use queen_record::hash::tx_hash;
 use queen_record::ids::{TxHash, Uuid};
 use sha2::{Digest, Sha256};
 
 use super::{JobStart, NewJob};
 
-/// The spread partitions of one customer key, and those of the jobs without a key.
-const KEY_PARTITIONS: u32 = 64;
-const PARTITIONS: u32 = 1024;
-
 pub(super) struct Names<'a> {
     job: &'a NewJob<'a>,
-    /// The customer key and the separator, or two empty texts.
-    prefix: [&'a str; 2],
+    prefix: KeyPrefix<'a>,
 }
 
 impl<'a> Names<'a> {
     pub(super) fn new(job: &'a NewJob<'a>, separator: Option<&'a str>) -> Result<Self, Refusal> {
-        let Some(key) = job.key else { return Ok(Self { job, prefix: [""; 2] }) };
+        let Some(key) = job.key else { return Ok(Self { job, prefix: KeyPrefix::default() }) };
         let Some(separator) = separator else {
             return Err(Refusal::BadRequest(format!(
                 "the job has a customer key, but the queue {:?} has no separator: run `queen queue \
@@ -41,25 +36,18 @@ impl<'a> Names<'a> {
                 format!("invalid key {key:?}: it cannot contain {separator:?}, which ends a key");
             return Err(Refusal::BadRequest(text));
         }
-        Ok(Self { job, prefix: [key, separator] })
+        Ok(Self { job, prefix: KeyPrefix { key, separator } })
     }
 
     pub(super) fn partition(&self) -> String {
         let job = self.job;
         match (job.partition, job.unique.or(job.debounce), &job.start) {
-            (Some(name), ..) => self.with_key(&[name]),
-            (None, Some(name), _) => self.of_name("one", name),
-            (None, None, JobStart::Recurring(_)) if job.priority == Priority::Normal => {
-                self.of_name("schedule", job.id)
-            }
+            (Some(name), ..) => self.prefix.before(name),
+            (None, Some(name), _) => PartitionName::of_one(self.prefix, self.hash_of(name)),
             (None, None, JobStart::Recurring(_)) => {
-                self.of_name(&format!("schedule-{}", job.priority.name()), job.id)
+                PartitionName::of_schedule(self.prefix, self.hash_of(job.id), job.priority)
             }
-            (None, None, _) if job.priority == Priority::Normal => self.spread(job.id),
-            (None, None, _) => {
-                let normal = self.spread(job.id);
-                spread_at(&normal, job.priority).unwrap_or(normal)
-            }
+            (None, None, _) => PartitionName::spread(self.prefix, job.id, job.priority),
         }
     }
 
@@ -109,32 +97,21 @@ impl<'a> Names<'a> {
         self.job.key.map_or_else(|| name.to_owned(), |_| format!("{}/{name}", self.spread(name)))
     }
 
-    fn with_key(&self, parts: &[&str]) -> String {
-        let all = self.prefix.iter().chain(parts).copied();
-        let mut name = String::with_capacity(all.clone().map(str::len).sum());
-        name.extend(all);
-        name
+    /// The unordered partition of a name at the normal level. A timer's key starts with it.
+    fn spread(&self, name: &str) -> String {
+        PartitionName::spread(self.prefix, name, Priority::Normal)
     }
 
-    /// The unordered partition of an ID, by its 32-bit FNV-1a hash.
-    fn spread(&self, id: &str) -> String {
-        let step = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
-        let hash = id.bytes().fold(0x811c_9dc5, step);
-        let count = if self.job.key.is_some() { KEY_PARTITIONS } else { PARTITIONS };
-        self.with_key(&["spread-", &((hash ^ hash >> 16) % count).to_string()])
-    }
-
-    /// The ordered partition of one name. Names can come from an application's users, so the hash
-    /// must be one for which nobody can find a collision.
-    fn of_name(&self, purpose: &str, name: &str) -> String {
+    /// The hash in the ordered partition of one name. Names can come from an application's users,
+    /// so it must be one for which nobody can find a collision.
+    fn hash_of(&self, name: &str) -> u128 {
         let kind = self.job.kind;
         let digest = Sha256::new()
             .chain_update((kind.len() as u64).to_le_bytes())
             .chain_update(kind)
             .chain_update(name)
             .finalize();
-        let hash = u128::from_le_bytes(digest.first_chunk().copied().unwrap_or_default());
-        self.with_key(&["spread-", purpose, &format!("-{hash:032x}")])
+        u128::from_le_bytes(digest.first_chunk().copied().unwrap_or_default())
     }
 }
 
@@ -171,18 +148,18 @@ impl PartIdentity {
             let lengths = format!("{}:{}:{}", queue.len(), place.len(), kind.len());
             tx_hash(&format!("{mark}{lengths}:{queue}{place}{kind}{id}"))
         };
-        let stem = partition.trim_end_matches(|it: char| it.is_ascii_digit());
-        if spread_prefix(partition).is_some() {
+        let name = PartitionName::new(partition);
+        let Some(stem) = name.stem() else {
+            return Self { digest: digest("", partition), before_version_16: None };
+        };
+        if name.is_spread() {
             // The ID decides the number of a spread partition, so the name before that is enough.
             return Self { digest: digest("", stem), before_version_16: None };
         }
-        if !stem.ends_with("spread-") {
-            return Self { digest: digest("", partition), before_version_16: None };
-        }
         // The broker chooses such names in a queue whose separator is not a slash.
-        let normal = spread_at(partition, Priority::Normal).filter(|_| level != Priority::Normal);
+        let normal = name.at_level(Priority::Normal).filter(|_| level != Priority::Normal);
         // The digest of the stem `KEY/spread-` belongs to the unordered parts.
-        let has_own_stem = spread_prefix(&format!("{stem}0")).is_none();
+        let has_own_stem = !name.has_spread_stem();
         Self {
             digest: digest("=", normal.as_deref().unwrap_or(partition)),
             before_version_16: has_own_stem.then(|| digest("", stem)),

@@ -44,7 +44,7 @@ fn each_kind_customer_and_name_has_an_ordered_partition() {
     let first = unique("ab", Some("acme"), "c");
     assert_eq!(first.partition, "acme/spread-one-bc134e432b70f66fcc6d6db34d23386d");
     assert!(first.terms.traits.conflates && !first.terms.is_deduplicated);
-    assert_eq!(spread_prefix(&first.partition), None);
+    assert!(!PartitionName::new(&first.partition).is_spread());
     for other in
         [unique("a", Some("acme"), "bc"), unique("ab", Some("other"), "c"), unique("ab", None, "c")]
     {
@@ -126,4 +126,14 @@ fn a_batch_of_cluster_version_15_still_recognizes_its_parts() {
         assert_eq!(identity.stored(queen_model::Features::of(15)), stored);
         assert_eq!(identity.stored(queen_model::Features::of(16)), identity.digest);
     }
+}
+
+#[test]
+fn only_a_spread_job_has_partitions_at_other_priorities() {
+    let at = |priority| placed(&NewJob { priority, ..job() });
+    let others: Vec<_> = at(Priority::High).other_partitions().collect();
+    assert_eq!(others, [at(Priority::Normal).partition, at(Priority::Low).partition]);
+
+    let ordered = placed(&NewJob { partition: Some("bedspread-1"), ..job() });
+    assert_eq!(ordered.other_partitions().count(), 0);
 }
