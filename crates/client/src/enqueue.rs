@@ -14,7 +14,8 @@ use crate::client::Client;
 use crate::clock;
 use crate::error::Error;
 use crate::job_handle::{JobHandle, Target};
-use crate::kinds::{KIND_HEADER, Priority};
+use crate::kinds::Priority;
+use crate::names::{self, KIND_HEADER};
 use crate::push::{Push, to_json};
 use crate::timers::When;
 use crate::transaction::Transaction;
@@ -119,19 +120,6 @@ impl<R> NewJob<R> {
     }
 }
 
-/// Whether the broker gives this name to partitions of its own. From a kind without a key,
-/// `KEY/spread-N` is not such a name, but asks for no order.
-fn is_named_by_broker(partition: &str, has_key: bool) -> bool {
-    let Some((before, name)) = partition.rsplit_once("spread-") else { return false };
-    let Some((purpose, hash)) = name.rsplit_once('-') else {
-        let is_number = !name.is_empty() && name.bytes().all(|it| it.is_ascii_digit());
-        return is_number && (before.is_empty() || has_key && before.ends_with('/'));
-    };
-    matches!(purpose, "one" | "schedule" | "schedule-high" | "schedule-low")
-        && hash.len() == 32
-        && hash.bytes().all(|it| matches!(it, b'0'..=b'9' | b'a'..=b'f'))
-}
-
 impl Terms {
     /// The job as JSON. It has `idempotency_key` in an enqueue, and none in a transaction.
     pub(crate) fn encode(
@@ -144,14 +132,8 @@ impl Terms {
         if [id, message.key.as_deref(), message.job_partition()].contains(&Some("")) {
             return Err(Error::invalid("a job's key, partition and ID must not be empty"));
         }
-        let has_key = message.key.is_some();
-        if message.job_partition().is_some_and(|name| is_named_by_broker(name, has_key)) {
-            return Err(Error::invalid(format!(
-                "the kind {:?} gives a partition whose name the broker keeps for itself, such as \
-                 spread-1: add text to the end of the name, or remove the kind's partition if its \
-                 jobs need no order",
-                message.kind()
-            )));
+        if let Some(partition) = message.job_partition() {
+            names::check_partition(partition, message.kind(), message.key.is_some())?;
         }
         if self.priority != Priority::Normal && message.job_partition().is_some() {
             return Err(Error::invalid(format!(

@@ -10,14 +10,13 @@ use serde_json::Value;
 
 use crate::enqueue::NewJob;
 use crate::error::Error;
+use crate::names::KIND_HEADER;
 use crate::payload::{self, Decoder, invalid_payload};
 use crate::push::{Push, not_json};
 use crate::timers::When;
 use crate::worker::handler::{Handler, JobError};
 use crate::worker::job::Job;
 use crate::worker::routes::KindHandler;
-
-pub(crate) const KIND_HEADER: &str = "kind";
 
 /// Derives one part of a job from its payload.
 type Step<P, R> = Box<dyn Fn(&P, &mut NewJob<R>) + Send + Sync>;

@@ -28,6 +28,7 @@ mod kinds;
 mod kv;
 mod locks;
 mod middleware;
+mod names;
 mod payload;
 mod producer;
 mod push;
@@ -61,10 +62,10 @@ pub use kinds::{JobKind, Priority};
 pub use kv::{Entry, Expiry, Kv, Written};
 pub use locks::{Lock, Locks};
 pub use middleware::Middleware;
+#[doc(hidden)]
+pub use names::spread_partition;
 pub use producer::receipt::{Pushed, Receipt};
 pub use push::Push;
-#[doc(hidden)]
-pub use push::spread_partition;
 #[cfg(feature = "reqwest")]
 pub use queen_client_connection::http::HttpTransport;
 use queen_client_connection::{clock, error, lock, new_id, token, transport};

@@ -8,11 +8,9 @@ use serde_json::value::{RawValue, to_raw_value};
 
 use crate::enqueue::Terms;
 use crate::error::Error;
-use crate::kinds::KIND_HEADER;
+use crate::names::{KIND_HEADER, spread_partition};
 
 const DEFAULT_PARTITION: &str = "Default";
-const SPREAD_PARTITIONS: u32 = 1024;
-const KEY_PARTITIONS: u32 = 64;
 /// Room for the field names and a generated ID.
 const OTHER_BYTES: usize = 112;
 
@@ -196,19 +194,6 @@ impl Push {
         let headers = Some(headers).filter(|headers| !headers.is_empty());
         let size = queue.len() + partition.len() + payload.get().len() + OTHER_BYTES;
         to_json(&Fields { queue, partition, payload, headers, other }, size)
-    }
-}
-
-/// FNV-1a, as in the other libraries, so that every push of an ID reaches the partition that deduplicates it.
-/// It is public only for `queen push`.
-#[doc(hidden)]
-pub fn spread_partition(id: &str, key: Option<&str>, partitions: Option<NonZeroU32>) -> String {
-    let step = |hash: u32, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
-    let hash = id.bytes().fold(0x811C_9DC5, step);
-    let among = |default| (hash ^ (hash >> 16)) % partitions.map_or(default, NonZeroU32::get);
-    match key {
-        Some(key) => format!("{key}/spread-{}", among(KEY_PARTITIONS)),
-        None => format!("spread-{}", among(SPREAD_PARTITIONS)),
     }
 }
 

@@ -7,7 +7,7 @@ use opentelemetry::trace::{FutureExt, SpanKind, Status, TraceContextExt, Tracer}
 use opentelemetry::{Context, KeyValue, Value, global};
 
 use crate::error::Error;
-use crate::kinds::KIND_HEADER;
+use crate::names::KIND_HEADER;
 use crate::producer::receipt::Pushed;
 use crate::push::Push;
 use crate::worker::handler::JobError;

@@ -22,10 +22,10 @@ use super::stop;
 use crate::batch::status::FinishedBatch;
 use crate::clock::Moment;
 use crate::error::Error;
-use crate::kinds::KIND_HEADER;
 use crate::kv::Expiry;
 use crate::lock;
 use crate::middleware::Chain;
+use crate::names::{self, KIND_HEADER};
 use crate::push::{Push, not_json, parse_payload};
 use crate::transaction::Transaction;
 
@@ -86,12 +86,10 @@ impl fmt::Display for Message {
         write!(f, "message {transaction_id} (")?;
         if let Some(kind) = self.headers.get(KIND_HEADER) {
             write!(f, "kind {kind}")?;
-            match partition.rsplit_once('/').unwrap_or(("", partition)) {
-                ("", last) if last.starts_with("spread-") => return f.write_str(")"),
-                (key, last) if last.starts_with("spread-") => {
-                    return write!(f, ", customer {key})");
-                }
-                _ => f.write_str(", ")?,
+            match names::customer_of(partition) {
+                Some("") => return f.write_str(")"),
+                Some(key) => return write!(f, ", customer {key})"),
+                None => f.write_str(", ")?,
             }
         }
         write!(f, "partition {partition}, offset {offset})")
