@@ -6,6 +6,7 @@
 mod contributing;
 mod features;
 pub mod files;
+mod job_names;
 mod layers;
 mod targets;
 mod traps;
@@ -46,6 +47,7 @@ pub fn check(root: &Path, metadata: &serde_json::Value) -> anyhow::Result<Vec<Fi
     findings.extend(features::check(root, metadata)?);
     findings.extend(unused::check(&files));
     findings.extend(words::check(&files));
+    findings.extend(job_names::check(&files));
     findings.extend(traps::check(&files));
     Ok(findings)
 }
