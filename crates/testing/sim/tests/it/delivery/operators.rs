@@ -326,8 +326,8 @@ impl World {
         let only_for = is_group_only.then(|| kind.name.to_owned());
         let (is_repaired, is_fresh) = (is_group_only && pick % 2 == 1, pick % 5 == 4);
         let (queue, copy) = (QUEUE.into(), prepared.places[0]);
-        let letter = ReplayedLetter { queue, id, copy, only_for, is_repaired, is_fresh };
-        transaction.purpose = Purpose::Replay(vec![letter]);
+        let replayed = ReplayedLetter { queue, id, copy, only_for, is_repaired, is_fresh };
+        transaction.purpose = Purpose::Replay(vec![replayed]);
         let is_superseded = model.is_superseded(key.1, offset, None, 0..usize::MAX);
         let conflates = kind.conflates && model.groups[key.0].start.is_some();
         let has_newer = |among| conflates && model.is_superseded(key.1, offset, Some(key.0), among);
