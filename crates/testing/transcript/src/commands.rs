@@ -39,8 +39,9 @@ pub(crate) struct Sender<'a> {
 }
 
 impl Sender<'_> {
-    pub(crate) fn command(&mut self, verb: &str, words: &mut Words) -> (Command, Caller) {
-        match verb {
+    /// `None` if the verb does not stand for a single command.
+    pub(crate) fn command(&mut self, verb: &str, words: &mut Words) -> Option<(Command, Caller)> {
+        Some(match verb {
             "push" => {
                 let part = self.part(words);
                 call(|reply| Command::Push(vec![part], reply), pushed)
@@ -67,8 +68,8 @@ impl Sender<'_> {
                 let trim = Trim { partition, offsets, basis, freed, ..Trim::default() };
                 call(|reply| Command::Trim(vec![trim], reply), done)
             }
-            _ => panic!("unknown command {verb:?}"),
-        }
+            _ => return None,
+        })
     }
 
     fn part(&mut self, words: &mut Words) -> PushPart {
@@ -128,15 +129,16 @@ impl Sender<'_> {
 
     fn timer(&mut self, words: &mut Words) -> (Command, Caller) {
         let (queue, partition) = words.place();
-        let key = words.next();
-        self.names.add_message(&key);
+        let transaction_id = words.next();
+        self.names.add_message(&transaction_id);
+        let key = words.value("key").unwrap_or_else(|| transaction_id.clone());
         let action = TimerAction::Set {
             delay_us: micros(&words.value("after").unwrap()),
             partition,
             payload: "1".into(),
             encrypted: false,
             is_raw: false,
-            transaction_id: key.clone(),
+            transaction_id,
             producer_sub: None,
         };
         let changes = TimerChanges::new(TENANT, vec![TimerOp { queue, key, action }.into()], None);

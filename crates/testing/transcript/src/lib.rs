@@ -1,19 +1,20 @@
-//! Transcripts of the cycle: commands, clock readings and applied entries go in, and entries and
-//! responses come out. `README.md` describes their format.
+//! Runs transcripts of the cycle: commands, clock readings and applied entries go in, and entries
+//! and responses come out. `README.md` describes their format.
 #![forbid(unsafe_code)]
-#![expect(clippy::disallowed_methods, reason = "the test reads its files, and can rewrite them")]
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test may fail loudly")]
 
+mod client;
 mod commands;
+mod host;
 mod names;
 mod node;
 mod words;
 
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
+use std::thread;
 
 use node::Node;
-use words::Words;
 
 /// Checks every transcript in a directory, or rewrites them if `UPDATE_EXPECT` is 1.
 ///
@@ -24,9 +25,14 @@ pub fn check_all(directory: impl AsRef<Path>) {
         directory.as_ref().read_dir().unwrap().map(|it| it.unwrap().path()).collect();
     paths.sort();
     assert!(!paths.is_empty());
-    for path in paths {
-        check(&path);
-    }
+    // Each file has a thread with its name, so that a panic names it and the others still run.
+    let fails = |path: &PathBuf| {
+        let thread = thread::Builder::new().name(path.file_name().unwrap().display().to_string());
+        let path = path.clone();
+        thread.spawn(move || check(&path)).unwrap().join().is_err()
+    };
+    paths.retain(fails);
+    assert!(paths.is_empty(), "these transcripts have failed: {paths:#?}");
 }
 
 fn check(path: &Path) {
@@ -54,13 +60,16 @@ fn check(path: &Path) {
 fn run(transcript: &str) -> String {
     let mut node = Node::new();
     let mut output = String::new();
+    let is_quiet =
+        transcript.lines().take_while(|it| !it.starts_with("==")).any(|it| it == "> quiet");
     let mut lines = transcript.lines().filter(|line| !line.starts_with("  ")).peekable();
     while let Some(line) = lines.next() {
         writeln!(output, "{line}").unwrap();
         if line.starts_with("==") {
             node = Node::new();
+            node.is_quiet = is_quiet;
         } else if let Some(input) = line.strip_prefix("> ").or_else(|| line.strip_prefix("+ ")) {
-            node.take(Words::new(input));
+            node.take(input);
             if !lines.peek().is_some_and(|next| next.starts_with("+ ")) {
                 for said in node.settle() {
                     writeln!(output, "  {said}").unwrap();

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use queen_model::{DeliveryEffect, Effect, ExtensionEffect, LinkEffect, TransactionEffect};
+use queen_model::{
+    DeliveryEffect, Effect, ExtensionEffect, LinkEffect, OWN_TIMER_PREFIX, TransactionEffect,
+};
 use queen_record::hash::tx_hash;
 use queen_record::ids::{Micros, PartitionId, Tenant, TxHash, Uuid};
 
@@ -53,7 +55,8 @@ impl Names {
             }
             Effect::PartitionDelete { id } => format!("delete partition {}", self.partition(*id)),
             Effect::Append(append) => {
-                let ids: Vec<_> = append.hashes.iter().map(|hash| &*self.messages[hash]).collect();
+                let id = |hash| self.messages.get(hash).map_or("job", String::as_str);
+                let ids: Vec<_> = append.hashes.iter().map(id).collect();
                 format!(
                     "append to {} at offset {}: {}",
                     self.partition(append.id),
@@ -83,8 +86,10 @@ impl Names {
                 format!("delete key {key}")
             }
             Effect::KvDelete { namespace, .. } => format!("delete a row of {namespace:?}"),
-            Effect::TimerSet(timer) => format!("timer {} due at {}", timer.key, time(timer.due)),
-            Effect::TimerDelete { key, .. } => format!("delete timer {key}"),
+            Effect::TimerSet(timer) => {
+                format!("timer {} due at {}", timer_key(&timer.key), time(timer.due))
+            }
+            Effect::TimerDelete { key, .. } => format!("delete timer {}", timer_key(key)),
             Effect::CatalogueSet { .. } => "raise the cluster version".to_owned(),
             Effect::Link(LinkEffect::SkipKeyVersions { .. }) => "skip key versions".to_owned(),
             Effect::Delivery(DeliveryEffect::Extension(ExtensionEffect::Transaction(_, step))) => {
@@ -100,6 +105,11 @@ impl Names {
             other => kind(other),
         }
     }
+}
+
+/// The key of a timer that holds a failure job or a finishing job is not printable.
+fn timer_key(key: &str) -> &str {
+    if key.starts_with(OWN_TIMER_PREFIX) { "of the broker" } else { key }
 }
 
 /// The name of an enum's variant.

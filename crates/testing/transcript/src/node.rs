@@ -1,14 +1,16 @@
 //! Everything around the cycle: its state, its logs, its clock and its callers, on one thread.
 
 use std::collections::VecDeque;
+use std::rc::Rc;
 use std::sync::Arc;
 
+use parking_lot::RwLock;
 use queen_cipher::Vault;
 use queen_clock::Calendar;
 use queen_cycle::{Command, Cycle, CycleLimits};
 use queen_io::SimDisk;
 use queen_lookup::{Lookup, Reader};
-use queen_model::{AppendPayload, ClockReading, Effect, Entry};
+use queen_model::{AppendPayload, ClockReading, Effect, Entry, KINDS_VERSION};
 use queen_planner_ingest::draft::{Route, Stamp};
 use queen_planner_ingest::filter::DuplicateFilter;
 use queen_qlog::{DurablePoint, EntryWrite, MessageWrite, Qlog};
@@ -16,14 +18,17 @@ use queen_record::ids::{EntryIndex, Micros};
 use queen_record::layout::SYSTEM_LOG;
 use queen_state::State;
 
+use crate::client::Client;
 use crate::commands::{Caller, Sender};
+use crate::host::Host;
 use crate::names::{Names, START, time};
 use crate::words::{Words, micros};
 
 /// The time between two plans.
 const PLAN_US: i64 = 1000;
-/// No input needs more plans. A cycle that goes on has work that it never finishes.
-const PLANS_MAX: usize = 20;
+/// No command needs more plans, not even a pop that expires a long backlog.
+/// A cycle that goes on has work that it never finishes.
+const PLANS_MAX: usize = 3000;
 
 /// How the logs behave.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -38,16 +43,17 @@ enum Logs {
 
 pub(crate) struct Node {
     cycle: Cycle,
-    state: State,
+    state: Arc<RwLock<State>>,
     reader: Reader,
     disk: SimDisk,
     names: Names,
+    host: Arc<Host>,
+    client: Rc<Client>,
 
     now: Micros,
     monotonic_us: i64,
     /// How far a doubted clock is ahead.
     doubted_us: i64,
-    last_number: u64,
 
     inputs: Vec<Command>,
     /// Those that wait for a response, each with its input line.
@@ -56,6 +62,10 @@ pub(crate) struct Node {
     logs: Logs,
     in_flight: VecDeque<(Entry, Vec<Route>)>,
     holds_entries: bool,
+    /// Whether the output has only responses.
+    pub(crate) is_quiet: bool,
+    /// The latest input line.
+    line: String,
     output: Vec<String>,
 }
 
@@ -74,33 +84,43 @@ impl Node {
             Qlog::open(Arc::new(disk.clone()), options, &DurablePoint::default()).unwrap();
         recovery.for_each(&mut |_| Ok(())).unwrap();
         let state = State::new();
+        let cycle = Cycle::new(&state, DuplicateFilter::default(), CycleLimits::default());
+        let state = Arc::new(RwLock::new(state));
+        let reader = Reader::new(qlog, Arc::new(Vault::without_key()));
+        let host = Host::new(state.clone(), reader.clone());
         Self {
-            cycle: Cycle::new(&state, DuplicateFilter::default(), CycleLimits::default()),
+            cycle,
             state,
-            reader: Reader::new(qlog, Arc::new(Vault::without_key())),
+            reader,
+            client: Client::new(host.clone()),
+            host,
             disk,
             names: Names::default(),
             now: Micros(START.0 - PLAN_US),
             monotonic_us: 0,
             doubted_us: 0,
-            last_number: 0,
             inputs: Vec::new(),
             callers: Vec::new(),
             lookups: Vec::new(),
             logs: Logs::Prompt,
             in_flight: VecDeque::new(),
             holds_entries: false,
+            is_quiet: false,
+            line: String::new(),
             output: Vec::new(),
         }
     }
 
     /// Takes one input line. A command waits for the next plan.
-    pub(crate) fn take(&mut self, mut words: Words) {
-        let mut caller = None;
+    pub(crate) fn take(&mut self, line: &str) {
+        line.clone_into(&mut self.line);
+        let mut words = Words::new(line);
         match &*words.next() {
             "new-node" => *self = Self::empty(),
             "cluster" => self.cycle.set_confirms_leadership(true),
             "restored" => self.cycle.skip_key_versions(),
+            "quiet" => self.is_quiet = true,
+            "verbose" => self.is_quiet = false,
             "hold" => self.holds_entries = true,
             "apply" => self.apply(),
             "slow" => self.set_logs(Logs::Slow),
@@ -111,31 +131,47 @@ impl Node {
             "doubt" => self.doubted_us = micros(&words.next()),
             "leave" => drop(self.callers.pop().unwrap()),
             verb => {
-                self.last_number += 1;
-                let mut sender =
-                    Sender { state: &self.state, names: &mut self.names, number: self.last_number };
-                let (command, waiting) = sender.command(verb, &mut words);
+                let number = self.host.next_number();
+                let command = Sender { state: &self.state.read(), names: &mut self.names, number }
+                    .command(verb, &mut words);
+                let Some((command, caller)) = command else { return self.start_task(line) };
                 self.inputs.push(command);
-                caller = Some(waiting);
+                self.callers.push((line.to_owned(), caller));
             }
         }
-        let line = words.finish();
-        self.callers.extend(caller.map(|caller| (line, caller)));
+        words.finish();
+    }
+
+    /// Runs the task of a line until it has ended, or has sent its first command.
+    fn start_task(&mut self, line: &str) {
+        // A node starts at the floor, but the rules for jobs are those of the newest version.
+        self.cycle.others_read(KINDS_VERSION);
+        self.host.set_time(self.now);
+        self.callers.push((line.to_owned(), self.client.start(line)));
+        self.poll_callers();
+        self.inputs.extend(self.host.take_commands());
     }
 
     /// Makes plans until the cycle has nothing to do, and returns what has happened.
     pub(crate) fn settle(&mut self) -> Vec<String> {
-        for _ in 0..PLANS_MAX {
+        let mut plans = 0;
+        while plans < PLANS_MAX {
             self.observe_clock();
             let is_due = self.cycle.next_due().is_some_and(|due| due.0 <= self.now.0 + PLAN_US);
-            if !(is_due || !self.inputs.is_empty() || self.cycle.has_work(&self.state)) {
-                return std::mem::take(&mut self.output);
+            if !(is_due || !self.inputs.is_empty() || self.cycle.has_work(&self.state.read())) {
+                // A task sends its next command only now, so that it sees all effects of the last.
+                self.inputs = self.host.take_commands();
+                if self.inputs.is_empty() {
+                    return std::mem::take(&mut self.output);
+                }
+                plans = 0;
             }
             if self.cycle.is_draining() {
                 self.output.push("no plan until the entries in flight are applied".to_owned());
                 return std::mem::take(&mut self.output);
             }
             self.plan();
+            plans += 1;
         }
         panic!("the cycle does not come to rest: {:#?}", self.output);
     }
@@ -143,28 +179,25 @@ impl Node {
     fn plan(&mut self) {
         self.pass_time(PLAN_US);
         self.observe_clock();
-        let now = self.now.max(Micros(self.cycle.last_time(&self.state).0 + 1));
-        let number = &mut self.last_number;
-        let entropy = &mut || {
-            *number += 1;
-            *number
-        };
+        let now = self.now.max(Micros(self.cycle.last_time(&self.state.read()).0 + 1));
+        let entropy = &mut || self.host.next_number();
         let planned = self.cycle.plan(
-            &self.state,
+            &self.state.read(),
             &self.reader,
             Stamp { now, entropy },
             self.inputs.drain(..),
         );
         if let Some((entry, routes)) = planned.entry {
-            let index = self.state.applied().0 + 1 + self.in_flight.len() as u64;
-            self.output.push(format!("entry {index} at {}", time(entry.now)));
+            let index = self.state.read().applied().0 + 1 + self.in_flight.len() as u64;
+            self.report(format!("entry {index} at {}", time(entry.now)));
             for effect in &entry.effects {
-                self.output.push(format!("* {}", self.names.effect(effect)));
+                let effect = self.names.effect(effect);
+                self.report(format!("* {effect}"));
             }
             self.in_flight.push_back((entry, routes));
         }
         if !planned.lookups.is_empty() {
-            self.output.push("asks the log".to_owned());
+            self.report("asks the log".to_owned());
             self.lookups.extend(planned.lookups);
         }
         if self.cycle.take_damage().is_some() {
@@ -182,12 +215,13 @@ impl Node {
     /// Applies the oldest entry in flight.
     fn apply(&mut self) {
         let (entry, routes) = self.in_flight.pop_front().unwrap();
-        let index = self.state.applied().next();
+        let index = self.state.read().applied().next();
         self.write(index, &entry, &routes);
-        self.state.apply(index, 1, &entry).unwrap();
-        self.cycle.applied(&self.state, index, &entry);
+        self.state.write().apply(index, 1, &entry).unwrap();
+        self.host.data.views.applied(&self.state.read(), &entry);
+        self.cycle.applied(&self.state.read(), index, &entry);
         if self.holds_entries {
-            self.output.push(format!("entry {index} is applied"));
+            self.report(format!("entry {index} is applied"));
         }
         self.respond();
     }
@@ -230,12 +264,25 @@ impl Node {
 
     fn respond(&mut self) {
         self.cycle.release();
+        self.poll_callers();
+    }
+
+    /// Shows the responses that have arrived. Tasks run meanwhile.
+    fn poll_callers(&mut self) {
         self.callers.retain_mut(|(line, caller)| {
-            let response = caller(&mut self.names).map(|text| format!("< {line}: {text}"));
-            let is_waiting = response.is_none();
-            self.output.extend(response);
-            is_waiting
+            let Some(response) = caller(&mut self.names) else { return true };
+            let is_obvious = self.is_quiet && *line == self.line;
+            let prefix = if is_obvious { String::new() } else { format!("{line}: ") };
+            self.output.extend(response.lines().map(|text| format!("< {prefix}{text}")));
+            false
         });
+    }
+
+    /// Shows what the cycle does, unless the transcript is quiet.
+    fn report(&mut self, line: String) {
+        if !self.is_quiet {
+            self.output.push(line);
+        }
     }
 
     fn set_logs(&mut self, logs: Logs) {
@@ -262,5 +309,6 @@ impl Node {
             doubted: Micros(now.0 + self.doubted_us),
         });
         self.cycle.clock(now);
+        self.host.set_time(now);
     }
 }
