@@ -1,5 +1,8 @@
 //! What the libraries' kinds of job need: their queues, jobs by ID, checkpoints, results, repairs
 //! and timers.
+//!
+//! These tests need HTTP, a process or a restart. The rules themselves are transcripts of
+//! `queen-cycle-jobs` and `queen-views-jobs`.
 
 mod batch_endings;
 mod batches;
@@ -14,7 +17,6 @@ mod reads;
 mod repeats;
 mod times;
 mod unique;
-mod unknown_kinds;
 
 use serde_json::{Value, json};
 

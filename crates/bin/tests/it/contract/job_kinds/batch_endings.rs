@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::super::Rig;
-use super::batches::{parts, summary};
+use super::batches::parts;
 use super::calls::with;
 use super::with_jobs;
 use crate::client::rows;
@@ -22,72 +22,29 @@ fn with_parts(fields: &Value) -> Rig {
 }
 
 #[test]
-fn every_removal_ends_its_parts() {
-    let post = |path, body: Value| vec![("POST", path, body.to_string())];
-    let cancel = |id| post("/api/v1/jobs/cancel", json!({"queue": "r", "transactionId": id}));
-    for requests in [
-        ["0", "1", "2"].into_iter().flat_map(cancel).collect(),
-        post("/api/v1/purge", json!({"queue": "r", "key": "acme"})),
-        post("/api/v1/erasures", json!({"queue": "r", "key": "acme"})),
-        post("/api/v1/consumer-groups/g/queues/r/seek", json!({"toEnd": true})),
-        post(
-            "/api/v1/configure",
-            json!({"queue": "r", "options": {"retentionEnabled": true, "retentionSeconds": 1}}),
-        ),
-        vec![("DELETE", "/api/v1/resources/queues/r", String::new())],
-        vec![("DELETE", "/api/v1/consumer-groups/g/queues/r", String::new())],
+fn an_erasure_and_retention_end_their_parts() {
+    let retention = json!({"retentionEnabled": true, "retentionSeconds": 1});
+    for (path, body) in [
+        ("/api/v1/erasures", json!({"queue": "r", "key": "acme"})),
+        ("/api/v1/configure", json!({"queue": "r", "options": retention})),
     ] {
         for place in [json!({}), json!({"partition": "1"})] {
             let mut rig = with_parts(&place);
-            for (method, path, body) in &requests {
-                let (status, answer) = rig.client.send(method, path, body);
-                assert!(status < 300, "{path}: {answer}");
-            }
-            assert_eq!(rig.finish(), "done 3 0 1 0 2", "{requests:?} {place}");
+            let (status, answer) = rig.client.send("POST", path, &body.to_string());
+            assert!(status < 300, "{path}: {answer}");
+            assert_eq!(rig.finish(), "done 3 0 1 0 2", "{path} {place}");
         }
     }
 }
 
 #[test]
-fn a_dropped_or_expired_part_has_failed() {
-    let mut rig = with_parts(&json!({}));
-    rig.configure("r", &json!({"deadLetterQueue": false, "retryLimit": 0}));
-    for _ in 0..2 {
-        let next = rig.pop("r", POP_PARTS);
-        rig.ack(Some("g"), &next, "failed");
-    }
-    assert_eq!(rig.finish(), "done 3 0 1 2 0");
-
-    let mut rig = with_jobs(&[]);
-    rig.fill(&json!({"parts": parts(0..3, &json!({"expiryMs": 1})), "seal": true}));
-    rig.let_time_pass();
-    assert_eq!(rig.finish(), "done 3 0 0 3 0");
-}
-
-#[test]
-fn a_part_counts_only_for_its_group_and_only_once() {
-    let mut rig = with_parts(&json!({"partition": "1"}));
-    let other = rig.pop("r", "consumerGroup=h&subscriptionMode=all&batch=9");
-    rig.ack(Some("h"), &other, "completed");
-    rig.client.post(
-        "/api/v1/consumer-groups/g/queues/r/seek",
-        &json!({"timestamp": "2020-01-01T00:00:00Z"}),
-    );
-    let again = rig.pop("r", POP_PARTS);
-    rig.ack(Some("g"), &again, "dlq");
-    assert_eq!(summary(&rig.batch()), "- 3 2 1 0 0");
-}
-
-#[test]
-fn parts_that_their_group_never_receives_are_cancelled() {
+fn parts_that_the_filter_of_their_group_skips_are_cancelled() {
     let filter =
         "where=%5B%7B%22field%22%3A%22data%22%2C%22op%22%3A%22%3D%22%2C%22value%22%3A1%7D%5D";
-    for query in ["subscriptionMode=new".to_owned(), format!("subscriptionMode=all&{filter}")] {
-        let mut rig = with_jobs(&[]);
-        rig.fill(&json!({"parts": parts(0..3, &json!({"queue": "r"})), "seal": true}));
-        assert_eq!(rig.pop("r", &format!("consumerGroup=g&{query}")).len(), 0);
-        assert_eq!(rig.finish(), "done 3 0 0 0 3", "{query}");
-    }
+    let mut rig = with_jobs(&[]);
+    rig.fill(&json!({"parts": parts(0..3, &json!({"queue": "r"})), "seal": true}));
+    assert_eq!(rig.pop("r", &format!("consumerGroup=g&subscriptionMode=all&{filter}")).len(), 0);
+    assert_eq!(rig.finish(), "done 3 0 0 0 3");
 }
 
 #[test]

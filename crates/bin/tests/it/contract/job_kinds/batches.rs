@@ -30,7 +30,7 @@ fn name() -> Value {
 }
 
 /// The reason, and the counts: total, pending, completed, failed and cancelled.
-pub(super) fn summary(batch: &Value) -> String {
+fn summary(batch: &Value) -> String {
     let counts =
         ["total", "pending", "completed", "failed", "cancelled"].map(|it| batch[it].to_string());
     format!("{} {}", batch["reason"].as_str().unwrap_or("-"), counts.join(" "))
@@ -128,64 +128,6 @@ fn a_producer_can_run_again() {
 }
 
 #[test]
-fn an_empty_batch_finishes_at_once_and_its_id_starts_another_after_the_window() {
-    let mut rig = with_jobs(&[]);
-    rig.configure("q", &json!({"dedupWindowSeconds": 1}));
-    let first = rig.fill(&json!({"seal": true}));
-    assert_eq!(rig.finish(), "done 0 0 0 0 0");
-    eventually(|| rig.fill(&json!({"parts": parts(0..1, &json!({}))}))["added"] == 1);
-    let late =
-        rig.fill(&json!({"parts": parts(1..2, &json!({})), "messageId": first["messageId"]}));
-    assert_eq!(json!([late["status"], late["batch"]]), json!(["duplicate", null]));
-    assert_eq!(summary(&rig.batch()), "- 1 1 0 0 0");
-}
-
-#[test]
-fn only_a_pending_part_adds_to_a_sealed_batch() {
-    let mut rig = with_jobs(&[]);
-    let id =
-        rig.fill(&json!({"parts": parts(0..1, &json!({})), "seal": true}))["batch"]["id"].take();
-    let child = |n| part(n, &json!({"partOf": id}));
-    let first = rig.take();
-    rig.add(&json!({}));
-    let outsider = rig.take();
-    rig.commit(&outsider, &[child(9)]);
-    assert_eq!((rig.work_off().len(), summary(&rig.batch())), (1, "- 1 1 0 0 0".to_owned()));
-    let with_checkpoint = json!({"operations": [{"type": "enqueue", "jobs": [child(1)]}]});
-    rig.note(&first, ("checkpoint", json!(1)), with_checkpoint);
-    assert_eq!(rig.commit(&first, &[child(1), child(2)]), "duplicate");
-    assert_eq!(summary(&rig.batch()), "- 3 2 1 0 0");
-    for job in [rig.take(), rig.take()] {
-        rig.end(&job, "completed");
-    }
-    assert_eq!(rig.finish(), "done 3 0 3 0 0");
-}
-
-#[test]
-fn a_handler_makes_a_batch_across_its_checkpoints() {
-    let mut rig = with_jobs(&[]);
-    // These IDs are in different partitions, so that both jobs can be leased.
-    rig.add(&json!({"transactionId": "a"}));
-    rig.add(&json!({"transactionId": "order-1"}));
-    let [first, rerun] = [rig.take(), rig.take()];
-    let jobs = [finishing(&json!({"parts": parts(0..2, &json!({}))}))];
-    rig.note(
-        &first,
-        ("checkpoint", json!(2)),
-        json!({"operations": [{"type": "enqueue", "jobs": jobs}]}),
-    );
-    let rest = |end| [finishing(&json!({"parts": parts(1..end, &json!({})), "seal": true}))];
-    assert_eq!(
-        [rig.commit(&first, &rest(3)), rig.commit(&rerun, &rest(4))],
-        ["stored", "duplicate"]
-    );
-    for job in [rig.take(), rig.take(), rig.take()] {
-        rig.end(&job, "completed");
-    }
-    assert_eq!(rig.finish(), "done 3 0 3 0 0");
-}
-
-#[test]
 fn at_its_deadline_the_finishing_job_runs_and_no_part_is_cancelled() {
     let mut rig = with_jobs(&[]);
     rig.fill(&json!({"parts": parts(0..2, &json!({"queue": "r"})), "deadlineMs": 50}));
@@ -198,32 +140,28 @@ fn at_its_deadline_the_finishing_job_runs_and_no_part_is_cancelled() {
 }
 
 #[test]
-fn a_batch_is_cancelled_as_a_whole() {
+fn a_commit_takes_a_part_and_a_call_on_a_batch() {
     let mut rig = with_jobs(&[]);
-    rig.fill(&json!({"parts": parts(0..3000, &json!({}))}));
-    let [done, running] = [rig.take(), rig.take()];
-    rig.end(&done, "completed");
-    assert_eq!(rig.client.post("/api/v1/jobs/batch/cancel", &name())["reason"], "cancelled");
-    eventually(|| rig.batch()["state"] == "finished");
-    assert_eq!(rig.running(&running)["cancelled"], true);
-    rig.end(&running, "completed");
-    assert_eq!(rig.finish(), "cancelled 3000 0 1 0 2999");
-    assert_eq!(rig.work_off().len(), 0);
+    let id =
+        rig.fill(&json!({"parts": parts(0..1, &json!({})), "seal": true}))["batch"]["id"].take();
+    let first = rig.take();
+    assert_eq!(rig.commit(&first, &[part(1, &json!({"partOf": id}))]), "stored");
+    let child = rig.take();
+    let late = finishing(&json!({"parts": parts(2..3, &json!({}))}));
+    assert_eq!(rig.commit(&child, &[late]), "duplicate");
+    assert_eq!(rig.finish(), "done 2 0 2 0 0");
 }
 
 #[test]
-fn batches_of_other_customers_kinds_and_queues_are_apart() {
+fn a_call_with_another_message_id_finds_no_batch_and_a_cancel_finds_it_by_name() {
     let mut rig = with_jobs(&[]);
-    for other in
-        [json!({}), json!({"key": "globex"}), json!({"kind": "done2"}), json!({"queue": "r"})]
-    {
-        let call = with(
-            finishing(&json!({"parts": parts(0..1, &json!({"queue": "s"})), "seal": true})),
-            &other,
-        );
-        assert_eq!(rig.client.post(BATCH, &call)["added"], 1, "{other}");
-    }
-    assert_eq!(summary(&rig.batch()), "- 1 1 0 0 0");
+    rig.fill(&json!({"parts": parts(0..2, &json!({}))}));
+    let other = rig.add(&json!({"queue": "r"}))["messageId"].take();
+    let late = rig.fill(&json!({"parts": parts(2..3, &json!({})), "messageId": other}));
+    assert_eq!(json!([late["status"], late["batch"]]), json!(["duplicate", null]));
+    assert_eq!(rig.client.post("/api/v1/jobs/batch/cancel", &name())["reason"], "cancelled");
+    eventually(|| rig.batch()["state"] == "finished");
+    assert_eq!(rig.finish(), "cancelled 2 0 0 0 2");
 }
 
 #[test]
@@ -308,19 +246,4 @@ fn a_call_must_name_the_place_of_its_batch() {
     }
     let urgent = call("a", &json!({"priority": "high"}), json!({"seal": true}));
     assert_eq!(rig.client.post(BATCH, &urgent)["status"], "stored");
-}
-
-#[test]
-fn parts_with_one_id_in_two_partitions_both_run() {
-    let mut rig = with_jobs(&[]);
-    let names = ["bedspread-1", "bedspread-2", "bedspread-", "spread-", "bedspread-1"];
-    let mut parts = Vec::from(names.map(|name| part(7, &json!({"partition": name}))));
-    parts.extend([part(7, &json!({})), part(7, &json!({"priority": "low"}))]);
-    assert_eq!(rig.fill(&json!({"parts": parts}))["added"], 5);
-    assert_eq!(rig.fill(&json!({"parts": parts, "seal": true}))["added"], 0);
-    for _ in 0..5 {
-        let part = rig.take();
-        rig.end(&part, "completed");
-    }
-    assert_eq!(rig.finish(), "done 5 0 5 0 0");
 }

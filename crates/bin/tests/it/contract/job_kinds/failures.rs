@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::super::Rig;
-use super::calls::{ENQUEUE, HOUR_MS, job, with};
+use super::calls::{ENQUEUE, job, with};
 use super::{KEY, ack_of, with_jobs};
 use crate::cluster::trio::eventually;
 use crate::commands::removal::files_with;
@@ -66,58 +66,22 @@ fn each_dead_letter_gets_one_failure_job_which_only_its_group_receives() {
 }
 
 #[test]
-fn a_job_whose_leases_expire_gets_a_failure_job() {
+fn an_erasure_removes_a_waiting_failure_job() {
     let mut rig = with_jobs(&[]);
-    rig.configure("q", &json!({"maxDeliveries": 1, "leaseTime": 1}));
-    rig.add(&terms(&json!({})));
-    rig.take();
-    assert_eq!(rig.take()["failure"]["kind"], "bill");
-}
-
-#[test]
-fn a_failure_job_does_not_replace_the_next_job_of_its_name() {
-    let mut rig = with_jobs(&[]);
-    rig.add(&terms(&json!({"unique": "page"})));
+    let fire = |rig: &mut Rig, is_on| {
+        rig.client.post("/api/v1/system/kv-timers", &json!({"timersFire": is_on}))
+    };
+    fire(&mut rig, false);
+    rig.add(&terms(&json!({"payload": "erased-secret"})));
     let first = rig.take();
-    rig.add(&terms(&json!({"unique": "page"})));
     rig.fail(&first, "broken");
-    let jobs = [rig.take(), rig.take()];
-    assert_eq!(super::calls::kinds(&jobs), ["bill", "mark"]);
-    assert!(jobs.iter().all(|it| it["partition"].as_str().unwrap().starts_with("acme/spread-")));
-}
-
-#[test]
-fn a_waiting_failure_job_survives_a_purge_but_not_an_erasure_or_its_queue() {
-    for removal in ["purge", "erasure", "queue"] {
-        let mut rig = with_jobs(&[]);
-        let fire = |rig: &mut Rig, is_on| {
-            rig.client.post("/api/v1/system/kv-timers", &json!({"timersFire": is_on}))
-        };
-        fire(&mut rig, false);
-        rig.add(&terms(&json!({"payload": "erased-secret"})));
-        let first = rig.take();
-        rig.fail(&first, "broken");
-        assert_eq!(rig.timers_of_queue().len(), 0);
-        assert_eq!(rig.looked_up("7")["kind"], "mark");
-        match removal {
-            "purge" => drop(
-                rig.client
-                    .post("/api/v1/purge", &json!({"queue": "q", "key": "acme", "timers": true})),
-            ),
-            "erasure" => rig.erase_acme(),
-            _ => drop(rig.client.send("DELETE", "/api/v1/resources/queues/q", "")),
-        }
-        fire(&mut rig, true);
-        if removal == "purge" {
-            assert_eq!(rig.take()["failure"]["error"], "broken");
-        } else {
-            rig.let_time_pass();
-            assert_eq!(rig.work_off().len(), 0, "{removal}");
-        }
-        assert!(
-            removal != "erasure" || files_with("erased-secret", &rig.node.data_dir()).is_empty()
-        );
-    }
+    assert_eq!(rig.timers_of_queue().len(), 0);
+    assert_eq!(rig.looked_up("7")["kind"], "mark");
+    rig.erase_acme();
+    fire(&mut rig, true);
+    rig.let_time_pass();
+    assert_eq!(rig.work_off().len(), 0);
+    assert!(files_with("erased-secret", &rig.node.data_dir()).is_empty());
 }
 
 #[test]
@@ -137,63 +101,13 @@ fn the_error_of_a_failure_job_is_encrypted_with_its_queue() {
 }
 
 #[test]
-fn an_expired_job_becomes_a_dead_letter_whatever_its_queue_does_with_failures() {
-    for options in
-        [json!({}), json!({"onRetriesExhausted": "hold"}), json!({"deadLetterQueue": false})]
-    {
-        for place in [json!({}), json!({"partition": "1"}), json!({"unique": "page"})] {
-            let mut rig = with_jobs(&[]);
-            rig.configure("q", &options);
-            rig.add(&with(terms(&json!({"expiryMs": 1})), &place));
-            rig.let_time_pass();
-            let other = rig.pop("q", "consumerGroup=h&subscriptionMode=all");
-            assert_eq!(other[0]["headers"]["kind"], "bill");
-            let failure = rig.take()["failure"].take();
-            assert_eq!(
-                json!([failure["error"], failure["expired"]]),
-                json!(["expired", true]),
-                "{options} {place}"
-            );
-            assert_eq!(rig.letters("q")[0]["errorMessage"], "expired");
-        }
-    }
-}
-
-#[test]
-fn a_pop_gets_the_jobs_between_expired_ones_in_their_order() {
+fn a_failure_job_and_a_dead_letter_say_that_their_job_has_expired() {
     let mut rig = with_jobs(&[]);
-    let one = |n: u64| {
-        let expiry = if n % 5 < 3 { 1 } else { HOUR_MS };
-        job(&json!({"partition": "1", "consumerGroup": "g", "expiryMs": expiry, "payload": n}))
-    };
-    rig.client.post(ENQUEUE, &json!({"jobs": (0..10).map(one).collect::<Value>()}));
+    rig.add(&terms(&json!({"expiryMs": 1})));
     rig.let_time_pass();
-    for expected in [[3, 4], [8, 9]] {
-        let jobs =
-            rig.pop("q", "consumerGroup=g&subscriptionMode=all&batch=10&wait=true&timeout=60000");
-        assert_eq!(jobs.iter().map(|it| &it["data"]).collect::<Vec<_>>(), expected);
-        rig.ack(Some("g"), &jobs, "completed");
-    }
-    assert_eq!(rig.letters("q").len(), 6);
-}
-
-#[test]
-fn an_expiry_ends_retries_unless_the_job_has_a_checkpoint() {
-    let mut rig = with_jobs(&[]);
-    for id in ["plain", "saved"] {
-        rig.add(&terms(&json!({"transactionId": id, "expiryMs": 3000})));
-    }
-    for job in [rig.take(), rig.take()] {
-        if job["transactionId"] == "saved" {
-            rig.note(&job, ("checkpoint", json!(1)), json!({}));
-        }
-        let ack = with(ack_of(&job, "retry"), &json!({"delayMs": 3100}));
-        rig.client.post("/api/v1/transaction", &json!({"operations": [ack]}));
-    }
-    let mut next = [rig.take(), rig.take()]
-        .map(|it| format!("{} {}", it["transactionId"], it["headers"]["kind"]));
-    next.sort();
-    assert_eq!(next, [r#""plain" "mark""#, r#""saved" "bill""#]);
+    let failure = rig.take()["failure"].take();
+    assert_eq!(json!([failure["error"], failure["expired"]]), json!(["expired", true]));
+    assert_eq!(rig.letters("q")[0]["errorMessage"], "expired");
 }
 
 #[test]

@@ -3,10 +3,8 @@
 use serde_json::{Value, json};
 
 use super::super::Rig;
-use super::ack_of;
 use super::calls::{ENQUEUE, HOUR_MS, job, kinds, with};
 use crate::client::rows;
-use crate::cluster::trio::eventually;
 
 #[test]
 fn two_kinds_with_one_id_both_run_and_keep_their_own_results() {
@@ -70,54 +68,6 @@ fn two_kinds_keep_a_schedule_of_one_name() {
 }
 
 #[test]
-fn a_schedule_with_a_partition_replaces_the_unordered_one() {
-    let mut rig = Rig::new();
-    rig.add(&nightly("backup"));
-    rig.add(&nightly("report"));
-    rig.add(&with(nightly("backup"), &json!({"partition": "disks"})));
-    let timers = rig.timers_of_queue();
-    assert_eq!(timers.len(), 2, "{timers:?}");
-    assert_eq!(timers.iter().filter(|timer| timer["partition"] == "acme/disks").count(), 1);
-}
-
-#[test]
-fn a_delayed_job_is_a_duplicate_when_it_is_enqueued_and_never_when_it_is_due() {
-    for window in [3600, 0] {
-        let mut rig =
-            Rig::with_queue("q", &json!({"preset": "jobs", "dedupWindowSeconds": window}));
-        let delayed = |n| json!({"transactionId": "7", "delayMs": HOUR_MS, "payload": n});
-        let (first, second) = (rig.add(&delayed(1)), rig.add(&delayed(2)));
-        assert_eq!([&first["status"], &second["status"]], ["stored", "duplicate"], "{window}");
-        assert_eq!(first["messageId"], second["messageId"]);
-        assert_eq!(rig.add(&json!({"transactionId": "7"}))["status"], "duplicate", "{window}");
-        // A plain message does not take the place of a job that was accepted.
-        rig.enqueue(first["partition"].as_str().unwrap(), "7", &json!(3));
-        rig.run_timers_now();
-        eventually(|| rig.timers_of_queue().is_empty());
-        let mut payloads: Vec<_> = rig.work_off().iter().map(|job| job["data"].as_u64()).collect();
-        payloads.sort_unstable();
-        assert_eq!(payloads, [Some(1), Some(3)], "{window}");
-    }
-}
-
-#[test]
-fn a_job_enqueues_its_next_run_with_its_own_id() {
-    for next in [json!({}), json!({"delayMs": 1})] {
-        let mut rig = Rig::new();
-        let poll = |run: u64| with(json!({"transactionId": "poll", "payload": run}), &next);
-        rig.add(&poll(0));
-        for run in 0..5 {
-            let running = rig.take();
-            assert_eq!(running["data"], run);
-            let again = json!({"type": "enqueue", "jobs": [job(&poll(run + 1))]});
-            let body = json!({"operations": [ack_of(&running, "completed"), again]});
-            let done = rig.client.post("/api/v1/transaction", &body);
-            assert_eq!(done["results"][1]["status"], "stored", "{next} {done}");
-        }
-    }
-}
-
-#[test]
 fn a_cancelled_job_can_be_enqueued_again() {
     for start in [json!({}), json!({"delayMs": HOUR_MS})] {
         let mut rig = Rig::new();
@@ -134,27 +84,6 @@ fn a_cancelled_job_can_be_enqueued_again() {
         let ran = rig.work_off();
         assert_eq!(ran.iter().map(|job| &job["data"]).collect::<Vec<_>>(), [2], "{start}");
     }
-}
-
-#[test]
-fn a_duplicate_child_is_skipped_and_its_parent_completes() {
-    let mut rig = Rig::new();
-    let parent = rig.add(&json!({"kind": "parent"}));
-    let running = rig.take();
-    let child = |n: u32| json!({"kind": "child", "transactionId": n.to_string()});
-    let existing = rig.add(&child(4));
-    let plain = json!({"type": "push", "queue": "q", "partition": existing["partition"], "transactionId": "4", "payload": 1});
-    let commit =
-        |operation: Value| json!({"operations": [ack_of(&running, "completed"), operation]});
-    assert_eq!(rig.client.post("/api/v1/transaction", &commit(plain))["success"], false);
-
-    let children =
-        json!({"type": "enqueue", "jobs": (0..10).map(|n| job(&child(n))).collect::<Value>()});
-    let done = rig.client.post("/api/v1/transaction", &commit(children));
-    let duplicates = rows(&done["results"]).filter(|result| result["status"] == "duplicate");
-    assert_eq!(duplicates.map(|it| &it["transactionId"]).collect::<Vec<_>>(), ["4"], "{done}");
-    assert_eq!(rig.state_of(&parent), "completed");
-    assert_eq!(kinds(&rig.work_off()), ["child"; 10]);
 }
 
 #[test]

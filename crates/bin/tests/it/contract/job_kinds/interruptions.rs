@@ -8,10 +8,10 @@ use crate::cluster::trio::eventually;
 
 const ALL: &str = "consumerGroup=g&subscriptionMode=all&batch=10&wait=true&timeout=60000";
 
-/// Leases the plain messages 1, 2 and 3 of one partition.
-fn leased(max_deliveries: u32) -> (Rig, Vec<Value>) {
+/// Leases the plain messages 1, 2 and 3 of one partition, which have one delivery each.
+fn leased() -> (Rig, Vec<Value>) {
     let mut rig = with_jobs(&[]);
-    rig.configure("q", &json!({"maxDeliveries": max_deliveries}));
+    rig.configure("q", &json!({"maxDeliveries": 1}));
     for id in ["1", "2", "3"] {
         let item = json!({"queue": "q", "partition": "acme/1", "transactionId": id, "payload": {}});
         rig.client.post("/api/v1/push", &json!({"items": [item]}));
@@ -40,7 +40,7 @@ impl Rig {
 #[test]
 fn with_one_delivery_only_the_started_job_becomes_a_dead_letter() {
     for action in ["release", "release-partitions"] {
-        let (mut rig, jobs) = leased(1);
+        let (mut rig, jobs) = leased();
         rig.ack(Some("g"), &jobs[..1], "completed");
         rig.interrupt(action, &jobs[1]);
         drop(rig.client);
@@ -48,35 +48,4 @@ fn with_one_delivery_only_the_started_job_becomes_a_dead_letter() {
         assert_eq!(rig.next_attempts(), json!([["3", 1]]));
         eventually(|| rig.letters("q").len() == 1);
     }
-}
-
-#[test]
-fn a_checkpoint_or_a_larger_limit_keeps_the_delivery_uncounted() {
-    for max_deliveries in [1, 2] {
-        let (mut rig, jobs) = leased(max_deliveries);
-        if max_deliveries == 1 {
-            rig.note(&jobs[0], ("checkpoint", json!(1)), json!({}));
-        }
-        rig.interrupt("release", &jobs[0]);
-        assert_eq!(rig.next_attempts(), json!([["1", 1], ["2", 1], ["3", 1]]));
-    }
-}
-
-#[test]
-fn an_interrupted_batch_is_split() {
-    let (mut rig, jobs) = leased(1);
-    rig.interrupt("release", &jobs[2]);
-    assert_eq!(rig.next_attempts(), json!([["1", 2]]));
-}
-
-#[test]
-fn a_job_with_one_delivery_is_leased_alone_and_so_does_not_run_again() {
-    let mut rig = with_jobs(&[]);
-    rig.configure("q", &json!({"maxDeliveries": 1, "leaseTime": 1}));
-    for id in ["1", "2"] {
-        rig.enqueue("acme/1", id, &json!({}));
-    }
-    assert_eq!(rig.next_attempts(), json!([["1", 1]]));
-    // The first lease expires, as that of a handler does which ignores its cancellation.
-    assert_eq!(rig.next_attempts(), json!([["2", 1]]));
 }

@@ -1,26 +1,11 @@
 //! Calls that must not lose, repeat or stall a job that they do not name.
 
 use std::io::Read;
-use std::slice::from_ref;
 
 use serde_json::{Value, json};
 
 use super::{Rig, ack_of, with_jobs};
 use crate::client::{Client, rows, send_raw};
-
-impl Rig {
-    fn seek(&mut self, timestamp: &Value) {
-        let body = json!({"timestamp": timestamp});
-        self.client.post("/api/v1/consumer-groups/g/queues/q/seek", &body);
-    }
-
-    /// Takes the next job of a partition.
-    fn take_from(&mut self, partition: &str) -> Value {
-        let partition = partition.replace('/', "%2F");
-        let path = format!("/api/v1/pop/queue/q/partition/{partition}?consumerGroup=g&batch=1");
-        self.client.get(&path)["messages"][0].clone()
-    }
-}
 
 #[test]
 fn a_repeated_ack_does_not_complete_a_later_message_with_its_id() {
@@ -77,35 +62,6 @@ fn a_run_follows_the_schedule_before_it_in_its_request() {
             [&job["data"]["version"], &job["partition"], &job["headers"]["kind"]],
             [version; 3]
         );
-    }
-}
-
-#[test]
-fn a_seek_keeps_the_checkpoint_of_a_job_that_it_leaves_in_its_place() {
-    for partition in ["acme/1", "acme/spread-0"] {
-        let mut rig = with_jobs(&[]);
-        rig.enqueue(partition, "earlier", &json!(1));
-        let earlier = rig.take();
-        rig.ack(Some("g"), from_ref(&earlier), "completed");
-        rig.enqueue("globex/1", "skipped", &json!(2));
-        let skipped = rig.take();
-        rig.enqueue(partition, "export", &json!(3));
-        let export = rig.take();
-        for job in [&skipped, &export] {
-            rig.note(job, ("checkpoint", json!(7)), json!({}));
-        }
-
-        rig.seek(&export["createdAt"]);
-        let again = rig.take();
-        assert_eq!(again["id"], export["id"]);
-        assert_eq!(rig.running(&again)["checkpoint"], 7);
-
-        // This one goes back, so both jobs start afresh.
-        rig.seek(&earlier["createdAt"]);
-        assert_eq!(rig.take_from("globex/1")["id"], skipped["id"]);
-        for job in [&skipped, &export] {
-            assert_eq!(rig.running(job), json!({"cancelled": false}));
-        }
     }
 }
 

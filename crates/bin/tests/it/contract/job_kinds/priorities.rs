@@ -52,19 +52,6 @@ fn the_levels_take_turns_with_and_without_customers_and_limits() {
 }
 
 #[test]
-fn an_urgent_flood_delays_no_other_customer() {
-    let mut rig = with_jobs(&[]);
-    assert_eq!(
-        rig.client.send("PATCH", "/api/v1/limits/q", r#"{"perKey":{"share":"messages"}}"#).0,
-        200
-    );
-    rig.add_many(300, &json!("acme"), "high");
-    rig.add_many(300, &json!("globex"), "low");
-    let ran = rig.run(40);
-    assert_eq!([count(&ran, 0, "acme"), count(&ran, 0, "globex")], [20, 20]);
-}
-
-#[test]
 fn all_levels_share_the_limits_and_the_erasure_of_their_customer() {
     let mut rig = with_jobs(&[]);
     rig.client.send("PATCH", "/api/v1/limits/q", r#"{"perKey":{"maxInFlight":1}}"#);
@@ -93,36 +80,6 @@ fn a_job_is_a_duplicate_of_one_with_another_priority() {
                     with(stored.clone(), &json!({"status": "duplicate"}))
                 );
             }
-        }
-    }
-}
-
-#[test]
-fn a_unique_job_that_changes_its_level_does_not_run_twice_at_once() {
-    let mut rig = with_jobs(&[]);
-    rig.add_many(50, &json!("acme"), "normal");
-    rig.run(1);
-    for priority in ["low", "high"] {
-        rig.add(&json!({"unique": "page", "priority": priority, "payload": ["page", priority]}));
-    }
-    let first = rig.take();
-    assert_eq!(first["data"], json!(["page", "high"]));
-    rig.add(&json!({"unique": "page", "payload": ["page", "normal"]}));
-    assert_eq!(count(&rig.run(49), 0, "page"), 0);
-    rig.end(&first, "completed");
-    assert_eq!(rig.run(1), [json!(["page", "normal"])]);
-}
-
-#[test]
-fn an_ordered_partition_has_no_other_levels() {
-    let mut rig = with_jobs(&[]);
-    rig.add(&json!({"priority": "high"}));
-    for start in
-        [json!({"transactionId": "now"}), json!({"transactionId": "later", "delayMs": 1e7})]
-    {
-        for partition in ["bedspread-1", "bedspread-1000001"] {
-            let job = with(json!({"partition": partition}), &start);
-            assert_eq!(rig.add(&job)["status"], "stored", "{job}");
         }
     }
 }

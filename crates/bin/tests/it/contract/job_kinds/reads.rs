@@ -39,18 +39,6 @@ fn a_read_follows_a_job_from_its_timer_to_its_result() {
 }
 
 #[test]
-fn the_result_of_a_delayed_job_outlives_its_message() {
-    let options =
-        json!({"preset": "jobs", "retentionEnabled": true, "completedRetentionSeconds": 1});
-    let mut rig = Rig::with_queue("q", &options);
-    let enqueued = rig.add(&json!({"delayMs": 1}));
-    let running = rig.take();
-    rig.complete(&running, "paid");
-    eventually(|| rig.totals("q")["total"] == 0);
-    assert_eq!(rig.read_job(&result(&enqueued))["result"], "paid");
-}
-
-#[test]
 fn an_expired_result_is_reported_without_a_wait() {
     let mut rig = Rig::new();
     let enqueued = rig.add(&json!({}));

@@ -52,34 +52,6 @@ fn a_repeated_enqueue_stores_nothing_while_its_job_waits_or_after_it_has_ended()
 }
 
 #[test]
-fn a_repeated_enqueue_does_not_undo_a_cancel() {
-    for (mut rig, form) in cases() {
-        let first = rig.add(&form);
-        assert_eq!(
-            rig.cancel_kind("bill", first["transactionId"].as_str().unwrap()),
-            200,
-            "{form}"
-        );
-        assert_eq!(rig.add(&form), first, "{form}");
-        assert_eq!(run_all(&mut rig).len(), 0, "{form}");
-    }
-}
-
-#[test]
-fn a_repeated_enqueue_does_not_replace_a_newer_job() {
-    let replaces = |form: &Value| form.get("debounce").or(form.get("unique")).is_some();
-    for (mut rig, form) in cases().filter(|(_, form)| replaces(form)) {
-        let first = rig.add(&form);
-        rig.add(&with(
-            form.clone(),
-            &json!({"idempotencyKey": "call-2", "transactionId": "8", "payload": "newer"}),
-        ));
-        assert_eq!(rig.add(&form), first, "{form}");
-        assert_eq!(run_all(&mut rig), ["newer"], "{form}");
-    }
-}
-
-#[test]
 fn a_repeated_schedule_does_not_replace_a_newer_one() {
     let mut rig = Rig::new();
     let schedule = |key, cron| json!({"schedule": "nightly", "cron": cron, "idempotencyKey": key});

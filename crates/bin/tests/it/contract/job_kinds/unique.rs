@@ -39,60 +39,6 @@ fn enqueues_during_a_run_cause_one_more_with_the_newest_payload() {
 }
 
 #[test]
-fn a_name_belongs_to_one_kind_and_one_customer() {
-    let mut rig = Rig::new();
-    for fields in [
-        json!({"unique": "a"}),
-        json!({"unique": "b"}),
-        json!({"unique": "a", "kind": "ship"}),
-        json!({"unique": "a", "key": "globex"}),
-        json!({"unique": "b/c", "kind": "a"}),
-        json!({"unique": "c", "kind": "a/b"}),
-    ] {
-        rig.add(&fields);
-    }
-    assert_eq!(rig.work_off().len(), 6);
-}
-
-#[test]
-fn a_debounced_job_replaces_the_delayed_one_and_is_never_a_duplicate() {
-    let mut rig = Rig::new();
-    let edit =
-        |n: u32| json!({"debounce": "doc", "delayMs": HOUR_MS, "transactionId": "7", "payload": n});
-    for burst in 0..2 {
-        let edits = [0, 1].map(|n| rig.add(&edit(2 * burst + n)));
-        assert_eq!(edits.each_ref().map(|it| &it["status"]), ["stored"; 2]);
-        assert_eq!(edits.each_ref().map(|it| rig.state_of(it)), ["replaced", "scheduled"]);
-        rig.run_timers_now();
-        let running = rig.take();
-        assert_eq!(running["data"], 2 * burst + 1);
-        rig.end(&running, "completed");
-    }
-}
-
-#[test]
-fn the_longest_wait_does_not_shorten_a_call_s_own_delay() {
-    let mut rig = Rig::new();
-    let sooner = rig.add(&json!({"delayMs": HOUR_MS - 1000}));
-    let debounced = rig.add(&json!({"debounce": "doc", "delayMs": HOUR_MS, "maxWaitMs": 5000}));
-    assert!(debounced["deliverAt"].as_str() > sooner["deliverAt"].as_str(), "{debounced} {sooner}");
-}
-
-#[test]
-fn the_runs_of_a_schedule_do_not_overlap_and_none_is_dropped() {
-    let mut rig = Rig::new();
-    rig.add(&json!({"schedule": "nightly", "cron": "@yearly"}));
-    for runs in 1..=3 {
-        rig.run_timers_now();
-        eventually(|| rig.totals("q")["total"] == runs);
-    }
-    let running = rig.take();
-    assert_eq!(rig.pop("q", AT_ONCE).len(), 0);
-    rig.end(&running, "completed");
-    assert_eq!(rig.work_off().len(), 2);
-}
-
-#[test]
 fn a_name_whose_jobs_have_ended_leaves_no_partition() {
     let mut rig = Rig::with(&[("QUEEN_RAFT_TXN_WINDOW_MIN_S", "0"), ("RETENTION_INTERVAL", "50")]);
     rig.configure("q", &json!({"preset": "jobs", "dedupWindowSeconds": 1}));

@@ -197,13 +197,3 @@ fn a_failure_late_in_a_batch_blocks_the_jobs_before_it() {
     assert_has(&held, &json!({"state": "held", "blockedBy": null}));
     assert!(held["explanation"].as_str().unwrap().starts_with("Held"), "{held}");
 }
-
-#[test]
-fn a_cancellation_leaves_the_status_of_finished_jobs() {
-    let mut rig = Rig::with_messages("q", 0..2);
-    for (id, ack, status) in [("p-0", "completed", "completed"), ("p-1", "dlq", "dead_letter")] {
-        settle(&mut rig, json!({"status": ack}));
-        cancel(&mut rig, &json!({"partition": "p", "transactionId": id}));
-        assert_eq!(job(&mut rig, id)["status"], status);
-    }
-}
