@@ -35,6 +35,7 @@ const BESIDE: [&str; 14] = [
     "tests/generated",
     "crates/client/README.md",
     "crates/planner/planner/tests/it/transcripts/README.md",
+    "crates/testing/transcript/README.md",
 ];
 const SHELLS: [(&str, &str); 3] =
     [("bash", "queen.bash"), ("zsh", "_queen"), ("fish", "queen.fish")];
