@@ -19,7 +19,7 @@ pub(crate) use release::{ReleaseArgs, release};
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 const LIMIT: Duration = Duration::from_mins(5);
 /// Files and directories beside the program.
-const BESIDE: [&str; 14] = [
+const BESIDE: [&str; 15] = [
     "LICENSE",
     "README.md",
     "CHANGELOG.md",
