@@ -3,7 +3,8 @@
 use hyper::StatusCode;
 use queen_api::offload::offload;
 use queen_api::{
-    PushAnswer, PushStatus, Pushes, Rollback, Transaction, TransactionAnswer, batch_id,
+    BatchRole, NewMessage, PushAnswer, PushStatus, Pushes, Rollback, Transaction,
+    TransactionAnswer, batch_id,
 };
 use queen_history::queues::QueueCount;
 use queen_http_core::call::Call;
@@ -85,6 +86,22 @@ async fn add_to_batch(call: &Call<'_>, body: &[u8]) -> Handled {
         added,
         batch: batch.map(JobBatch::from),
     })
+}
+
+/// The batch that a call in a transaction has reached, if it can be in another partition than the
+/// call's own. That is so if an earlier call has opened it with another priority.
+pub(super) fn reached_batch(
+    call: &Call<'_>,
+    job: &NewMessage<'_>,
+    answer: &PushAnswer,
+) -> Option<Batch> {
+    let BatchRole::Finishes(new) = job.job?.batch.as_deref()? else { return None };
+    if new.other_partitions.is_empty() {
+        return None;
+    }
+    // The transaction has committed, so it gets its response even if the node is stopping now.
+    let batch = call.api().ok()?.batch(call.tenant, new.id)?;
+    (batch.message_id == answer.message_id).then_some(batch)
 }
 
 fn refused(rollback: &Rollback) -> ApiError {

@@ -164,10 +164,18 @@ impl Results {
         json.field("error").null().field("dlq").bool(dead).raw("}");
     }
 
-    fn push(&mut self, item: Option<&NewMessage<'_>>, answer: Option<&PushAnswer>) {
+    fn push(
+        &mut self,
+        call: &Call<'_>,
+        item: Option<&NewMessage<'_>>,
+        answer: Option<&PushAnswer>,
+    ) {
         let (Some(item), Some(answer)) = (item, answer) else { return };
         if item.job.is_some() {
-            super::enqueue::write_result(self.element("enqueue"), item, answer);
+            let batch = super::job_batches::reached_batch(call, item, answer);
+            let partition = batch.as_ref().map_or(item.partition, |it| &it.partition);
+            let placed = NewMessage { partition, ..*item };
+            super::enqueue::write_result(self.element("enqueue"), &placed, answer);
             self.json.raw("}");
             return;
         }

@@ -247,3 +247,15 @@ fn a_call_must_name_the_place_of_its_batch() {
     let urgent = call("a", &json!({"priority": "high"}), json!({"seal": true}));
     assert_eq!(rig.client.post(BATCH, &urgent)["status"], "stored");
 }
+
+#[test]
+fn a_transaction_reports_the_partition_of_a_batch_that_has_another_priority() {
+    let mut rig = with_jobs(&[]);
+    let opened = rig.fill(&json!({}));
+    let sealing = with(finishing(&json!({"seal": true})), &json!({"priority": "high"}));
+    let commit = json!({"operations": [{"type": "enqueue", "jobs": [sealing]}]});
+    let sealed = rig.client.post("/api/v1/transaction", &commit)["results"][0].take();
+    assert_eq!(sealed["status"], "stored");
+    assert_eq!(sealed["messageId"], opened["messageId"]);
+    assert_eq!(sealed["partition"], opened["partition"]);
+}

@@ -207,7 +207,7 @@ impl Asked<'_> {
                 for slot in &self.order {
                     match *slot {
                         Slot::Ack(at) => results.ack(self.ack_ids.get(at).copied(), acks.get(at)),
-                        Slot::Push(at) => results.push(self.items.get(at), pushes.get(at)),
+                        Slot::Push(at) => results.push(call, self.items.get(at), pushes.get(at)),
                     }
                 }
                 let answers = pushes.iter().skip(self.items.len());
