@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use queen_clock::LeaderClock;
+use queen_history::queues::QueueRows;
 use queen_history::{Count, DiskUsage, Gauge, History, Row};
 use queen_host::usage::{processor_us, resident_bytes, virtual_bytes};
 use queen_io::{Disk, RealDisk, SystemClock};
@@ -81,12 +82,19 @@ impl Sampler {
             let late_each = late.checked_div(looks).unwrap_or(0);
             let gauges = [(Gauge::LoopLagUs, late_each), (Gauge::LoopLagMostUs, latest)];
             let minute = minute_at(now.min(period.end - 1));
+            // The rates of queues use the time of the node's row, so both are read before either
+            // is stored. On a busy disk, storing one can take seconds.
+            let mut queue_rows = QueueRows::default();
+            if let Some(queues) = &mut queues {
+                let read = async { queue_rows = queues.take_rows().await };
+                was_suspended |= is_suspended_during(read).await;
+            }
             let took = std::mem::replace(&mut since, Instant::now()).elapsed();
             let row = self.row(&mut before, took, &gauges);
             let keep = async {
                 self.keep(minute, row).await;
-                if let Some(queues) = &mut queues {
-                    queues.keep(minute).await;
+                if let Some(queues) = &queues {
+                    queues.keep(minute, queue_rows).await;
                 }
             };
             was_suspended |= is_suspended_during(keep).await;

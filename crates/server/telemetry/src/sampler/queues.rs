@@ -85,12 +85,16 @@ impl QueueSampler {
         self.counts_applied = self.is_current;
     }
 
-    /// Keeps the rows of a minute.
-    pub(crate) async fn keep(&mut self, minute: u32) {
+    /// Returns what has happened since the last call.
+    pub(crate) async fn take_rows(&mut self) -> QueueRows {
         self.count().await;
         let served = self.stats.queues.take(std::mem::take(&mut self.counted));
         let named = served.into_iter().map(|(tenant, queue, row)| ((tenant.0.0, queue), row));
-        let rows: QueueRows = named.collect();
+        named.collect()
+    }
+
+    /// Keeps the rows of a minute.
+    pub(crate) async fn keep(&self, minute: u32, rows: QueueRows) {
         let history = Arc::clone(&self.history);
         let kept = tokio::task::spawn_blocking(move || history.add(minute, rows)).await;
         if let Ok(Err(error)) = kept {
