@@ -92,6 +92,9 @@ pub struct PopRequest {
     pub follows_write: bool,
     /// Whether it may take jobs of an unordered partition that other leases hold.
     pub shares_partitions: bool,
+    /// Whether it may take several jobs of a line. Each counts as one of its partitions, and an ack
+    /// settles only the job that it names. It does not apply with `commit_on_delivery`.
+    pub separates_jobs: bool,
     /// The ID for its lease, so that the caller can release it without having seen the response.
     /// The pop fails with [`crate::CallError::Forgotten`] if the ID has been used, or if it may
     /// have a lease that the response lacks. The caller should then release it.
@@ -132,6 +135,7 @@ impl PopRequest {
             per_partition: None,
             follows_write: false,
             shares_partitions: false,
+            separates_jobs: false,
             lease: None,
             may_wait: false,
             takes_spares: false,

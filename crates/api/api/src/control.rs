@@ -1,6 +1,6 @@
 //! Requests with which an operator explains and changes deliveries, and their results.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use queen_model::{Failure, PauseScope};
@@ -218,15 +218,25 @@ pub struct LeaseRelease {
     pub lease: Uuid,
     /// Only partitions that this filter allows are released.
     pub filter: Option<Arc<dyn PartitionFilter>>,
-    /// If set, the lease keeps all partitions but these.
+    /// If set, the lease keeps all but these partitions and `jobs`.
     pub partitions: Option<BTreeSet<PartitionId>>,
-    /// For each partition in which a handler was interrupted, the last message that had started.
-    pub started: BTreeMap<PartitionId, Offset>,
+    /// Single jobs of lines, which a pop has taken separately.
+    pub jobs: BTreeSet<(PartitionId, Offset)>,
+    /// For each partition in which a handler was interrupted, the last message that had started. Of
+    /// separate jobs, it has each one that had started.
+    pub started: BTreeSet<(PartitionId, Offset)>,
 }
 
 impl LeaseRelease {
     /// Releases every partition of the lease.
     pub fn new(tenant: Tenant, lease: Uuid) -> Self {
-        Self { tenant, lease, filter: None, partitions: None, started: BTreeMap::new() }
+        Self {
+            tenant,
+            lease,
+            filter: None,
+            partitions: None,
+            jobs: BTreeSet::new(),
+            started: BTreeSet::new(),
+        }
     }
 }

@@ -67,8 +67,9 @@ pub struct Renewed {
     pub extended: Extended,
     /// The cancelled messages that are not acknowledged, each with the ID and the name of its partition.
     pub cancelled: Vec<(PartitionId, Arc<str>, Offset)>,
-    /// The ID and the name of each partition that was extended.
-    pub held: Vec<(PartitionId, Arc<str>)>,
+    /// The ID and the name of each partition that was extended. A line is listed once for each job
+    /// that is leased separately, with the offset of that job.
+    pub held: Vec<(PartitionId, Arc<str>, Option<Offset>)>,
 }
 
 impl From<Extended> for Renewed {

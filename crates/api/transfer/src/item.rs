@@ -149,6 +149,7 @@ impl Item {
             conflates: self.conflates,
             expires: self.job().has_expiry(),
             priority: self.priority.as_deref().and_then(Priority::named).unwrap_or_default(),
+            ..PartitionTraits::default()
         }
     }
 

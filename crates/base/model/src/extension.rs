@@ -21,8 +21,9 @@
 //! | 0x81c0 | time i64, step i64, lead i64; version 12 |
 //! | 0x81c1 | partition u64, group, changes (see `span.rs`); version 12 |
 //! | 0x81d0 | partition u64; version 14 |
-//! | 0x81e0 | partition u64, traits u8; version 15 |
+//! | 0x81e0 | partition u64, traits u8; version 15, or 16 for a line or `sets_level` |
 //! | 0x81e1 to 0x81e5 | see `batch.rs`; version 15 |
+//! | 0x81f0 | partition u64, kind; version 16 |
 
 use std::sync::Arc;
 
@@ -56,6 +57,7 @@ const CANCELLED: u16 = 0x8183;
 const PURGED: u16 = 0x8190;
 const READ_BY_OFFSET: u16 = 0x81d0;
 const TRAITS: u16 = 0x81e0;
+const KIND: u16 = 0x81f0;
 const PREFIX_PAUSE: u16 = 0x8191;
 const CLOCK_DOUBT: u16 = 0x81c0;
 const CURSOR_SPANS: u16 = 0x81c1;
@@ -195,6 +197,14 @@ pub enum ExtensionEffect {
         /// Those of its new messages.
         traits: PartitionTraits,
     },
+    /// Gives a partition the kind of its jobs, unless it has one. A new name gets a number in the
+    /// partition's queue, if that has room for it. Needs cluster version 16.
+    Kind {
+        /// The partition.
+        id: PartitionId,
+        /// The name of the kind.
+        name: Arc<str>,
+    },
     /// Changes a batch of jobs. Needs cluster version 15.
     Batch(Box<BatchEffect>),
     /// Begins, changes or ends a period in which entry time may be behind the real time. Needs
@@ -274,6 +284,7 @@ impl ExtensionEffect {
             | Self::Purged { id }
             | Self::ReadByOffset { id }
             | Self::Traits { id, .. }
+            | Self::Kind { id, .. }
             | Self::Transaction(_, TransactionEffect::Append { id, .. }) => {
                 EffectOwner::of_partition(*id)
             }
@@ -309,6 +320,7 @@ impl ExtensionEffect {
             Self::Purged { .. } => "purge",
             Self::ReadByOffset { .. } => "read by offset",
             Self::Traits { .. } => "partition traits",
+            Self::Kind { .. } => "kind of a partition",
             Self::Batch(_) => "batch",
             Self::ClockDoubt { .. } => "doubted clock",
             Self::CursorSpans { .. } => "spans of a cursor",
@@ -336,6 +348,7 @@ impl ExtensionEffect {
             Self::Purged { .. } => PURGED,
             Self::ReadByOffset { .. } => READ_BY_OFFSET,
             Self::Traits { .. } => TRAITS,
+            Self::Kind { .. } => KIND,
             Self::Batch(effect) => effect.kind(),
             Self::ClockDoubt { .. } => CLOCK_DOUBT,
             Self::CursorSpans { .. } => CURSOR_SPANS,
@@ -402,6 +415,10 @@ impl ExtensionEffect {
             Self::Traits { id, traits } => {
                 out.put_u64(id.0);
                 out.push(traits.to_byte());
+            }
+            Self::Kind { id, name } => {
+                out.put_u64(id.0);
+                out.put_text(name);
             }
             Self::ClockDoubt { now, step_us, lead_us } => {
                 out.put_i64(now.0);
@@ -487,6 +504,10 @@ impl ExtensionEffect {
             TRAITS => Self::Traits {
                 id: PartitionId(body.u64("partition id")?),
                 traits: PartitionTraits::take(body)?,
+            },
+            KIND => Self::Kind {
+                id: PartitionId(body.u64("partition id")?),
+                name: body.text("kind")?.into(),
             },
             batch::OPEN..=batch::REMOVE => Self::Batch(Box::new(BatchEffect::decode(kind, body)?)),
             READ_BY_OFFSET => Self::ReadByOffset { id: PartitionId(body.u64("partition id")?) },

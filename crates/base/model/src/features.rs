@@ -35,6 +35,10 @@ pub enum Feature {
     WholePartNames,
     /// The header that says how late a job's timer has fired, which a replay must remove.
     LateJobs,
+    /// Lines, with their traits and the kinds of their queue, and the traits that set a normal level.
+    Lines,
+    /// The stored rows that each have a block of a cursor's spans.
+    SpanBlocks,
 }
 
 impl Feature {
@@ -47,7 +51,7 @@ impl Feature {
             Self::LeasedCancels | Self::LinkedClusters => 10,
             Self::RewoundCancels => 12,
             Self::Jobs => 15,
-            Self::WholePartNames | Self::LateJobs => 16,
+            Self::WholePartNames | Self::LateJobs | Self::Lines | Self::SpanBlocks => 16,
         }
     }
 }

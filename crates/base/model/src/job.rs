@@ -3,6 +3,7 @@
 use queen_record::headers::HeaderBlock;
 
 use crate::codec::{DecodeError, Take};
+use crate::partition_name::{KEY_PARTITIONS, KEYLESS_PARTITIONS};
 
 /// How urgent a job is among those of its customer. The numbers are stored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -35,9 +36,20 @@ impl Priority {
     }
 
     /// The level with this number.
+    #[inline]
     pub fn numbered(number: u8) -> Option<Self> {
         Self::ALL.get(usize::from(number)).copied()
     }
+}
+
+/// Whose jobs a line has. A line is the one partition with the unordered jobs of a customer, a kind
+/// and a level.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Line {
+    /// Those of one customer.
+    OfCustomer,
+    /// Those without a customer key. They are not one customer.
+    Keyless,
 }
 
 /// Properties that an enqueue gives to a partition. They last as long as the partition.
@@ -49,6 +61,11 @@ pub struct PartitionTraits {
     pub expires: bool,
     /// The level of its jobs.
     pub priority: Priority,
+    /// Set if it is a line. Needs [`crate::Feature::Lines`].
+    pub line: Option<Line>,
+    /// Whether `priority` replaces the partition's level even if it is the normal one. Only new
+    /// messages have this, and never a partition. Needs [`crate::Feature::Lines`].
+    pub sets_level: bool,
 }
 
 impl PartitionTraits {
@@ -56,23 +73,67 @@ impl PartitionTraits {
     /// unique job takes the level of its newest job.
     #[must_use]
     pub fn with(self, newer: Self) -> Self {
-        let sets_level = newer.conflates || newer.priority != Priority::Normal;
+        let sets_level = newer.sets_level || newer.conflates || newer.priority != Priority::Normal;
         Self {
             conflates: self.conflates || newer.conflates,
             expires: self.expires || newer.expires,
             priority: if sets_level { newer.priority } else { self.priority },
+            line: self.line.or(newer.line),
+            sets_level: self.sets_level || newer.sets_level,
         }
     }
 
-    /// The stored form: bit 0 is `conflates`, bit 1 `expires`, and the next two are the level.
+    /// Whether the partition is a line.
+    #[inline]
+    pub fn is_line(self) -> bool {
+        self.line.is_some()
+    }
+
+    /// The factor of each bound that applies to one partition. A line has the bounds of all the
+    /// spread partitions that would otherwise hold its jobs.
+    #[inline]
+    pub fn width(self) -> u32 {
+        match self.line {
+            None => 1,
+            Some(Line::OfCustomer) => KEY_PARTITIONS,
+            Some(Line::Keyless) => KEYLESS_PARTITIONS,
+        }
+    }
+
+    /// The stored form. From the lowest bit on, it has `conflates`, `expires`, two bits for the
+    /// level, two for the line, and `sets_level`.
     pub fn to_byte(self) -> u8 {
-        u8::from(self.conflates) | u8::from(self.expires) << 1 | (self.priority as u8) << 2
+        let line = match self.line {
+            None => 0,
+            Some(Line::OfCustomer) => 1,
+            Some(Line::Keyless) => 2,
+        };
+        u8::from(self.conflates)
+            | u8::from(self.expires) << 1
+            | (self.priority as u8) << 2
+            | line << 4
+            | u8::from(self.sets_level) << 6
     }
 
     /// `None` if the byte has a trait that this build does not know.
     pub fn from_byte(byte: u8) -> Option<Self> {
-        let priority = Priority::numbered(byte >> 2)?;
-        Some(Self { conflates: byte & 1 != 0, expires: byte & 2 != 0, priority })
+        Some(Self::from_known_byte(byte)).filter(|traits| traits.to_byte() == byte)
+    }
+
+    /// Reads a result of [`PartitionTraits::to_byte`].
+    #[inline]
+    pub fn from_known_byte(byte: u8) -> Self {
+        Self {
+            conflates: byte & 1 != 0,
+            expires: byte & 2 != 0,
+            priority: Priority::numbered(byte >> 2 & 3).unwrap_or_default(),
+            line: match byte >> 4 & 3 {
+                0 => None,
+                1 => Some(Line::OfCustomer),
+                _ => Some(Line::Keyless),
+            },
+            sets_level: byte & 64 != 0,
+        }
     }
 
     pub(crate) fn take(body: &mut Take<'_>) -> Result<Self, DecodeError> {

@@ -70,7 +70,7 @@ pub use failure::{FailedRange, Failure, FailureCounts, Failures};
 pub use features::{Feature, Features};
 pub use filter::{Evaluated, FilterSet};
 pub use flag::{Flag, Flags};
-pub use job::{Expiry, PartitionTraits, Priority, celery_task_of};
+pub use job::{Expiry, Line, PartitionTraits, Priority, celery_task_of};
 pub use letter::{MessageMetadata, PassReason, PassedRange, SharedCopy};
 pub use limits_patch::{LimitField, LimitsPatch};
 pub use link::{LINK_VERSION, Link, LinkEffect, LinkRole, LogPosition};

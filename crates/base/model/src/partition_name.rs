@@ -2,29 +2,39 @@
 //!
 //! | name | partition |
 //! | --- | --- |
-//! | `spread-N` | Unordered jobs. `N` follows from the job's ID, plus a million for each level. |
+//! | `spread-LEVEL-KIND` | A line: the unordered jobs of one kind at one level. |
+//! | `spread-N` | Unordered plain messages, and jobs from before cluster version 16. `N` follows from the job's ID, plus a million for each level. |
 //! | `spread-one-HASH` | The jobs of one unique or debounce name, or one failure job. |
 //! | `spread-schedule-HASH` | The jobs of one schedule at the normal level. |
 //! | `spread-schedule-high-HASH`, `spread-schedule-low-HASH` | The same at another level. |
 //!
 //! A customer key and the queue's separator can precede each of them. Stored jobs have these names,
 //! and the libraries derive `spread-N` too, so they must not change.
+//!
+//! An application may have chosen a name that looks like that of a line. Only the partition's trait
+//! says whether it is one.
 
 #[cfg(test)]
 mod tests;
 
+use std::borrow::Cow;
 use std::fmt::Display;
+
+use queen_record::hash::tx_hash;
 
 use crate::{Priority, Refusal};
 
 /// What the number of each level adds to the number of a spread partition.
 const LEVEL_STEP: u32 = 1_000_000;
 /// The spread partitions of one customer key.
-const KEY_PARTITIONS: u32 = 64;
+pub(crate) const KEY_PARTITIONS: u32 = 64;
 /// The spread partitions of the jobs without a key.
-const KEYLESS_PARTITIONS: u32 = 1024;
+pub(crate) const KEYLESS_PARTITIONS: u32 = 1024;
 /// The hexadecimal digits of a hash.
 const HASH_DIGITS: usize = 32;
+
+/// The name of a line has the hash of a kind that takes more bytes than this.
+const KIND_BYTES_MAX: usize = 96;
 
 const SPREAD: &str = "spread-";
 const ONE: &str = "spread-one-";
@@ -69,6 +79,12 @@ impl<'a> PartitionName<'a> {
         prefix.before_chosen(SPREAD, &number_at((hash ^ hash >> 16) % count, level).to_string())
     }
 
+    /// The line of a kind at one level.
+    pub fn line(prefix: KeyPrefix<'_>, kind: &str, level: Priority) -> String {
+        let KeyPrefix { key, separator } = prefix;
+        [key, separator, SPREAD, level.name(), "-", &escaped_kind(kind)].concat()
+    }
+
     /// The partition of the unique name, debounce name or failure job that has this hash.
     pub fn of_one(prefix: KeyPrefix<'_>, hash: u128) -> String {
         prefix.before_chosen(ONE, &format!("{hash:032x}"))
@@ -95,6 +111,23 @@ impl<'a> PartitionName<'a> {
         self.spread_prefix().is_some()
     }
 
+    /// For `spread-N` or `KEY/spread-N`, the text before `spread-` as a prefix.
+    pub fn prefix_of_spread(self) -> Option<KeyPrefix<'a>> {
+        let key = self.spread_prefix()?.strip_suffix('/');
+        Some(key.map(|key| KeyPrefix { key, separator: "/" }).unwrap_or_default())
+    }
+
+    /// Whether it has the form of a line's name, under any separator.
+    pub fn looks_like_line(self) -> bool {
+        self.line_fields().is_some()
+    }
+
+    /// If it has the form of a line's name, the text before `spread-`. That is the customer key
+    /// with its separator.
+    pub fn prefix_of_line(self) -> Option<&'a str> {
+        self.line_fields().map(|(prefix, _)| prefix)
+    }
+
     /// Whether it is `spread-N`, without a key.
     pub fn is_keyless_spread(self) -> bool {
         self.spread_prefix() == Some("")
@@ -111,9 +144,12 @@ impl<'a> PartitionName<'a> {
         prefix_of_spread_stem(self.without_number()).is_some()
     }
 
-    /// The partition that has the same jobs at this level. `None` unless the name has a
-    /// [`PartitionName::stem`] and a number, so the queue may have any separator.
+    /// The partition that has the same jobs at this level. `None` unless the name is like that of
+    /// a line, or has a [`PartitionName::stem`] and a number. The queue may have any separator.
     pub fn at_level(self, level: Priority) -> Option<String> {
+        if let Some((prefix, kind)) = self.line_fields() {
+            return Some([prefix, SPREAD, level.name(), "-", kind].concat());
+        }
         let stem = self.stem()?;
         let number: u32 = self.0.get(stem.len()..)?.parse().ok()?;
         Some(format!("{stem}{}", number_at(number, level)))
@@ -156,6 +192,14 @@ impl<'a> PartitionName<'a> {
         ))
     }
 
+    /// For a line, the text before `spread-`, and the escaped kind.
+    fn line_fields(self) -> Option<(&'a str, &'a str)> {
+        let (prefix, rest) = self.0.rsplit_once(SPREAD)?;
+        let (level, kind) = rest.split_once('-')?;
+        let is_line = Priority::named(level).is_some() && !kind.is_empty() && !kind.contains('/');
+        is_line.then_some((prefix, kind))
+    }
+
     fn without_number(self) -> &'a str {
         self.0.trim_end_matches(|it: char| it.is_ascii_digit())
     }
@@ -174,6 +218,23 @@ impl<'a> PartitionName<'a> {
         let prefix = STEMS.iter().find_map(|it| stem.strip_suffix(it))?;
         hash.bytes().all(|it| matches!(it, b'0'..=b'9' | b'a'..=b'f')).then_some(prefix)
     }
+}
+
+/// A kind as the name of its line has it. The result contains no `spread-`, and no punctuation that
+/// a grant or a usual separator gives a meaning. Two kinds have the same only if their hashes do.
+fn escaped_kind(kind: &str) -> Cow<'_, str> {
+    let is_kept = |it: char| !it.is_ascii() || it.is_ascii_alphanumeric() || "._-".contains(it);
+    let mut escaped = Cow::Borrowed(kind);
+    if !kind.chars().all(is_kept) || kind.contains(SPREAD) {
+        let escape = |it: char| {
+            if is_kept(it) { it.to_string() } else { format!("%{:02X}", u32::from(it)) }
+        };
+        escaped = kind.chars().map(escape).collect::<String>().replace(SPREAD, "spread%2D").into();
+    }
+    if escaped.len() > KIND_BYTES_MAX {
+        escaped = format!("~{:032x}", u128::from_le_bytes(tx_hash(kind).0)).into();
+    }
+    escaped
 }
 
 /// For `spread-`, an empty text. For `KEY/spread-`, the key and its slash.
@@ -202,7 +263,8 @@ impl<'a> Whereabouts<'a> {
     pub fn of(partition: &'a str) -> Self {
         let (key, last) = partition.rsplit_once('/').unwrap_or(("", partition));
         let last = PartitionName::new(last);
-        if !last.is_spread() && last.kept_prefix() != Some("") {
+        let prefix = last.prefix_of_line().or_else(|| last.kept_prefix());
+        if !last.is_spread() && prefix != Some("") {
             Self::Partition(partition)
         } else if key.is_empty() {
             Self::Anywhere

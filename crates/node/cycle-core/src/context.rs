@@ -12,7 +12,7 @@ use queen_planner_ingest::draft::Stamp;
 use queen_planner_ingest::kv::KvOverlay;
 use queen_planner_ingest::overlay::Overlay;
 use queen_planner_ingest::push::IdOrder;
-use queen_record::ids::EntryIndex;
+use queen_record::ids::{EntryIndex, Offset};
 use queen_state::State;
 use queen_tallies::Tallies;
 
@@ -139,7 +139,9 @@ impl Context {
         for effect in &entry.effects {
             match effect {
                 Effect::Append(append) => self.engine.appended(state, append.id),
-                Effect::Watermark(marks) => self.engine.messages_removed(state, marks.id),
+                Effect::Watermark(marks) => {
+                    self.engine.messages_removed(state, marks.id, &(Offset(0)..marks.log_start));
+                }
                 Effect::Delivery(DeliveryEffect::QueueRetry { tenant, queue, options }) => {
                     self.engine.order_applied(*tenant, queue, options.unordered_spread);
                 }
@@ -153,8 +155,8 @@ impl Context {
                     {
                         self.engine.level_applied(state, *id);
                     }
-                    ExtensionEffect::Cancelled { id, .. } => {
-                        self.engine.messages_removed(state, *id);
+                    ExtensionEffect::Cancelled { id, offset, .. } => {
+                        self.engine.messages_removed(state, *id, &(*offset..Offset(offset.0 + 1)));
                         self.engine.appended(state, *id);
                     }
                     ExtensionEffect::ClockDoubt { step_us: 1.., .. } => {

@@ -34,7 +34,7 @@ pub fn apply(
     is_leased: bool,
 ) -> Expiries {
     let (state, mut found) = (round.state, Expiries::default());
-    let Some(row) = state.partition(partition).filter(|row| row.traits.expires) else {
+    let Some(row) = state.partition(partition).filter(|row| row.traits().expires) else {
         return found;
     };
     let (_, _, name) = round.engine.names(group);

@@ -50,14 +50,21 @@ fn place(round: &Round<'_>, letter: &DlqInsert) -> Option<(String, PartitionTrai
     if is_erased {
         return None;
     }
-    if !queue.group(&letter.group).map_or(row.traits.conflates, |it| it.conflates_in(row)) {
-        return Some((name.to_owned(), row.traits));
+    if !queue.group(&letter.group).map_or(row.traits().conflates, |it| it.conflates_in(row)) {
+        return Some((name.to_owned(), row.traits()));
     }
     // There, it would replace a newer job, or be replaced by one.
     let separator = state.key_rule(queue).separator;
     let prefix = separator.as_deref().map(|it| PartitionName::new(name).key_prefix(it));
     let own = PartitionName::of_one(prefix.unwrap_or_default(), u128::from_le_bytes(letter.id.0));
-    Some((own, PartitionTraits { conflates: true, expires: false, priority: row.traits.priority }))
+    Some((
+        own,
+        PartitionTraits {
+            conflates: true,
+            priority: row.traits().priority,
+            ..PartitionTraits::default()
+        },
+    ))
 }
 
 /// The failed job's own headers, and what the broker says about its failure.

@@ -15,7 +15,7 @@ use queen_api::{CallError, Chosen, PopRequest, PopTarget, QuietClaimed, Subscrib
 use queen_cycle_core::{PopGranted, Ready, Reply, Round, Table};
 use queen_model::Preset;
 use queen_planner::consume::Engine;
-use queen_planner::consume::{EngineGroup, NextPop};
+use queen_planner::consume::{ClaimRequest, Claimant, EngineGroup, NextPop};
 use queen_planner_ingest::catalog::GroupTerms;
 use queen_planner_ingest::consume::Start;
 use queen_record::ids::Tenant;
@@ -105,6 +105,15 @@ impl PendingPop {
     fn slots(&self) -> u32 {
         let PopRequest { partitions, batch, .. } = self.request;
         partitions.unwrap_or(1).min(batch.unwrap_or(u32::MAX))
+    }
+
+    /// Adds the optional parts of its request to what it asks of the engine.
+    fn claimant<'r>(&self, asked: &'r ClaimRequest) -> Claimant<'r> {
+        let request = &self.request;
+        asked
+            .sharing_partitions(request.shares_partitions)
+            .with_unordered_max(self.per_unordered)
+            .separating_jobs(request.separates_jobs && !request.commit_on_delivery)
     }
 
     /// How it registers its group.

@@ -7,7 +7,7 @@ use queen_model::{OnRetriesExhausted, RetryState};
 use queen_planner::consume::{AckQuestion, DeadMessage, Exhausted, Expired, FILED_FROM_AT_ONCE};
 use queen_planner_ingest::overlay::QueueView;
 use queen_record::ids::{Micros, Offset, PartitionId};
-use queen_state::State;
+use queen_state::{Partition, State};
 
 /// Log lines about single partitions in one second, at most.
 const LINES_PER_SECOND: u32 = 10;
@@ -114,7 +114,10 @@ impl Retries {
                 let filed = messages.into_iter().map(|it| {
                     round.engine.dead_letter_expired(state, &mut round.draft, expired, it)
                 });
-                let jobs = filed.take_while(|is_filed| *is_filed).count();
+                // Only in a line can a job be given up without those before it.
+                let is_line = state.partition(expired.partition).is_some_and(Partition::is_line);
+                let jobs =
+                    filed.take_while(|is_filed| *is_filed || is_line).filter(|it| *it).count();
                 tracing::debug!(queue, group = &*expired.group, jobs, "jobs have expired");
             }
         }

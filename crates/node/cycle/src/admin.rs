@@ -163,7 +163,7 @@ pub(super) fn extend(
         let name = |id| Some(state.partition_name(state.partition(id)?).into());
         answer.extended = Extended { renewed, expires };
         answer.cancelled = cancelled.filter_map(|(id, at)| Some((id, name(id)?, at))).collect();
-        answer.held = held.filter_map(|id| Some((id, name(id)?))).collect();
+        answer.held = held.filter_map(|(id, job)| Some((id, name(id)?, job))).collect();
     }
     round.respond_after_entry(reply, Ok(answer));
 }

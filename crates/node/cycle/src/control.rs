@@ -6,6 +6,7 @@ use queen_cycle_core::{Reply, Round, Table};
 use queen_lookup::{Known, Lookup, LookupError};
 use queen_model::{ExtensionEffect, PauseScope, Refusal};
 use queen_ops::consume::{NotUnblocked, UnblockAction};
+use queen_planner::consume::Release;
 use queen_planner::consume::{AckQuestion, DeadMessage, EngineGroup};
 use queen_planner_ingest::draft::Route;
 use queen_planner_ingest::limits::check_names;
@@ -234,9 +235,9 @@ pub(super) fn release_lease(round: &mut Round<'_>, request: &LeaseRelease, reply
     };
     let (lease, partitions) = ((request.tenant, request.lease), request.partitions.as_ref());
     let mut started = request.started.clone();
-    started.retain(|id, offset| !has_checkpoint(round, lease, (*id, *offset)));
-    let released =
-        round.engine.release_partitions(round.state, lease, partitions, &started, is_allowed);
+    started.retain(|job| !has_checkpoint(round, lease, *job));
+    let release = Release { partitions, jobs: &request.jobs, started: &started };
+    let released = round.engine.release_partitions(round.state, lease, release, is_allowed);
     round.respond_after_entry(reply, Ok(released));
 }
 

@@ -36,6 +36,8 @@ use queen_state::{Partition, State};
 
 pub use claims::{ClaimAnswer, ClaimLookup, ClaimRead, ClaimRoom, Weight};
 
+/// The offsets that a backward search for hashes covers first.
+const FIRST_STEP: u64 = 4096;
 /// Bytes of messages that are read at once to be filed as dead letters.
 const FILED_AT_ONCE: usize = 8 * 1024 * 1024;
 
@@ -283,10 +285,14 @@ impl Reader {
             Lookup::Claims { pop, claims, room } => {
                 Found::Claims { pop, reads: self.claims(&claims, room) }
             }
-            Lookup::Ack { ack, of, question: AckQuestion::Offsets { route, hashes, from, to } } => {
+            Lookup::Ack {
+                ack,
+                of,
+                question: AckQuestion::Offsets { route, hashes, from, to, is_newest_enough },
+            } => {
                 let log = self.log(route, of.partition);
                 let range = from..Offset(to.0.saturating_add(1));
-                let offsets = self.offsets(log, of.partition, hashes, range);
+                let offsets = self.offsets((log, of.partition), hashes, range, is_newest_enough);
                 Found::Offsets { ack, of, offsets }
             }
             Lookup::Ack { ack, of, question: AckQuestion::Messages { route, offsets } } => {
@@ -298,19 +304,28 @@ impl Reader {
         Answer { found, metadata }
     }
 
+    /// With `is_newest_enough`, it searches backwards in steps, until it has found every hash.
     fn offsets(
         &self,
-        log: LogId,
-        partition: PartitionId,
+        (log, partition): (LogId, PartitionId),
         hashes: Vec<TxHash>,
-        range: Range<Offset>,
+        mut range: Range<Offset>,
+        is_newest_enough: bool,
     ) -> Result<Vec<(TxHash, Vec<Offset>)>, LookupError> {
         let mut found: Table<TxHash, Vec<Offset>> =
             hashes.into_iter().map(|hash| (hash, Vec::new())).collect();
-        let is_asked = |hash: &TxHash| found.contains_key(hash);
-        for hit in self.qlog.find_hashes(log, partition, is_asked, &[EVERYWHERE], range)? {
-            found.entry(hit.hash).or_default().push(hit.offset);
+        let mut step = if is_newest_enough { FIRST_STEP } else { u64::MAX };
+        while !range.is_empty() && found.values().any(Vec::is_empty) {
+            let from = Offset(range.end.0.saturating_sub(step)).max(range.start);
+            let is_asked = |hash: &TxHash| found.contains_key(hash);
+            for hit in
+                self.qlog.find_hashes(log, partition, is_asked, &[EVERYWHERE], from..range.end)?
+            {
+                found.entry(hit.hash).or_default().push(hit.offset);
+            }
+            (range.end, step) = (from, step.saturating_mul(4));
         }
+        found.values_mut().for_each(|offsets| offsets.sort_unstable());
         Ok(found.into_iter().collect())
     }
 

@@ -98,7 +98,7 @@ pub fn expired_jobs(
 ) -> Result<u64, ReadError> {
     let mut count = 0;
     for id in queue.partitions() {
-        let Some(row) = state.partition(id).filter(|row| row.traits.expires) else { continue };
+        let Some(row) = state.partition(id).filter(|row| row.traits().expires) else { continue };
         let done = queue.groups().filter_map(|group| state.done_by(queue, group, (id, row))).min();
         let mut next = Offset((done.unwrap_or(-1) + 1).cast_unsigned());
         while let from = state.next_stored(id, next)

@@ -95,7 +95,7 @@ fn replaced_by(
     range: std::ops::Range<Offset>,
     now: Micros,
 ) -> Vec<Offset> {
-    let Some(row) = state.partition(id).filter(|row| row.traits.conflates) else {
+    let Some(row) = state.partition(id).filter(|row| row.traits().conflates) else {
         return Vec::new();
     };
     let Some(queue) = state.queue_by_number(row.queue) else { return Vec::new() };

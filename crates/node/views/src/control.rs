@@ -130,14 +130,15 @@ pub fn is_suspect(
 #[inline]
 pub fn is_unordered(views: &Views, group: &str, (id, name): (PartitionId, &str)) -> bool {
     // The name spares most pops the lock.
-    PartitionName::new(name).is_spread() && {
+    let name = PartitionName::new(name);
+    (name.is_spread() || name.looks_like_line()) && {
         let state = views.state.read();
         state.partition(id).is_some_and(|row| {
             let spans = || {
                 state.progress().spans(id, state.queue_by_number(row.queue)?.group(group)?.number)
             };
             state.is_unordered(group, row)
-                || state.progress().has_spans() && spans().is_some_and(|it| !it.open().is_empty())
+                || state.progress().has_spans() && spans().is_some_and(|it| it.count() > 0)
         })
     }
 }

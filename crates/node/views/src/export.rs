@@ -394,7 +394,10 @@ impl Page<'_> {
                 addressed.map(|(_, group)| group.to_string()),
                 state.progress().is_superseded_copy(source.id, offset),
                 (
-                    state.partition(source.id).map(|row| row.traits).unwrap_or_default(),
+                    state
+                        .partition(source.id)
+                        .map(queen_state::Partition::traits)
+                        .unwrap_or_default(),
                     batches::standing(&state, (source.id, offset), message.headers.block()),
                 ),
                 groups::settled_by(&state, source, offset),

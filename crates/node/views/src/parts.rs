@@ -84,7 +84,8 @@ impl<'s> CursorPart<'s> {
 /// All parts of one cursor at one time.
 pub struct CursorParts<'s> {
     log: GroupLog<'s>,
-    spans: &'s [(Offset, Cursor)],
+    /// Set only if it has any.
+    spans: Option<&'s Spans>,
     /// A delivery from before `unorderedSpread` was set. The next pop makes it a span.
     unconverted: Option<CursorPart<'s>>,
     /// The jobs before its failed one, which then wait no longer.
@@ -108,7 +109,8 @@ impl<'s> CursorParts<'s> {
         let log = state.group_log(group, (id, row));
         let cursor = number.and_then(|number| state.cursor(id, number));
         let spans = number.and_then(|number| state.progress().spans(id, number));
-        let is_unordered = queue.options.unordered_spread && state.is_unordered(group, row);
+        let is_unordered =
+            (queue.options.unordered_spread || row.is_line()) && state.is_unordered(group, row);
         let mut progress = log.progress(cursor, done);
         progress.wanted = spans.map_or(progress.wanted, Spans::frontier);
         let mut head = CursorPart {
@@ -135,7 +137,7 @@ impl<'s> CursorParts<'s> {
             head.progress = log.progress(None, cut.0.cast_signed() - 1);
             head.progress.window_end = progress.window_end;
         }
-        let spans = spans.map_or(&[][..], Spans::open);
+        let spans = spans.filter(|spans| spans.count() > 0);
         Self { log, spans, unconverted, freed, head, is_unordered, now }
     }
 
@@ -151,7 +153,7 @@ impl<'s> CursorParts<'s> {
 
     /// Whether the partition has one lease at most.
     pub(crate) fn is_ordered(&self) -> bool {
-        !self.is_unordered && self.spans.is_empty()
+        !self.is_unordered && self.spans.is_none()
     }
 
     pub(crate) fn head(&self) -> &CursorPart<'s> {
@@ -160,15 +162,18 @@ impl<'s> CursorParts<'s> {
 
     /// By offset.
     pub(crate) fn iter(&self) -> impl Iterator<Item = CursorPart<'s>> {
-        let spans = self.spans.iter().zip(self.log.parts(None, -1));
-        let (mut parking, now) = (Parking::default(), self.now);
-        let spans = spans.map(move |((_, span), (log, progress))| CursorPart {
-            is_parked: parking.parks(&progress, log.first(progress.wanted), now),
-            log,
-            progress,
-            cursor: Some(span),
-            verdict: None,
-            is_head: false,
+        let (mut parking, log, now) = (Parking::new(self.log.bounds()), self.log, self.now);
+        let spans = self.spans.into_iter().flat_map(Spans::open).map(move |(end, span)| {
+            let (log, progress) = log.span(end, span);
+            let is_parked = parking.parks(&progress, log.first(progress.wanted), now);
+            CursorPart {
+                log,
+                progress,
+                cursor: Some(span),
+                is_head: false,
+                is_parked,
+                verdict: None,
+            }
         });
         spans.chain(self.freed).chain(self.unconverted).chain([self.head])
     }
@@ -200,7 +205,7 @@ impl<'s> CursorParts<'s> {
 
     /// Why the partition starts no new job.
     pub fn stop(&self) -> Option<Stop> {
-        if self.spans.is_empty() { None } else { self.intake().stop(self.is_unordered) }
+        if self.spans.is_none() { None } else { self.intake().stop(self.is_unordered) }
     }
 
     pub(crate) fn open_jobs(&self) -> OpenJobs {

@@ -187,8 +187,8 @@ fn newest_completed(at: At<'_>, group: &Group, now: Micros) -> Option<Offset> {
     let passed = state.progress().passed(id, group.number);
     let retained = |it: i64| u64::try_from(it).ok().map(Offset).filter(|it| *it >= row.log_start());
     let mut offset = retained(crate::parts::last_claimed(at, group, done).min(row.last_offset))?;
-    let spans = state.progress().spans(id, group.number).map_or(&[][..], |spans| spans.open());
-    let mut spans = spans.iter().rev().peekable();
+    let spans = state.progress().spans(id, group.number);
+    let mut spans = spans.into_iter().flat_map(queen_state::Spans::open).rev().peekable();
     for _ in 0..PROBES_MAX {
         // Open jobs use up no probe.
         while let Some((_, span)) = spans.next_if(|(end, _)| *end > offset) {

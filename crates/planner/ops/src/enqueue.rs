@@ -238,6 +238,7 @@ impl NewJob<'_> {
                 conflates: has_name && self.partition.is_none(),
                 expires: self.expires,
                 priority: self.priority,
+                ..PartitionTraits::default()
             },
             batch: None,
             timer,

@@ -59,4 +59,13 @@ pub struct Claim {
     pub messages_max: u32,
     /// Only messages appended at or before this time may be delivered.
     pub deliver_until: Option<Micros>,
+    /// Whether each of its jobs has a span of its own, and takes one slot of the pop.
+    pub is_separate: bool,
+}
+
+impl Claim {
+    /// How many of the partitions that its pop has asked for it stands for.
+    pub fn slots(&self) -> u32 {
+        if self.is_separate { self.messages_max } else { 1 }
+    }
 }

@@ -346,7 +346,7 @@ impl PushContext<'_> {
         } else {
             let (queue, id) = self.place(draft, part, queue, partition);
             if part.traits != PartitionTraits::default() {
-                self.add_traits(draft, &queue, id, part.traits);
+                self.add_traits(draft, &queue, id, part);
             }
             self.append(draft, part, &queue, id, &survivors)
         };

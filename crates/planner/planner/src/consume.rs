@@ -26,6 +26,7 @@
 //! - E3: a part stays loaded until all of its rows are applied. Until then the state is behind it.
 //! - E4: in an unordered partition, a cursor has a part for each span besides its *head*. They are
 //!   loaded and written together, and the partition is listed if any of them may be ready.
+//!   A cursor with many spans stays loaded until it has been unused for a while.
 
 mod claiming;
 mod cursors;
@@ -47,10 +48,10 @@ use queen_scheduler::{PartKey, PerGroup};
 use queen_state::{NO_END, Queue, State};
 
 pub use claiming::{ClaimRequest, Claimant, Delivered, Grant, LeaseTerms, Taken};
-use cursors::{CursorParts, Cursors, Ends, Isolation, Part, Reservation};
+use cursors::{CursorParts, Cursors, Ends, Free, Isolation, Part, Reservation};
 pub use cursors::{LeaseSet, Place, add_passed};
-pub use engine::Hold;
 pub use engine::{Engine, EngineStats, GroupLoad};
+pub use engine::{Hold, Release};
 use groups::{GroupName, GroupSet, Groups};
 pub use holds::Passes;
 pub use limiter::SchedulerBytes;

@@ -43,7 +43,7 @@ impl RetentionTerms {
         options: &QueueOptions,
         now: Micros,
     ) -> Option<Micros> {
-        let window_s = row.traits.conflates.then(|| window_s(options, self.hash_window_min_s));
+        let window_s = row.traits().conflates.then(|| window_s(options, self.hash_window_min_s));
         window_s.or(self.cleanup_s).map(|seconds| now.plus_seconds(-seconds))
     }
 }
@@ -91,7 +91,7 @@ impl Cutoffs {
         let is_chosen = || {
             options.own_completed_retention().is_some() || !options.retention_sink_hold.is_empty()
         };
-        if !row.traits.conflates || is_chosen() {
+        if !row.traits().conflates || is_chosen() {
             return self;
         }
         Self { completed: self.completed.max(Some(self.rows)), ..self }

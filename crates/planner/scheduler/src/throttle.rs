@@ -83,7 +83,7 @@ pub struct Throttles {
 
 fn key_of(scheduler: &Scheduler, state: &State, id: PartitionId) -> Option<Offer> {
     let row = state.partition(id)?;
-    Some(scheduler.offer_of(id, state.partition_name(row), row.traits.priority))
+    Some(scheduler.offer_of(id, state.partition_name(row), row.traits().priority))
 }
 
 impl Throttles {

@@ -242,8 +242,16 @@ impl State {
             Extension::Traits { id, traits } => {
                 let row = self.partitions.change(changes, *id)?;
                 self.catalog.count_level(row, -1);
-                row.traits = row.traits.with(*traits);
+                row.add_traits(*traits);
                 self.catalog.count_level(row, 1);
+            }
+            Extension::Kind { id, name } => {
+                let row = self.partitions.change(changes, *id)?;
+                if row.kind().is_none()
+                    && let Some(kind) = self.catalog.join_kind(changes, row.queue, name)
+                {
+                    row.set_kind(kind);
+                }
             }
             Extension::Batch(effect) => self.apply_batch(effect)?,
             Extension::ClockDoubt { now, step_us, lead_us } => {

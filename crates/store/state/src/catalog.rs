@@ -1,9 +1,10 @@
-//! The queues and their groups, by name and by number, with the counts that each keeps of its
+//! The queues with their groups and kinds, by name and by number, with the counts that each keeps of its
 //! partitions and cursors.
 
 #[cfg(any(test, feature = "invariants"))]
 mod check;
 mod filters;
+pub(crate) mod kinds;
 mod names;
 mod pauses;
 mod queue;
@@ -22,6 +23,7 @@ use crate::letters::{DeadLetterRow, Letters};
 use crate::partition::{Partition, QueueNumber};
 use crate::rows::{RowError, missing};
 pub use filters::GroupFilter;
+pub use kinds::{KindNumber, Kinds};
 pub use pauses::Pauses;
 pub use queue::{Group, Queue, Tally};
 
@@ -312,7 +314,13 @@ impl Catalog {
     }
 
     /// Call it after the partition's cursors have been removed.
-    pub(crate) fn remove_partition(&mut self, id: PartitionId, row: &Partition) {
+    pub(crate) fn remove_partition(
+        &mut self,
+        changes: &mut Changes,
+        id: PartitionId,
+        row: &Partition,
+    ) {
+        self.leave_kind(changes, row);
         self.count_level(row, -1);
         if let Some(queue) = self.queue_mut(row.queue) {
             queue.names.forget(id, &row.name);
@@ -329,7 +337,7 @@ impl Catalog {
 
     /// Adds `change` to the counts of partitions with a priority, if this one has one.
     pub(crate) fn count_level(&mut self, row: &Partition, change: i64) {
-        if row.traits.priority != queen_model::Priority::Normal
+        if row.traits().priority != queen_model::Priority::Normal
             && let Some(queue) = self.queue_mut(row.queue)
         {
             queue.leveled += change;
@@ -411,6 +419,7 @@ impl Catalog {
         row: &Partition,
     ) -> Result<(), RowError> {
         self.count_level(row, 1);
+        self.load_kind_of(row)?;
         let queue = self.queue_mut(row.queue);
         let queue = queue.ok_or_else(|| missing("queue", row.queue.0.get().into()))?;
         queue.retained_bytes += row.retained_bytes;
@@ -437,6 +446,7 @@ impl Rows for Catalog {
             RowKey::Group(queue, group) => {
                 self.by_number(queue)?.groups.get(&group).map(rows::group_row)
             }
+            RowKey::Kind(queue, kind) => self.by_number(queue)?.kinds.name_of(kind).map(kinds::row),
             _ => None,
         }
     }

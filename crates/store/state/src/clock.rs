@@ -11,7 +11,7 @@ use queen_record::ids::{Micros, PartitionId};
 use crate::internal::{
     ClockDoubtTable, ClockStepTable, Doubt, InternalTable, KeyDelayTable, Steps,
 };
-use crate::{Cursor, Queue, Spans, State};
+use crate::{Cursor, NO_END, Queue, State};
 
 /// How long a single node doubts its clock.
 const DOUBT_S: i64 = 600;
@@ -152,20 +152,21 @@ impl State {
 
     fn move_retries(&mut self, step: Step) -> Result<(), String> {
         let moved = self.retrying_cursors().filter_map(|(_, group, id, cursor)| {
-            let mut spans = self.progress.spans(id, cursor.group).into_iter().flat_map(Spans::open);
-            let span = spans.position(|it| it.1 == *cursor);
-            Some((id, step.moved_retry(cursor)?, group.to_owned(), span.zip(Some(cursor.group))))
+            let spans = self.progress.spans(id, cursor.group);
+            let span = spans.and_then(|it| it.overlapping(cursor.wanted()..NO_END).next());
+            let end = span.filter(|(_, span)| std::ptr::eq(*span, cursor)).map(|(end, _)| end);
+            Some(((id, cursor.group), group.to_owned(), end, step.moved_retry(cursor)?))
         });
-        for (id, until, group, span) in moved.collect::<Vec<_>>() {
-            let busy = match span {
-                Some((at, group)) => {
-                    let cursor = self.progress.change_span(&mut self.changes, id, group, at);
-                    cursor.and_then(|it| it.busy.as_deref_mut())
-                }
-                None => self.change_busy(id, &group).ok(),
+        for (cursor, group, end, until) in moved.collect::<Vec<_>>() {
+            let has_moved = if let Some(end) = end {
+                self.progress.move_span_retry(&mut self.changes, cursor, end, until)
+            } else {
+                let retry = self.change_busy(cursor.0, &group)?.retry.as_mut();
+                retry.map(|retry| retry.not_before = Some(until)).is_some()
             };
-            let retry = busy.and_then(|it| it.retry.as_mut());
-            retry.ok_or("a cursor has lost its retry state")?.not_before = Some(until);
+            if !has_moved {
+                return Err("a cursor has lost its retry state".to_owned());
+            }
         }
         Ok(())
     }

@@ -47,7 +47,7 @@ impl Group {
 
     /// The same for one partition, which may conflate for every group.
     pub fn conflates_in(&self, row: &Partition) -> bool {
-        row.traits.conflates || self.conflates()
+        row.traits().conflates || self.conflates()
     }
 
     /// The time at which a `new` or timestamp subscription starts.
@@ -156,7 +156,7 @@ impl State {
         let mut backlog = self.group_backlog(&group.name, (id, row), done, lease);
         if let Some(spans) = self.progress.spans(id, group.number) {
             let log = self.log_without_spans(&group.name, (id, row));
-            let leased = spans.open().iter().filter_map(|(_, span)| {
+            let leased = spans.open().filter_map(|(_, span)| {
                 let end = Offset(span.live_lease(now)?.batch_end.0 + 1);
                 Some(log.count(span.wanted().max(backlog.first)..end))
             });

@@ -10,6 +10,7 @@ use std::sync::{Mutex, PoisonError};
 use queen_model::{BatchNumber, Flag, OpenTransactionId};
 use queen_record::ids::{Offset, PartitionId, Uuid};
 
+use crate::catalog::kinds::{self, KindNumber};
 use crate::cursor::GroupNumber;
 use crate::digest::Tally;
 use crate::ephemeral::{self, EphemeralName};
@@ -18,7 +19,8 @@ use crate::letters::StoredLetter;
 use crate::partition::QueueNumber;
 use crate::partition_set::PartitionSet;
 use crate::{
-    Keyspace, addressed, ahead, compaction, copies, flags, gaps, passed, rows, transactions,
+    Keyspace, addressed, ahead, compaction, copies, flags, gaps, passed, rows, span_rows,
+    transactions,
 };
 
 /// One stored row by its identity.
@@ -26,12 +28,14 @@ use crate::{
 pub(crate) enum RowKey {
     Queue(QueueNumber),
     Group(QueueNumber, GroupNumber),
+    Kind(QueueNumber, KindNumber),
     Partition(PartitionId),
     Cursor(PartitionId, GroupNumber),
     Addressed(PartitionId, Offset),
     Passed(PartitionId, GroupNumber),
     Ahead(PartitionId, GroupNumber),
     Spans(PartitionId, GroupNumber),
+    SpanBlock(PartitionId, GroupNumber, u64),
     Superseded(PartitionId, Offset),
     Cancelled(PartitionId, Offset),
     Copy(PartitionId, Offset),
@@ -58,11 +62,15 @@ impl RowKey {
             Self::Group(queue, group) => {
                 (Keyspace::Groups, rows::key_u32(queue.0.get(), Some(group.0.get())))
             }
+            Self::Kind(queue, kind) => (Keyspace::Groups, kinds::key(queue, kind)),
             Self::Partition(id) => (Keyspace::Partitions, rows::key_partition(id, &[])),
             Self::Addressed(id, offset) => (Keyspace::Cursors, addressed::key(id, offset)),
             Self::Passed(id, group) => (Keyspace::Cursors, passed::key(id, group)),
             Self::Ahead(id, group) => (Keyspace::Cursors, ahead::key(id, group)),
-            Self::Spans(id, group) => (Keyspace::Cursors, crate::spans::key(id, group)),
+            Self::Spans(id, group) => (Keyspace::Cursors, span_rows::key(id, group)),
+            Self::SpanBlock(id, group, block) => {
+                (Keyspace::Cursors, span_rows::block_key(id, group, block))
+            }
             Self::Superseded(id, offset) => {
                 (Keyspace::Cursors, addressed::key_with(id, offset, ahead::SUPERSEDED_SUFFIX))
             }

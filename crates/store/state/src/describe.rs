@@ -47,6 +47,11 @@ pub fn describe_row(keyspace: Keyspace, key: &[u8], row: &[u8]) -> Result<Vec<Fi
     match keyspace {
         Keyspace::Meta => meta(key, row),
         Keyspace::Queues => queue(key, row),
+        Keyspace::Groups if crate::catalog::kinds::is_key(key) => {
+            let (queue, name) =
+                (rows::split_u32(key)?.0, crate::catalog::kinds::name_from_row(row)?);
+            Ok(vec![("queue", number(queue)), ("jobKind", text(name))])
+        }
         Keyspace::Groups => group(key, row),
         Keyspace::Partitions => partition(key, row),
         Keyspace::Cursors => of_cursors(key, row),
@@ -80,9 +85,9 @@ fn of_cursors(key: &[u8], row: &[u8]) -> Result<Vec<Field>, RowError> {
             let (id, offset, group) = crate::addressed::from_row(key, row)?;
             Ok(vec![partition_of(id), ("offset", number(offset.0)), ("onlyGroup", text(group))])
         }
-        _ if crate::spans::is_key(key) => {
+        _ if crate::span_rows::is_key(key) => {
             let (id, group) = crate::passed::split_key(key)?;
-            let spans = text(format_args!("{:?}", crate::spans::from_row(row)?));
+            let spans = text(format_args!("{:?}", crate::span_rows::from_row(key, row)?));
             Ok(vec![partition_of(id), ("group", number(group.0.get())), ("spans", spans)])
         }
         _ if crate::batches::is_key(key) => {

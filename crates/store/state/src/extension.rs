@@ -89,6 +89,9 @@ pub(crate) fn describe(effect: &ExtensionEffect) -> Vec<Field> {
         ExtensionEffect::Traits { id, traits } => {
             vec![("partition", number(id.0)), ("traits", text(format_args!("{traits:?}")))]
         }
+        ExtensionEffect::Kind { id, name } => {
+            vec![("partition", number(id.0)), ("jobKind", text(name))]
+        }
         ExtensionEffect::ClockDoubt { step_us, lead_us, .. } => {
             vec![("stepUs", number(*step_us)), ("leadUs", number(*lead_us))]
         }

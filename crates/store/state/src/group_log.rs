@@ -10,6 +10,9 @@ use crate::partition::Partition;
 use crate::spans::{NO_END, Spans};
 use crate::tables::State;
 
+/// So many spans are counted one by one.
+const FEW_SPANS: usize = 16;
+
 /// Why a group does not receive an offset, wherever its cursor is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Skip {
@@ -218,6 +221,9 @@ impl<'s> GroupLog<'s> {
             return 0;
         }
         if let Some(spans) = self.spans {
+            if let Some(count) = self.count_in_line(spans, offsets.clone()) {
+                return count;
+            }
             let whole = self.until(NO_END);
             let settled: u64 = spans.settled_in(offsets.clone()).map(|it| whole.count(it)).sum();
             return whole.count(offsets).saturating_sub(settled);
@@ -233,6 +239,31 @@ impl<'s> GroupLog<'s> {
             skipped.filter(|offset| !state.removals.is_gap(self.id, *offset)).count() as u64;
         (offsets.end.0 - offsets.start.0 - state.removals.gap_count(self.id, offsets.clone()))
             .saturating_sub(skipped)
+    }
+
+    /// [`GroupLog::count`] without a visit to each span, for a range that reaches the frontier. A job
+    /// in a span of a line was claimed, so without a filter only a cancel can have removed it.
+    /// `None` if that does not apply, or would take longer.
+    fn count_in_line(&self, spans: &Spans, offsets: Range<Offset>) -> Option<u64> {
+        let (Range { start, end }, frontier) = (offsets, spans.frontier());
+        let applies = self.row.is_line() && self.selection.is_none() && spans.count() > FEW_SPANS;
+        if !applies || !(start..=end).contains(&frontier) {
+            return None;
+        }
+        let (removals, mut removed) = (&self.state.removals, 0);
+        for (seen, job) in removals.cancellations_in(self.id, start..frontier).enumerate() {
+            if seen == spans.count() {
+                return None;
+            }
+            removed += u64::from(spans.holding(job).is_some() && removals.is_gap(self.id, job));
+        }
+        for (end, span) in spans.overlapping(Offset(0)..start) {
+            removed += end.min(start).0 - span.wanted().0;
+        }
+        let (whole, first) = (self.until(NO_END), spans.open().next()?.1.wanted());
+        Some(
+            whole.count(start..first) + spans.offset_count() - removed + whole.count(frontier..end),
+        )
     }
 
     /// Where a batch that starts at the first offset of a range must end. Without a filter, a batch is a run of offsets.

@@ -62,12 +62,12 @@ mod transactions;
 mod truncations;
 
 use partitions::offset_reads;
-use progress::{addressed, ahead, copies, matches, passed, spans};
+use progress::{addressed, ahead, copies, matches, passed, span_rows, spans};
 use removals::{cancelled, compaction, gaps, purged};
 
 pub use apply::ApplyError;
 pub use batches::Batches;
-pub use catalog::{Catalog, Group, GroupFilter, Pauses, Queue, Tally};
+pub use catalog::{Catalog, Group, GroupFilter, KindNumber, Kinds, Pauses, Queue, Tally};
 pub use counts::{GroupBacklog, PartitionCounts, QUEUE_MODE};
 pub use cursor::{Cursor, GroupNumber};
 pub use cut::StoredRow;
@@ -77,7 +77,7 @@ pub use describe::{
 };
 pub use digest::{DIGEST_FORMAT, Digest};
 pub use group_log::{GroupLog, Skip, Successor};
-pub use intake::{Intake, Parking, Stop};
+pub use intake::{Bounds, Intake, Parking, SpanCounts, SpanFacts, Stop};
 pub use keyspace::Keyspace;
 pub use kv::{KvTotals, KvView};
 pub use letters::{DeadLetterRow, LetterEntry, Letters};

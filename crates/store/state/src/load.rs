@@ -2,6 +2,7 @@
 
 use queen_record::ids::PartitionId;
 
+use crate::catalog::kinds;
 use crate::cursor::GroupNumber;
 use crate::digest::row_hash;
 use crate::letters::StoredLetter;
@@ -10,7 +11,7 @@ use crate::progress::CursorAt;
 use crate::rows::{self, RowError, missing, split_partition};
 use crate::tables::{LOGS_KEY, SCALARS_KEY, State};
 use crate::transactions::{self, RUN_SUFFIX, TRANSACTION_SUFFIX};
-use crate::{Keyspace, addressed, batches, flags, letters, passed, spans};
+use crate::{Keyspace, addressed, batches, flags, letters, passed, span_rows};
 
 impl State {
     /// Takes one row of the checkpoint. Rows come table by table in the order of [`Keyspace::ALL`].
@@ -26,6 +27,7 @@ impl State {
         match keyspace {
             Keyspace::Meta => self.load_meta(key, value),
             Keyspace::Queues => self.catalog.load_queue(key, value),
+            Keyspace::Groups if kinds::is_key(key) => self.catalog.load_kind(key, value),
             Keyspace::Groups => self.catalog.load_group(key, value),
             Keyspace::Partitions => self.load_partition(key, value),
             Keyspace::Cursors if addressed::is_key(key) => {
@@ -37,7 +39,7 @@ impl State {
             Keyspace::Cursors if batches::is_key(key) => {
                 batches::Stored::read(key, value).map(|row| self.batches.load(row))
             }
-            Keyspace::Cursors if spans::is_key(key) => self.load_spans(key, value),
+            Keyspace::Cursors if span_rows::is_key(key) => self.load_spans(key, value),
             Keyspace::Cursors
                 if self.progress.load(key, value)? || self.removals.load(key, value)? =>
             {
@@ -127,7 +129,7 @@ impl State {
     fn load_spans(&mut self, key: &[u8], value: &[u8]) -> Result<(), RowError> {
         let (id, group) = passed::split_key(key)?;
         let row = self.partitions.get(id).ok_or_else(|| missing("partition", id.0))?;
-        let count = self.progress.load_spans(CursorAt { id, row, group }, value)?;
+        let count = self.progress.load_spans(CursorAt { id, row, group }, key, value)?;
         self.catalog.count_spans(row.queue, group, count);
         Ok(())
     }

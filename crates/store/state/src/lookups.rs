@@ -112,8 +112,8 @@ impl State {
         group: GroupNumber,
         offset: Offset,
     ) -> Option<&Cursor> {
-        let span = self.progress.spans(id, group).and_then(|it| it.ending_after(offset).first());
-        span.map(|it| &it.1).filter(|it| it.wanted() <= offset).or_else(|| self.cursor(id, group))
+        let span = self.progress.spans(id, group).and_then(|it| it.holding(offset));
+        span.or_else(|| self.cursor(id, group))
     }
 
     /// The cursors of all partitions, and then those of all spans.
@@ -157,9 +157,9 @@ impl State {
     #[inline]
     pub fn is_unordered(&self, group: &str, row: &Partition) -> bool {
         self.queue_by_number(row.queue).is_some_and(|queue| {
-            queue.options.unordered_spread
-                && PartitionName::new(self.partition_name(row)).is_spread()
-                && !row.traits.conflates
+            let is_spread = || PartitionName::new(self.partition_name(row)).is_spread();
+            (row.is_line() || queue.options.unordered_spread && is_spread())
+                && !row.traits().conflates
                 && !queue.group(group).is_some_and(Group::conflates)
         })
     }

@@ -10,6 +10,7 @@ use queen_model::PartitionCreate;
 use queen_model::PartitionTraits;
 use queen_record::ids::{Micros, Offset, Uuid};
 
+use crate::KindNumber;
 use crate::cursor::{Cursor, GroupNumber};
 
 /// Number of a queue inside the state: from 1, never reused, the same on every node.
@@ -34,8 +35,8 @@ pub struct Marks {
 pub struct Partition {
     /// Its queue.
     pub queue: QueueNumber,
-    /// What an enqueue has made of it.
-    pub traits: PartitionTraits,
+    /// Its traits in the lowest byte, and the number of its kind above them.
+    pub(crate) traits_and_kind: u32,
     pub(crate) name: CompactString,
     /// Its UUID.
     pub uuid: Uuid,
@@ -62,7 +63,7 @@ impl Partition {
     pub fn new(queue: QueueNumber, create: &PartitionCreate) -> Self {
         Self {
             queue,
-            traits: PartitionTraits::default(),
+            traits_and_kind: 0,
             name: create.partition.as_str().into(),
             uuid: create.uuid,
             last_offset: -1,
@@ -74,6 +75,34 @@ impl Partition {
             cursor: None,
             other_cursors: Box::default(),
         }
+    }
+
+    /// What enqueues have made of it.
+    #[inline]
+    pub fn traits(&self) -> PartitionTraits {
+        let [byte, ..] = self.traits_and_kind.to_le_bytes();
+        PartitionTraits::from_known_byte(byte)
+    }
+
+    /// Whether it is a line.
+    #[inline]
+    pub fn is_line(&self) -> bool {
+        self.traits().is_line()
+    }
+
+    /// The kind of its jobs. Only a line has one, unless its queue had no room for the name.
+    pub fn kind(&self) -> Option<KindNumber> {
+        NonZeroU32::new(self.traits_and_kind >> 8).map(KindNumber)
+    }
+
+    /// Takes on the traits of new messages.
+    pub(crate) fn add_traits(&mut self, newer: PartitionTraits) {
+        let traits = PartitionTraits { sets_level: false, ..self.traits().with(newer) };
+        self.traits_and_kind = self.traits_and_kind & !0xff | u32::from(traits.to_byte());
+    }
+
+    pub(crate) fn set_kind(&mut self, kind: KindNumber) {
+        self.traits_and_kind = self.traits_and_kind & 0xff | kind.0.get() << 8;
     }
 
     /// Oldest offset that readers may see.

@@ -7,6 +7,7 @@ pub(crate) mod ahead;
 pub(crate) mod copies;
 pub(crate) mod matches;
 pub(crate) mod passed;
+pub(crate) mod span_rows;
 pub(crate) mod spans;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -45,7 +46,7 @@ impl<'s> CursorAt<'s> {
 #[derive(Default)]
 pub struct GroupProgress {
     /// The messages that each cursor has passed without completing them.
-    passed: BTreeMap<(PartitionId, GroupNumber), Box<[PassedRange]>>,
+    passed: BTreeMap<(PartitionId, GroupNumber), Vec<PassedRange>>,
     /// What cursors know about the messages ahead of them. None is empty.
     ahead: BTreeMap<(PartitionId, GroupNumber), Arc<Ahead>>,
     spans: BTreeMap<(PartitionId, GroupNumber), Spans>,
@@ -155,7 +156,9 @@ impl GroupProgress {
         let pairs = self.held.range((row.queue, GroupNumber(NonZeroU32::MIN))..);
         let pairs = pairs.map(|(pair, _)| *pair).take_while(|(queue, _)| *queue == row.queue);
         let cursors = pairs.map(|(_, group)| CursorAt { id, row, group });
-        let released = cursors.filter(|at| !self.cursors_of(*at).any(|cursor| at.holds(cursor)));
+        let released = cursors.filter(|at| {
+            !at.cursor().is_some_and(|cursor| at.holds(cursor)) && !self.has_held_span(*at)
+        });
         for at in released.collect::<Vec<_>>() {
             self.release(at);
         }
@@ -173,13 +176,16 @@ impl GroupProgress {
                 self.ahead(id, group).map(|_| RowKey::Ahead(id, group)),
                 self.spans(id, group).map(|_| RowKey::Spans(id, group)),
             ]
+            .into_iter()
+            .flatten()
+            .chain(self.span_blocks(id, group))
         });
         let all = Offset(0)..NO_END;
         (self.addressed_from(id, all.start).map(move |(at, _)| RowKey::Addressed(id, at)))
             .chain(self.shared_copies_from(id, all.start).map(move |(at, _)| RowKey::Copy(id, at)))
             .chain(self.match_blocks(id, &all).into_iter().map(RowKey::Matches))
             .chain(self.superseded_in(id, all).map(move |at| RowKey::Superseded(id, at)))
-            .chain(of_groups.flatten())
+            .chain(of_groups)
     }
 
     /// Takes a row of the table of cursors if it is one of its own, and returns whether it was.
@@ -187,7 +193,7 @@ impl GroupProgress {
     pub(crate) fn load(&mut self, key: &[u8], value: &[u8]) -> Result<bool, RowError> {
         if passed::is_key(key) {
             let (key, ranges) = passed::from_row(key, value)?;
-            self.passed.insert(key, ranges.into());
+            self.passed.insert(key, ranges);
         } else if ahead::is_key(key) {
             self.ahead.extend([ahead::from_row(key, value)?]);
         } else if addressed::has_suffix(key, ahead::SUPERSEDED_SUFFIX) {
@@ -217,6 +223,7 @@ impl GroupProgress {
             require(cursor.is_some(), "a row about a cursor has outlived it")?;
         }
         require(self.spans.values().all(Spans::is_ordered), "spans overlap")?;
+        require(self.spans.values().all(Spans::has_true_sums), "the sums of spans are wrong")?;
         let is_sorted = |all: &[PassedRange]| all.is_sorted_by(|one, next| one.last < next.first);
         require(self.passed.values().all(|all| is_sorted(all)), "passed ranges overlap")?;
         let mut rebuilt = Self::default();
@@ -242,7 +249,10 @@ impl Rows for GroupProgress {
         match *key {
             RowKey::Passed(id, group) => self.passed.get(&(id, group)).map(|it| passed::row(it)),
             RowKey::Ahead(id, group) => self.ahead(id, group).map(|it| ahead::row(it)),
-            RowKey::Spans(id, group) => self.spans(id, group).map(spans::row),
+            RowKey::Spans(id, group) => self.spans(id, group).map(span_rows::row),
+            RowKey::SpanBlock(id, group, block) => {
+                span_rows::block_row(self.spans(id, group)?, block)
+            }
             RowKey::Addressed(id, offset) => self.addressee(id, offset).map(addressed::row),
             RowKey::Superseded(id, at) => self.is_superseded_copy(id, at).then(|| vec![VERSION]),
             RowKey::Copy(id, original) => self.copies.get(&(id, original)).map(copies::row),

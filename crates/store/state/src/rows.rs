@@ -12,6 +12,7 @@ use queen_model::{
 };
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant, Uuid};
 
+use crate::KindNumber;
 use crate::cursor::{Busy, Cursor, GroupNumber};
 use crate::kv::{KvName, KvView};
 use crate::letters::DeadLetterRow;
@@ -282,8 +283,11 @@ pub(crate) fn partition_row(partition: &Partition) -> Vec<u8> {
     row.put_signed(partition.last_created.0);
     row.put_signed(partition.retained_bytes);
     put_marks(partition.marks.as_deref(), &mut row);
-    // The lowest bit says whether a cursor follows. The others have the traits.
-    row.push(u8::from(partition.cursor.is_some()) | partition.traits.to_byte() << 1);
+    let has_kind = if partition.kind().is_some() { HAS_KIND } else { 0 };
+    row.push(u8::from(partition.cursor.is_some()) | partition.traits().to_byte() << 1 | has_kind);
+    if let Some(kind) = partition.kind() {
+        row.put_number(kind.0.get().into());
+    }
     if let Some(cursor) = &partition.cursor {
         put_cursor(cursor, &mut row);
     }
@@ -297,7 +301,7 @@ pub(crate) fn partition_from_row(row: &[u8]) -> Result<Partition, RowError> {
     let name = take.text()?;
     let mut partition = Partition {
         queue,
-        traits: PartitionTraits::default(),
+        traits_and_kind: 0,
         name: name.into(),
         uuid,
         last_offset: take.signed()?,
@@ -310,15 +314,22 @@ pub(crate) fn partition_from_row(row: &[u8]) -> Result<Partition, RowError> {
     };
     partition.marks = take_marks(&mut take)?.map(Box::new);
     let flags = take.byte()?;
-    partition.traits = PartitionTraits::from_byte(flags >> 1).ok_or_else(|| {
-        RowError("the traits of a partition are newer than this build".to_owned())
-    })?;
+    let newer = || RowError("the traits of a partition are newer than this build".to_owned());
+    partition.add_traits(PartitionTraits::from_byte((flags & !HAS_KIND) >> 1).ok_or_else(newer)?);
+    if flags & HAS_KIND != 0 {
+        let kind = Some(take.nonzero("kind number")?).filter(|it| it.get() <= KindNumber::MAX);
+        partition.set_kind(KindNumber(kind.ok_or_else(newer)?));
+    }
     if flags & 1 != 0 {
         partition.cursor = Some(take_cursor(&mut take)?);
     }
     take.end()?;
     Ok(partition)
 }
+
+/// In the flags of a partition: the number of its kind follows. The lowest bit says whether a cursor
+/// follows that, and the other bits have the traits.
+const HAS_KIND: u8 = 0x80;
 
 const NO_MARKS: u8 = 0;
 const MARKS: u8 = 1;

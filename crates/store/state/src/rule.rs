@@ -9,7 +9,7 @@ use queen_record::ids::{Micros, Offset};
 
 use crate::cursor::Cursor;
 use crate::group_log::GroupLog;
-use crate::{Intake, NO_END, Spans};
+use crate::{Bounds, Intake, NO_END, Parking, SpanCounts, SpanFacts, Spans};
 
 /// Where a group stands in a partition: as stored, or as planned.
 #[derive(Clone, Copy, Debug, Default)]
@@ -157,38 +157,55 @@ impl<'s> GroupLog<'s> {
         cursor: Option<&'s Cursor>,
         done: i64,
     ) -> impl Iterator<Item = (Self, Progress<'s>)> {
-        let spans = self.spans.map_or(&[][..], Spans::open).iter().map(move |(end, span)| {
-            (self.until(*end), Progress { window_end: *end, ..self.progress(Some(span), done) })
-        });
+        let spans = self.spans.into_iter().flat_map(Spans::open);
+        let spans = spans.map(move |(end, span)| self.span(end, span));
         let mut head = self.progress(cursor, done);
         head.wanted = self.spans.map_or(head.wanted, Spans::frontier);
         spans.chain([(self.until(NO_END), head)])
     }
 
+    /// The same for one stored span.
+    pub fn span(self, end: Offset, span: &'s Cursor) -> (Self, Progress<'s>) {
+        (self.until(end), Progress { window_end: end, ..self.progress(Some(span), -1) })
+    }
+
+    /// The bounds of the partition's spans.
+    pub fn bounds(&self) -> Bounds {
+        Bounds::of(self.row.traits())
+    }
+
     /// The count of the stored spans.
     pub fn intake(&self, now: Micros) -> Intake {
         let group = self.state.queue_by_number(self.row.queue).and_then(|it| it.group(self.group));
-        let spans = self.spans.map_or(&[][..], Spans::open);
         let breaker = self.spans.map(Spans::breaker).unwrap_or_default();
-        // The next pop ends a span whose jobs have been removed.
-        let spans = spans.iter().filter(|(end, span)| {
-            span.live_lease(now).is_some() || self.until(*end).first(span.wanted()) < *end
-        });
-        let mut intake = Intake::new(breaker, spans.clone().count(), group);
-        for (end, span) in spans {
+        let (bounds, mut counts, mut open) = (self.bounds(), SpanCounts::default(), 0);
+        let mut parking = Parking::new(bounds);
+        for (end, span) in self.spans.into_iter().flat_map(Spans::open) {
+            let is_taken = span.live_lease(now).is_some();
+            // The next pop ends a span whose jobs have been removed.
+            if !is_taken && self.until(end).first(span.wanted()) >= end {
+                continue;
+            }
             let progress = self.progress(Some(span), -1);
-            if intake.counts(*end) && !progress.awaits_handler(self.start) {
-                let is_failing = progress.is_failing(self.start, now);
-                intake.add(is_failing, span.live_lease(now).is_some());
+            let facts = SpanFacts {
+                is_taken,
+                is_failing: progress.is_failing(self.start, now),
+                is_trial: progress.retry.trial.is_some(),
+                is_late: parking.is_late(&progress, self.start, now),
+                awaits_handler: progress.awaits_handler(self.start),
+            };
+            open += 1;
+            if end > breaker.counted_from {
+                counts += facts.counts(bounds);
             }
         }
-        intake
+        Intake::new(bounds, breaker, (open, counts), group)
     }
 
     /// Whether some spans have a last failure, and each of those is a wait for room.
     pub fn waits_for_room(&self) -> bool {
-        let spans = self.spans.map_or(&[][..], Spans::open);
-        let mut failures = spans.iter().filter_map(|(_, span)| span.last_failure(self.start));
+        let spans = self.spans.into_iter().flat_map(Spans::open);
+        let mut failures = spans.filter_map(|(_, span)| span.last_failure(self.start));
         failures.next().is_some_and(|it| it.waits_for_room) && failures.all(|it| it.waits_for_room)
     }
 

@@ -6,6 +6,7 @@ use queen_record::ids::{Offset, PartitionId};
 use crate::Keyspace;
 use crate::addressed;
 use crate::batches;
+use crate::catalog::kinds;
 use crate::catalog::rows::{group_from_row, group_row, queue_from_row, queue_row};
 use crate::cursor::GroupNumber;
 use crate::cut::{RowKey, Rows, StoredRow};
@@ -16,7 +17,7 @@ use crate::rows::{self, RowError};
 use crate::tables::State;
 use crate::transactions::{self, RUN_SUFFIX, TRANSACTION_SUFFIX};
 use crate::{Partition, Queue};
-use crate::{ahead, compaction, copies, gaps, letters, matches, passed, spans};
+use crate::{ahead, compaction, copies, gaps, letters, matches, passed, span_rows};
 
 /// A stored row as this build would store it: rows of an older version differ from it in their bytes only.
 ///
@@ -26,6 +27,7 @@ pub fn stored_again(keyspace: Keyspace, key: &[u8], value: &[u8]) -> Result<Vec<
     Ok(match keyspace {
         Keyspace::Meta => value.to_vec(),
         Keyspace::Queues => queue_row(&queue_from_row(rows::split_nonzero(key)?.0, value)?),
+        Keyspace::Groups if kinds::is_key(key) => kinds::row(kinds::name_from_row(value)?),
         Keyspace::Groups => {
             let (group, _) = rows::split_nonzero(rows::split_u32(key)?.1)?;
             group_row(&group_from_row(GroupNumber(group), value)?)
@@ -36,7 +38,7 @@ pub fn stored_again(keyspace: Keyspace, key: &[u8], value: &[u8]) -> Result<Vec<
         }
         Keyspace::Cursors if batches::is_key(key) => batches::Stored::read(key, value)?.row(),
         Keyspace::Cursors if passed::is_key(key) => passed::row(&passed::from_row(key, value)?.1),
-        Keyspace::Cursors if spans::is_key(key) => spans::row(&spans::from_row(value)?),
+        Keyspace::Cursors if span_rows::is_key(key) => span_rows::stored_again(key, value)?,
         Keyspace::Cursors if ahead::is_key(key) => ahead::row(&ahead::from_row(key, value)?.1),
         Keyspace::Cursors if addressed::has_suffix(key, ahead::SUPERSEDED_SUFFIX) => {
             rows::TakeRow::versioned(value)?.end()?;
@@ -107,13 +109,16 @@ impl RowPlace {
     /// Whether the walk has passed the row.
     pub(crate) fn is_behind(&self, row: &RowKey) -> bool {
         match row {
-            RowKey::Queue(queue) | RowKey::Group(queue, _) => (queue.0.get() as usize) < self.queue,
+            RowKey::Queue(queue) | RowKey::Group(queue, _) | RowKey::Kind(queue, _) => {
+                (queue.0.get() as usize) < self.queue
+            }
             RowKey::Partition(id)
             | RowKey::Cursor(id, _)
             | RowKey::Addressed(id, _)
             | RowKey::Passed(id, _)
             | RowKey::Ahead(id, _)
             | RowKey::Spans(id, _)
+            | RowKey::SpanBlock(id, ..)
             | RowKey::Superseded(id, _)
             | RowKey::Cancelled(id, _)
             | RowKey::Copy(id, _)
@@ -177,6 +182,9 @@ impl State {
             let mut shown = show(RowKey::Queue(queue.number));
             for group in queue.group_numbers() {
                 shown = show(RowKey::Group(queue.number, group));
+            }
+            for (_, kind) in queue.kinds().iter() {
+                shown = show(RowKey::Kind(queue.number, kind));
             }
             if shown >= max {
                 return true;

@@ -282,11 +282,12 @@ impl State {
     fn owner(&self, key: &RowKey) -> Option<&dyn Rows> {
         use RowKey as Key;
         Some(match key {
-            Key::Queue(_) | Key::Group(..) => &self.catalog,
+            Key::Queue(_) | Key::Group(..) | Key::Kind(..) => &self.catalog,
             Key::Partition(_) | Key::Cursor(..) | Key::ReadByOffset(_) => &self.partitions,
             Key::Passed(..)
             | Key::Ahead(..)
             | Key::Spans(..)
+            | Key::SpanBlock(..)
             | Key::Addressed(..)
             | Key::Superseded(..)
             | Key::Copy(..)

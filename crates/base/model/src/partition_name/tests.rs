@@ -89,3 +89,25 @@ fn a_partition_that_the_broker_has_chosen_is_called_by_its_customer() {
     assert_eq!(phrase(&format!("spread-schedule-high-{:032x}", 7)), None);
     assert_eq!(phrase("acme/spread-one-x").as_deref(), Some("partition acme/spread-one-x"));
 }
+
+#[test]
+fn a_line_has_its_level_and_its_kind_in_a_name_that_is_no_other_partitions() {
+    let acme = KeyPrefix { key: "acme", separator: "/" };
+    let line = |kind: &str| PartitionName::line(acme, kind, Priority::High);
+    assert_eq!(line("mail.send"), "acme/spread-high-mail.send");
+    assert_eq!(line("a/b:c*%"), "acme/spread-high-a%2Fb%3Ac%2A%25");
+    let (kept, long) = (format!("spread-one-{:032x}", 7), "k".repeat(500));
+    let kinds = ["7", "spread-7", "spread%2D7", "spread-low-x", "\u{e9}", &kept, &long];
+    for kind in kinds {
+        let text = line(kind);
+        let name = PartitionName::new(&text);
+        assert!(text.len() < 128 && !name.is_spread() && !name.is_kept(), "{text}");
+        assert_eq!((name.prefix_of_line(), name.stem()), (Some("acme/"), None), "{text}");
+        assert_eq!(
+            name.at_level(Priority::Low),
+            Some(PartitionName::line(acme, kind, Priority::Low))
+        );
+        assert_eq!(Whereabouts::of(&text), Whereabouts::Customer("acme"));
+        assert_eq!(kinds.iter().filter(|other| line(other) == text).count(), 1);
+    }
+}

@@ -49,7 +49,7 @@ async fn extend(call: &Call<'_>, lease: String, body: &[u8]) -> Handled {
         partition: partition.to_string(),
         offset: offset.0,
     };
-    let named = |(id, partition): (PartitionId, Arc<str>)| HeldPartition {
+    let named = |(id, partition, _): (PartitionId, Arc<str>, Option<Offset>)| HeldPartition {
         partition_id: Digits(id.0),
         partition: partition.to_string(),
     };

@@ -14,7 +14,7 @@ use queen_lookup::{ClaimRead, ClaimRoom, Reader, Weight};
 use queen_model::{Append, AppendPayload, Effect};
 use queen_model::{DeliveryEffect, ExtensionEffect};
 use queen_planner::consume::{ClaimRequest, EngineGroup};
-use queen_planner_ingest::consume::Claim;
+use queen_planner_ingest::consume::{Claim, ClaimFrom};
 use queen_planner_ingest::overlay::QueueView;
 use queen_qlog::StoredRecord;
 use queen_record::compress::has_headers;
@@ -35,6 +35,19 @@ struct Appended {
 impl Appended {
     fn first(&self) -> Offset {
         self.records.first().map_or(Offset(0), |record| record.base)
+    }
+
+    fn end(&self) -> Offset {
+        Offset(self.first().0 + self.count())
+    }
+
+    /// Without the records that earlier pops have taken of a line.
+    fn records_of(&self, claim: &Claim) -> &[StoredRecord] {
+        let ClaimFrom::Offset(from) = claim.from else { return &self.records };
+        let taken = self.records.partition_point(|it| it.base.0 + u64::from(it.count) <= from.0);
+        let rest = self.records.split_at(taken).1;
+        rest.split_at(rest.partition_point(|it| it.base.0 < from.0 + u64::from(claim.messages_max)))
+            .0
     }
 
     fn count(&self) -> u64 {
@@ -115,16 +128,33 @@ impl Pops {
             for group in waited.groups {
                 let Some(queue) = view_of(round, group) else { continue };
                 let to = Recipient { group, queue };
-                let mut left = waited.appended.as_slice();
-                while !left.is_empty() {
-                    let seen = self.hand_over(round, to, left);
-                    left = left.get(seen.max(1)..).unwrap_or_default();
+                let mut all: Vec<&Appended> = waited.appended.iter().collect();
+                // A line can have a job for each waiting pop.
+                while self.hand_over_once(round, to, &all) {
+                    all.retain(|it| {
+                        round.engine.has_appended_rest((it.partition, group), it.end())
+                    });
                 }
             }
         }
         while let Some((_, token)) = self.riding.pop() {
             self.park_or_answer(round, token);
         }
+    }
+
+    /// Offers each of these partitions to one pop. Returns whether any pop has got its response.
+    fn hand_over_once(
+        &mut self,
+        round: &mut Round<'_>,
+        to: Recipient,
+        mut left: &[&Appended],
+    ) -> bool {
+        let before = self.pending.len();
+        while !left.is_empty() {
+            let seen = self.hand_over(round, to, left);
+            left = left.get(seen.max(1)..).unwrap_or_default();
+        }
+        self.pending.len() < before
     }
 
     /// A rider's pop that found nothing stays for the hand-over. It goes before the long polls,
@@ -142,7 +172,7 @@ impl Pops {
 
     /// Gives the first of `left`, and what follows as far as one pop may take it, to whoever has waited longest; returns how many
     /// partitions the group needs no other pop for.
-    fn hand_over(&mut self, round: &mut Round<'_>, to: Recipient, left: &[Appended]) -> usize {
+    fn hand_over(&mut self, round: &mut Round<'_>, to: Recipient, left: &[&Appended]) -> usize {
         if self.waiters.has_pinned()
             && let Some(next) = left.get(..1)
             && let Some(name) =
@@ -185,7 +215,7 @@ impl Pops {
         round: &mut Round<'_>,
         token: u64,
         to: Recipient,
-        appended: &[Appended],
+        appended: &[&Appended],
     ) -> (usize, usize) {
         if self.pending.get(&token).is_some_and(|pop| !is_eligible(round, pop)) {
             return (0, appended.len());
@@ -194,43 +224,50 @@ impl Pops {
         // Out of the table while it is worked on; nothing below looks for it there.
         let Some(mut pop) = self.pending.remove(&token) else { return (0, 0) };
         let sizes = self.sizes(round, group, &mut pop);
-        let is_framed = pop.request.frames;
-        let (per_partition, shares_partitions) = (pop.per_partition, pop.request.shares_partitions);
-        let (pinned_start, per_unordered) = (pop.pinned_start(), pop.per_unordered);
-        self.pending.insert(token, pop);
-        let partitions_max = sizes.partitions as usize;
-        let room = ClaimRoom::new(self.response_bytes_max, appended.len().min(partitions_max));
+        let (is_framed, mut slots) = (pop.request.frames, sizes.partitions);
+        let room = ClaimRoom::new(self.response_bytes_max, appended.len().min(slots as usize));
         let mut response = Response { claims: Vec::new(), room, is_framed };
         let (mut seen, mut messages) = (0, sizes.messages);
         for next in appended {
-            if messages == 0 || response.claims.len() >= partitions_max {
+            if messages == 0 || slots == 0 {
                 break;
             }
+            // A line leaves a slot for each partition after it.
+            let later = u32::try_from(appended.len() - seen - 1).unwrap_or(u32::MAX);
+            let is_line = round.state.partition(next.partition).is_some_and(Partition::is_line);
+            let separates =
+                is_line && pop.request.separates_jobs && !pop.request.commit_on_delivery;
             let asked = ClaimRequest {
                 token,
-                messages_max: messages.min(per_partition),
-                partitions_max: 1,
+                messages_max: if separates { messages } else { messages.min(pop.per_partition) },
+                partitions_max: slots.saturating_sub(later).max(1),
                 queue: to.queue,
                 now: round.now,
-                pinned_start,
+                pinned_start: pop.pinned_start(),
                 conflates: sizes.conflates,
             };
-            let asked =
-                asked.sharing_partitions(shares_partitions).with_unordered_max(per_unordered);
             let (key, what) = ((next.partition, group), (next.first(), next.count()));
+            let asked = pop.claimant(&asked);
             let Some(claim) =
                 round.engine.claim_appended(round.state, round.overlay, key, what, asked)
             else {
                 seen += 1;
                 continue;
             };
-            let Some(count) = response.add(round, to, claim, &next.records) else {
+            let is_alone =
+                is_line && round.engine.is_claim_isolated(round.state, group, token, &claim);
+            let fits = !is_alone || response.claims.is_empty();
+            let Some(count) =
+                fits.then(|| response.add(round, to, claim, next.records_of(&claim))).flatten()
+            else {
                 round.engine.give_back(round.state, group, token, &claim);
                 break;
             };
             seen += 1;
+            slots = if is_alone { 0 } else { slots.saturating_sub(claim.slots()) };
             messages -= u32::try_from(count).unwrap_or(0).min(messages);
         }
+        self.pending.insert(token, pop);
         let given = response.claims.len();
         if given > 0 {
             self.unpark(token);

@@ -4,7 +4,7 @@ use queen_api::{
     BATCH_DEFAULT, CallError, Chosen, MESSAGE_JSON_MAX, PARTITIONS_DEFAULT, PopRequest, PopTarget,
     escaped_len,
 };
-use queen_cycle_core::{ClaimData, LastOf, PopGranted, Ready, Round};
+use queen_cycle_core::{ClaimData, LastOf, PopGranted, Ready, Round, Table};
 use queen_cycle_jobs::expiry::{self, Expiries};
 use queen_cycle_jobs::only_delivery;
 use queen_lookup::{ClaimAnswer, ClaimLookup, ClaimRead, ClaimRoom, FilterRead, Lookup, Weight};
@@ -180,8 +180,7 @@ impl Pops {
             };
             let found = match &request.target {
                 PopTarget::Queue(_) | PopTarget::Labels { .. } => {
-                    let asked = asked.sharing_partitions(pop.request.shares_partitions);
-                    let asked = asked.with_unordered_max(pop.per_unordered);
+                    let asked = pop.claimant(&asked);
                     round.engine.claim_any(state, round.overlay, group, asked, pop.per_partition)
                 }
                 PopTarget::Partition { queue, partition } => {
@@ -189,8 +188,7 @@ impl Pops {
                     let id = queue.and_then(|queue| state.partition_named(queue, partition));
                     let messages_max = asked.messages_max.min(pop.per_partition);
                     let asked = ClaimRequest { messages_max, ..asked };
-                    let asked = asked.sharing_partitions(pop.request.shares_partitions);
-                    let asked = asked.with_unordered_max(pop.per_unordered);
+                    let asked = pop.claimant(&asked);
                     let claim = id.and_then(|id| {
                         round.engine.claim_pinned(state, round.overlay, group, id, asked)
                     });
@@ -200,10 +198,10 @@ impl Pops {
             let is_counted = pop.parked && matches!(request.target, PopTarget::Queue(_));
             let slots =
                 self.waiters.slots(group).saturating_add(if is_counted { 0 } else { pop.slots() });
-            let filled = u32::try_from(found.len()).unwrap_or(u32::MAX);
+            let filled: u32 = found.iter().map(Claim::slots).sum();
             round.engine.note_free_slots(group, slots.saturating_sub(filled));
             if let [claim] = &found[..]
-                && round.engine.is_claim_isolated(state, (claim.partition, group), token)
+                && round.engine.is_claim_isolated(state, group, token, claim)
             {
                 if !claims.is_empty() {
                     round.engine.give_back(state, group, token, claim);
@@ -366,13 +364,22 @@ impl Pops {
         let now = round.now;
         granted.lease = (!commits).then(|| pop.request.lease.unwrap_or_else(|| round.draft.mint()));
         granted.claims.reserve_exact(claims.len());
-        let mut last = LastOf::default();
+        let (mut last, mut separate_ids) = (LastOf::default(), Table::default());
         for PendingClaim { group, claim, sealed, read } in claims {
             let Read::Done(Some(Ok(ClaimRead { mut delivered, records, .. }))) = read else {
                 continue;
             };
             let view = last.get(group, || view_of(round, group));
-            if !commits {
+            if claim.is_separate && !delivered.hashes.is_empty() {
+                // An ack names its job by ID, so a lease must not have one twice in a line.
+                let mut ids = delivered.hashes.iter().map(|hash| (claim.partition, *hash));
+                let repeated = ids.position(|id| separate_ids.insert(id, ()).is_some());
+                delivered.hashes.truncate(repeated.unwrap_or(usize::MAX));
+                if delivered.hashes.is_empty() {
+                    round.engine.give_back(state, group, token, &claim);
+                    continue;
+                }
+            } else if !commits {
                 delivered.end_before_repeated_id();
             }
             let (delay_us, own_s) = view.map_or((0, 1), |view| (view.delay_us, view.lease_time_s));
@@ -400,6 +407,7 @@ impl Pops {
                 expired,
             );
             if let Taken::Granted(grant) = taken {
+                delivered.hashes.truncate(grant.messages);
                 granted.sealed |= sealed;
                 granted.start_within_us =
                     granted.start_within_us.into_iter().chain(start_within_us).min();
@@ -434,7 +442,7 @@ fn read_or_ask(
     claims: Vec<(EngineGroup, Claim)>,
 ) -> Vec<PendingClaim> {
     let offsets_of = |(group, claim): &(EngineGroup, Claim)| {
-        round.engine.offsets_claimed_by((claim.partition, *group), token)
+        round.engine.offsets_claimed_by(*group, token, claim)
     };
     // The records of a filtered group hold other messages too, so its matches are always copied out of them.
     let is_filtered =

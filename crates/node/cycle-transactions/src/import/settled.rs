@@ -31,7 +31,7 @@ pub(super) fn check(state: &State, step: &ImportStep) -> Result<(), Refusal> {
         });
         let problem = if !PartitionName::new(name).is_spread() {
             "is ordered, so its messages cannot have settledBy".to_owned()
-        } else if stored.map_or(0, |spans| spans.open().len()) + runs.len() > SPANS_MAX {
+        } else if stored.map_or(0, queen_state::Spans::count) + runs.len() > SPANS_MAX {
             format!(
                 "would have more than {SPANS_MAX} runs of open jobs between those with settledBy"
             )

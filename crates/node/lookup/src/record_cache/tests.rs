@@ -159,7 +159,15 @@ fn a_claim_that_may_reach_unapplied_records_keeps_nothing() {
     for from in [ClaimFrom::Time(Micros(0)), ClaimFrom::Offset(Offset(0))] {
         let Rig { cache, record, .. } = Rig::new();
         let (partition, route, start) = (PartitionId(1), QueueId(1), Offset(0));
-        let claim = Claim { partition, route, from, start, messages_max: 1, deliver_until: None };
+        let claim = Claim {
+            partition,
+            route,
+            from,
+            start,
+            messages_max: 1,
+            deliver_until: None,
+            is_separate: false,
+        };
         let room = (u64::MAX, Weight::Json { fields: 0 });
         select(Some(&cache), &claim, start, vec![record], room).unwrap();
         assert_eq!(cache.usage().bytes > 0, matches!(from, ClaimFrom::Offset(_)));

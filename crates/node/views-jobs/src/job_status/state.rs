@@ -98,7 +98,7 @@ fn is_replaced(
     group: &str,
 ) -> bool {
     let later = Offset(message.offset.0 + 1)..row.next_offset();
-    row.traits.conflates
+    row.traits().conflates
         && queue.options.delayed_processing <= 0
         && state.group_log(group, (message.partition, row)).newest(later).is_some()
 }

@@ -98,7 +98,7 @@ impl FilterExceptions {
         let (queue, filtered) = {
             let state = views.state.read();
             let Some(queue) = queue_of(&state, id) else { return Ok(exceptions) };
-            let conflates = state.partition(id).is_some_and(|row| row.traits.conflates);
+            let conflates = state.partition(id).is_some_and(|row| row.traits().conflates);
             let with_pending = queue.groups().filter_map(|group| {
                 let filter = GroupFilter::clone(group.filter()?);
                 let done = source.at.done.get(&*group.name)?;

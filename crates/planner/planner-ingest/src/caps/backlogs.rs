@@ -167,6 +167,7 @@ impl Capped {
                     start: state.next_stored(id, row.log_start()),
                     messages_max: 1,
                     deliver_until: Some(Micros(0)),
+                    is_separate: false,
                 }));
                 starts.push(found.copied().unwrap_or((time, None)));
             }

@@ -1,11 +1,11 @@
 //! What planning a job needs of a push: the stored messages with its ID, and the traits of its partition.
 
-use queen_model::{ExtensionEffect, PartitionTraits};
+use queen_model::ExtensionEffect;
 use queen_record::hash::KindHash;
 use queen_record::ids::{Micros, PartitionId, TxHash};
 use queen_state::State;
 
-use super::{HashQuestion, Place, PushContext, PushFacts};
+use super::{HashQuestion, Place, PushContext, PushFacts, PushPart};
 use crate::draft::{Draft, Route};
 use crate::filter::DuplicateFilter;
 use crate::overlay::Overlay;
@@ -76,9 +76,11 @@ impl PushContext<'_> {
         draft: &mut Draft<'_>,
         queue: &QueueView,
         id: PartitionId,
-        traits: PartitionTraits,
+        part: &PushPart,
     ) {
-        let applied = self.state.partition(id).map(|row| row.traits).unwrap_or_default();
+        let traits = part.traits;
+        let applied =
+            self.state.partition(id).map(queen_state::Partition::traits).unwrap_or_default();
         // An entry in flight may give the partition of a unique name another level.
         if applied.with(traits) != applied || traits.conflates && self.overlay.is_appended(id) {
             draft.add(
@@ -86,6 +88,13 @@ impl PushContext<'_> {
                 Route::Partition(queue.route, id),
                 17,
             );
+        }
+        if traits.is_line()
+            && !applied.is_line()
+            && let Some(name) = part.frame(0).and_then(|frame| frame.headers.job().kind())
+        {
+            let effect = ExtensionEffect::Kind { id, name: name.into() };
+            draft.add(effect.into(), Route::Partition(queue.route, id), 20 + name.len());
         }
     }
 }

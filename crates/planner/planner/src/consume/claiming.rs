@@ -6,15 +6,16 @@
 
 mod grants;
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use queen_planner_ingest::consume::{Claim, ClaimFrom, Start};
 use queen_planner_ingest::overlay::{Overlay, QueueView};
 use queen_record::ids::{Micros, Offset};
-use queen_state::{Intake, NO_END, Next, QUEUE_MODE, State, Stop, Terms, Verdict};
+use queen_state::{Intake, NO_END, Next, QUEUE_MODE, State, Terms, Verdict};
 
 use super::readiness::Finding;
-use super::{CursorParts, Ends, GroupName, Isolation, Part, Reservation, View};
+use super::{CursorParts, GroupName, Isolation, Part, Reservation, View};
 pub use grants::{Delivered, Grant, LeaseTerms, Taken};
 pub(super) use grants::{Read, Reading, quiet_start, start_probe};
 
@@ -44,13 +45,19 @@ pub struct Claimant<'r> {
     shares_partitions: bool,
     /// The most jobs that it takes from an unordered partition.
     unordered_max: u32,
+    separates_jobs: bool,
 }
 
 impl ClaimRequest {
     /// Says whether the pop may take an unordered partition that other leases hold.
     pub fn sharing_partitions(&self, shares: bool) -> Claimant<'_> {
         let shares_partitions = shares && !self.conflates;
-        Claimant { request: self, shares_partitions, unordered_max: u32::MAX }
+        Claimant {
+            request: self,
+            shares_partitions,
+            unordered_max: u32::MAX,
+            separates_jobs: false,
+        }
     }
 }
 
@@ -75,14 +82,26 @@ impl Claimant<'_> {
         Self { unordered_max, ..self }
     }
 
+    /// Says whether the pop may take several jobs of a line, each as a span of its own.
+    #[must_use]
+    pub fn separating_jobs(self, separates: bool) -> Self {
+        Self { separates_jobs: separates && !self.conflates, ..self }
+    }
+
     pub(super) fn shares_partitions(&self) -> bool {
         self.shares_partitions
     }
 
-    /// A lease has at most one span of a partition.
-    pub(super) fn may_take(&self, parts: &CursorParts) -> bool {
-        if self.shares_partitions {
-            parts.reserved_by(self.token).is_none()
+    /// Whether it takes the jobs of this partition one at a time, with a turn for each.
+    pub(super) fn separates(&self, view: &View<'_>) -> bool {
+        self.separates_jobs && view.row.is_line() && view.is_unordered()
+    }
+
+    /// A lease has at most one span of a partition, unless its jobs are separate. Every pop shares
+    /// a line, which would otherwise run one job at a time.
+    pub(super) fn may_take(&self, view: &View<'_>, parts: &CursorParts) -> bool {
+        if self.shares_partitions || parts.is_line() && !self.conflates {
+            self.separates(view) || parts.reserved_by(self.token, Offset(0)).is_none()
         } else {
             !parts.is_taken()
         }
@@ -207,8 +226,12 @@ impl Pop<'_> {
     }
 
     /// The most jobs that it takes from an unordered partition. While they fail, that is one.
-    pub(super) fn jobs_max(&self, intake: &Intake) -> u32 {
-        if intake.is_probing() { 1 } else { self.messages_max.min(self.request.unordered_max) }
+    pub(super) fn jobs_max(&self, view: &View<'_>, intake: &Intake) -> u32 {
+        if intake.is_probing() || self.request.separates(view) {
+            1
+        } else {
+            self.messages_max.min(self.request.unordered_max)
+        }
     }
 
     /// Whether a part must be written even without a delivery, so that its group starts no later.
@@ -262,27 +285,34 @@ impl Pop<'_> {
             start: state.next_stored(view.key.0, view.start),
             messages_max,
             deliver_until: (age_us > 0).then(|| state.timestamp_at(Micros(request.now.0 - age_us))),
+            is_separate: request.separates(view),
         }
     }
 
-    /// How many of the messages that the current plan appends behind all applied ones it may take.
-    /// The group must have passed the earlier messages, or start after them.
+    /// How many of the messages that the current plan appends it may take. The group must have
+    /// passed the earlier messages, or start after them. In a line, it may also have taken the first
+    /// of these.
     pub(super) fn appended(
         &self,
         view: &View<'_>,
         parts: &CursorParts,
-        count: u64,
+        offsets: &Range<Offset>,
         removing: Offset,
     ) -> Option<u32> {
         let (part, now, mut terms) = (&parts.head, self.request.now, self.terms(removing));
-        terms.appending = count;
+        if part.wanted() != offsets.start && !(parts.is_line() && offsets.contains(&part.wanted()))
+        {
+            return None;
+        }
+        terms.appending = offsets.end.0 - view.row.next_offset().0;
+        let count = offsets.end.0 - part.wanted().0;
         let mut wanted = u32::try_from(count).unwrap_or(u32::MAX).min(self.messages_max);
         if parts.uses_spans(view) {
-            let intake = parts.intake(view, now);
-            if !self.request.may_take(parts) || intake.stop(view.is_unordered()).is_some() {
+            let intake = parts.intake(view);
+            if !self.request.may_take(view, parts) || intake.stop(view.is_unordered()).is_some() {
                 return None;
             }
-            wanted = self.jobs_max(&intake).min(wanted);
+            wanted = self.jobs_max(view, &intake).min(wanted);
         }
         // No message of this plan is older than the plan.
         let has_started = match self.start.at {
@@ -292,65 +322,23 @@ impl Pop<'_> {
         };
         let next = || view.log(part).next(&part.progress(), &terms).next;
         let is_next = (part.is_written() || has_started)
-            && part.wanted() == view.row.next_offset()
             && !part.is_taken()
             && matches!(next(), Next::Deliver { is_due: true, .. });
         is_next.then_some(wanted)
     }
 }
 
-/// The spans of an unordered partition that a pop may try.
-#[derive(Default)]
-pub(super) struct FreeSpans {
-    retries: Ends,
-    /// Those whose kind no worker has known so far.
-    unknown: Ends,
-    /// Those that were given back.
-    others: Ends,
-}
-
-impl FreeSpans {
-    pub(super) fn of(
-        parts: &CursorParts,
-        log_start: Offset,
-        now: Micros,
-        is_waiting: impl Fn(Offset) -> bool,
-    ) -> Self {
-        let mut free = Self::default();
-        for span in parts.spans().filter(|span| !span.is_taken() && !is_waiting(span.end)) {
-            let progress = span.progress();
-            if progress.awaits_handler(log_start) {
-                free.unknown.push(span.end);
-            } else if progress.is_retry(now) {
-                free.retries.push(span.end);
-            } else {
-                free.others.push(span.end);
-            }
+/// The part that a pop has reserved with a claim. Of separate jobs, it is that of the first.
+#[inline]
+pub(super) fn reserved_for<'p>(
+    parts: &'p CursorParts,
+    token: u64,
+    claim: &Claim,
+) -> Option<&'p Part> {
+    match claim.from {
+        ClaimFrom::Offset(first) if claim.is_separate => {
+            parts.reserved_by(token, first).filter(|part| part.wanted() <= first)
         }
-        free
-    }
-
-    pub(super) fn all(&self) -> impl Iterator<Item = Offset> {
-        self.retries.iter().chain(&self.unknown).chain(&self.others).copied()
-    }
-
-    pub(super) fn has_returned(&self) -> bool {
-        !self.others.is_empty()
-    }
-
-    /// The retries that may run, oldest first. `parked` ascends.
-    pub(super) fn retries(&self, parked: &[Offset]) -> impl Iterator<Item = Offset> {
-        self.retries.iter().copied().filter(|end| parked.binary_search(end).is_err())
-    }
-
-    /// The same for the jobs of unknown kinds.
-    pub(super) fn unknown(&self, parked: &[Offset]) -> impl Iterator<Item = Offset> {
-        self.unknown.iter().copied().filter(|end| parked.binary_search(end).is_err())
-    }
-
-    /// The parts with a new job that `stop` allows: jobs that were given back, and then the head.
-    pub(super) fn fresh(&self, stop: Option<Stop>) -> impl Iterator<Item = Offset> {
-        let others = self.others.iter().filter(move |_| stop != Some(Stop::Failing));
-        others.copied().chain(stop.is_none().then_some(NO_END))
+        _ => parts.reserved_by(token, Offset(0)),
     }
 }

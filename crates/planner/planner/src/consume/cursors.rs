@@ -11,6 +11,7 @@ mod failures;
 mod leases;
 mod moves;
 mod part;
+mod span_set;
 mod spans;
 mod splits;
 
@@ -19,22 +20,31 @@ use std::collections::VecDeque;
 use hashbrown::hash_map::Entry;
 use queen_planner_ingest::consume::Start;
 use queen_planner_ingest::draft::Draft;
-use queen_record::ids::QueueId;
-use queen_state::{Partition, State};
+use queen_record::ids::{Offset, QueueId};
+use queen_state::{NO_END, Partition, State};
 
-use super::{CursorKey, EngineGroup, GroupSet, Groups, PartKey, PerGroup, Table, cursor_key};
+use super::{CursorKey, EngineGroup, GroupSet, Groups, PartKey, PerGroup, Table, View, cursor_key};
 use cursor::Cursor;
 pub use leases::LeaseSet;
 use leases::Leases;
 pub use moves::Place;
 pub use part::add_passed;
 pub(super) use part::{Isolation, Part, Reservation, may_have_messages};
+pub(super) use span_set::Free;
 pub(super) use spans::{CursorParts, Ends};
 
 struct Slot {
     parts: CursorParts,
     is_dirty: bool,
     rows_in_flight: u32,
+    /// Whether it was asked for since the last [`Cursors::unload_unused`].
+    is_used: bool,
+}
+
+impl Slot {
+    fn is_idle(&self) -> bool {
+        !self.is_dirty && self.rows_in_flight == 0 && !self.parts.is_taken()
+    }
 }
 
 #[derive(Default)]
@@ -71,8 +81,19 @@ impl Cursors {
         self.slots.get(&cursor_key(key))?.parts.get(key.2)
     }
 
-    fn get_mut(&mut self, key: PartKey) -> Option<&mut Part> {
-        self.slots.get_mut(&cursor_key(key))?.parts.get_mut(key.2)
+    #[inline]
+    fn change<T>(&mut self, key: PartKey, change: impl FnOnce(&mut Part) -> T) -> Option<T> {
+        self.of_mut(cursor_key(key))?.change(key.2, change)
+    }
+
+    /// The ready list has got or lost the wait of a part. Pops do not visit a span that has one.
+    #[inline]
+    pub(super) fn set_waiting(&mut self, key: PartKey, is_waiting: bool) {
+        if key.2 != NO_END
+            && let Some(parts) = self.of_mut(cursor_key(key))
+        {
+            parts.change_set(|set| set.set_waiting(key.2, is_waiting));
+        }
     }
 
     /// The keys of a loaded cursor's spans, and then of its head.
@@ -88,59 +109,68 @@ impl Cursors {
     /// The leased and reserved parts of a group, in order.
     pub(super) fn taken(&self, group: EngineGroup) -> Vec<PartKey> {
         let slots = self.has_any(group).then_some(&self.slots).into_iter().flatten();
-        let keys = slots.filter(|(key, _)| key.1 == group).flat_map(|(key, slot)| {
-            slot.parts.iter().filter(|part| part.is_taken()).map(|part| (key.0, key.1, part.end))
-        });
+        let keys = slots
+            .filter(|(key, _)| key.1 == group)
+            .flat_map(|(key, slot)| slot.parts.taken().map(|part| (key.0, key.1, part.end)));
         let mut keys: Vec<_> = keys.collect();
         keys.sort_unstable();
         keys
     }
 
-    /// The parts of a cursor, from its stored row or else from where its group starts. Uses the row
-    /// `created` if the partition is not applied yet.
+    /// The parts of a cursor, from its stored row or else from where its group starts. `view` is
+    /// needed for a claim or an ack, and `has_wait` tells which spans the ready list keeps back.
+    #[inline]
     pub(super) fn load(
         &mut self,
-        state: &State,
-        key: CursorKey,
-        group: &str,
+        (state, view): (&State, Option<&View<'_>>),
+        (key, group): (CursorKey, &str),
         start: Start,
-        created: Option<&Partition>,
+        has_wait: impl Fn(Offset) -> bool,
     ) -> Option<&CursorParts> {
         if self.of(key).is_none() {
-            let parts = self.read(state, key, group, start, state.partition(key.0).or(created)?)?;
-            for part in [&parts.head].into_iter().chain(parts.spans()) {
-                part.lease.inspect(|lease| self.leases.insert((key.0, key.1, part.end), lease));
+            let row = view.map(|view| view.row).or_else(|| state.partition(key.0))?;
+            let parts = self.read(state, (key, group), start, row, has_wait)?;
+            if parts.is_taken() {
+                for part in [&parts.head].into_iter().chain(parts.spans()) {
+                    part.lease.inspect(|lease| self.leases.insert((key.0, key.1, part.end), lease));
+                }
             }
             self.insert(key, parts);
         }
-        self.of(key)
+        let slot = self.slots.get_mut(&key)?;
+        slot.is_used = true;
+        view.inspect(|view| slot.parts.follow(view));
+        Some(&slot.parts)
     }
 
     /// What [`Cursors::load`] would load.
     pub(super) fn read(
         &self,
         state: &State,
-        key: CursorKey,
-        group: &str,
+        (key, group): (CursorKey, &str),
         start: Start,
         row: &Partition,
+        has_wait: impl Fn(Offset) -> bool,
     ) -> Option<CursorParts> {
         let queue = state.queue_by_number(row.queue)?;
         let group = queue.group(group).filter(|_| !self.is_deleted(key));
-        let mut parts = CursorParts::new(Part::load(state, key.0, row, queue.route, group, start));
+        let mut parts =
+            CursorParts::new(Part::load(state, key.0, row, queue.route, group, start), Some(row));
         if let Some(spans) = group.and_then(|group| state.progress().spans(key.0, group.number)) {
-            parts.load_spans(spans);
+            parts.load_spans(spans, has_wait);
         }
         Some(parts)
     }
 
     /// Adds a cursor at the start of a partition that the current plan creates.
     pub(super) fn create(&mut self, key: CursorKey, route: QueueId) {
-        self.insert(key, CursorParts::new(Part::new(route, Cursor::default())));
+        self.insert(key, CursorParts::new(Part::new(route, Cursor::default()), None));
     }
 
     fn insert(&mut self, key: CursorKey, parts: CursorParts) {
-        let earlier = self.slots.insert(key, Slot { parts, is_dirty: false, rows_in_flight: 0 });
+        let earlier = self
+            .slots
+            .insert(key, Slot { parts, is_dirty: false, rows_in_flight: 0, is_used: true });
         debug_assert!(earlier.is_none(), "{key:?} is loaded once");
         *self.counts.get_mut(key.1) += 1;
     }
@@ -167,11 +197,19 @@ impl Cursors {
 
     pub(super) fn unload_if_idle(&mut self, key: CursorKey) {
         if let Entry::Occupied(entry) = self.slots.entry(key)
-            && let Slot { parts, is_dirty: false, rows_in_flight: 0 } = entry.get()
-            && !parts.is_taken()
+            && entry.get().is_idle()
+            && !entry.get().parts.is_resident()
         {
             entry.remove();
             *self.counts.get_mut(key.1) -= 1;
+        }
+    }
+
+    /// Unloads the cursors with many spans that nobody has asked for since the last call.
+    pub(super) fn unload_unused(&mut self) {
+        let is_unused = |slot: &mut Slot| !std::mem::take(&mut slot.is_used) && slot.is_idle();
+        for ((_, group), _) in self.slots.extract_if(|_, slot| is_unused(slot)) {
+            *self.counts.get_mut(group) -= 1;
         }
     }
 

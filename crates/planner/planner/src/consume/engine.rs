@@ -10,6 +10,7 @@ pub(super) mod check;
 mod clock;
 mod expiry;
 mod grant;
+mod hand_over;
 mod leases;
 mod limits;
 mod operator;
@@ -20,7 +21,7 @@ mod reports;
 mod spans;
 mod spares;
 
-pub use leases::Hold;
+pub use leases::{Hold, Release};
 use std::sync::Arc;
 
 use queen_planner_ingest::consume::Start;
@@ -37,8 +38,8 @@ use super::pace::Pace;
 use super::polls::Polls;
 use super::readiness::Readiness;
 use super::{
-    CursorKey, CursorParts, Cursors, DiskLedger, EngineGroup, Groups, LogChanges, Part, PartKey,
-    View, cursor_key, queue_of,
+    CursorKey, CursorParts, Cursors, DiskLedger, Ends, EngineGroup, Groups, LogChanges, Part,
+    PartKey, View, cursor_key, queue_of,
 };
 pub use reports::{EngineStats, GroupLoad};
 
@@ -104,6 +105,7 @@ impl Engine {
     /// Forgets groups that were not used since the last call and hold nothing: their ready lists, and their names.
     /// `in_use` says which have callers.
     pub fn collect(&mut self, in_use: impl Fn(EngineGroup) -> bool) {
+        self.cursors.unload_unused();
         // A deletion in flight refers to its group by number, so the number must not be reused yet.
         let deleting = self.cursors.deleting();
         let gone = self.groups.collect(|group| {
@@ -157,7 +159,7 @@ impl Engine {
         for _ in 0..ENDED_MAX {
             let Some((at, key)) = self.first_due().filter(|(at, _)| *at <= now) else { break };
             if self.readiness.first_wait() == Some((at, key)) {
-                self.readiness.end_wait(key);
+                self.readiness.end_wait(&mut self.cursors, key);
             } else {
                 self.expire_lease(key);
                 self.unload_if_idle(key);
@@ -198,10 +200,22 @@ impl Engine {
 
     /// Each use of a cursor starts here, and ends with `mark_dirty` or `unload_if_idle`.
     fn load_cursor(&mut self, state: &State, key: CursorKey, start: Start) -> Option<&CursorParts> {
-        self.cursors.load(state, key, &self.groups.get(key.1).name, start, None)
+        self.load_for((state, None), key, start)
     }
 
-    /// The same, and ends its expired leases.
+    /// The same with the view of a claim or an ack, whose partition may not be applied yet.
+    #[inline]
+    fn load_for(
+        &mut self,
+        from: (&State, Option<&View<'_>>),
+        key: CursorKey,
+        start: Start,
+    ) -> Option<&CursorParts> {
+        let has_wait = |end| self.readiness.wait_of((key.0, key.1, end)).is_some();
+        self.cursors.load(from, (key, &self.groups.get(key.1).name), start, has_wait)
+    }
+
+    /// Loads a cursor, and ends its expired leases.
     fn load_current(
         &mut self,
         state: &State,
@@ -209,13 +223,20 @@ impl Engine {
         start: Start,
         now: Micros,
     ) -> Option<&CursorParts> {
-        let has_expired = |part: &Part| part.lease.is_some_and(|lease| lease.expires < now);
-        if self.load_cursor(state, key, start)?.find(has_expired).is_some() {
-            for key in self.cursors.keys_of(key) {
-                if self.cursors.get(key).is_some_and(has_expired) {
-                    self.expire_lease(key);
-                }
-            }
+        self.load_cursor(state, key, start)?;
+        self.end_expired(key, now)
+    }
+
+    /// Ends the expired leases of a loaded cursor.
+    #[inline]
+    fn end_expired(&mut self, key: CursorKey, now: Micros) -> Option<&CursorParts> {
+        // A plan begins by ending the leases that are over, so there are seldom any.
+        if self.cursors.first_expiry().is_some_and(|(over, _)| over <= now) {
+            let has_expired = |part: &&Part| part.lease.is_some_and(|lease| lease.expires < now);
+            let expired = self.cursors.of(key)?.taken().filter(has_expired);
+            let mut ends: Ends = expired.map(|part| part.end).collect();
+            ends.sort_unstable();
+            ends.into_iter().for_each(|end| self.expire_lease((key.0, key.1, end)));
         }
         self.cursors.of(key)
     }

@@ -108,7 +108,7 @@ impl Holders<'_> {
         id: PartitionId,
         now: Micros,
     ) -> Option<Offset> {
-        let held = self.parts_in(queue, id).filter_map(|part| {
+        let held = self.cursors_in(queue, id).flat_map(CursorParts::taken).filter_map(|part| {
             part.live_lease(now).map(|_| part.lease_low).or(part.reserved.map(|_| part.wanted()))
         });
         held.min()
@@ -138,10 +138,9 @@ impl Holders<'_> {
         })
     }
 
-    /// The loaded parts of all groups in a partition.
-    fn parts_in(&self, queue: &Queue, id: PartitionId) -> impl Iterator<Item = &Part> {
-        let cursors = self.groups.on(queue).filter_map(move |group| self.cursors.of((id, group)));
-        cursors.flat_map(CursorParts::iter)
+    /// The loaded cursors of all groups in a partition.
+    fn cursors_in(&self, queue: &Queue, id: PartitionId) -> impl Iterator<Item = &CursorParts> {
+        self.groups.on(queue).filter_map(move |group| self.cursors.of((id, group)))
     }
 
     /// The offsets that are leased, are being read for a pop, or have failed: as applied, and as planned.
@@ -152,7 +151,7 @@ impl Holders<'_> {
             let lease = cursor.live_lease(now);
             add_used(&mut used, cursor.wanted(), lease, cursor.retry_state(), failures);
         }
-        for part in self.parts_in(queue, id) {
+        for part in self.cursors_in(queue, id).flat_map(CursorParts::iter) {
             let failures = part.failures.as_deref();
             add_used(&mut used, part.wanted(), part.live_lease(now), part.retry, failures);
             // Only the read tells where a claim ends.
@@ -188,18 +187,24 @@ impl Holders<'_> {
             for group in queue.groups() {
                 let known = self.groups.find(queue.tenant, &queue.name, &group.name);
                 let mut log = self.state.group_log(&group.name, (id, row));
-                let mut open = Vec::new();
+                let own = known.and_then(|it| passes.get(&(id, it))).map_or(&[][..], Vec::as_slice);
+                // The offsets of the spans that it does not visit count as jobs.
+                let (mut open, mut unvisited) = (Vec::new(), 0);
                 if let Some(parts) = known.and_then(|it| self.cursors.of((id, it))) {
                     log = log.until(NO_END);
-                    open.extend(parts.iter().map(|part| part.wanted()..part.end));
+                    let all = [Offset(0)..NO_END];
+                    let spans = spans_among(parts, if parts.is_line() { own } else { &all });
+                    open.extend(spans.map(|span| span.wanted()..span.end));
+                    unvisited = parts.span_offsets()
+                        - open.iter().map(|it| it.end.0 - it.start.0).sum::<u64>();
+                    open.push(parts.head.wanted()..NO_END);
                 } else if let Some(done) = caps.done_by((self.state, queue), group, (id, row)) {
                     open.push(Offset(done.saturating_add(1).max(0).cast_unsigned())..NO_END);
                 }
                 let count = |it: Range<Offset>| {
                     log.count(it.start.max(row.log_start())..it.end.min(row.next_offset()))
                 };
-                let own = known.and_then(|it| passes.get(&(id, it))).map_or(&[][..], Vec::as_slice);
-                let old: u64 = open.iter().cloned().map(count).sum();
+                let old = unvisited + open.iter().cloned().map(count).sum::<u64>();
                 let less: u64 = open.into_iter().flat_map(|it| overlap(it, own)).map(count).sum();
                 (before, after) = (before.max(old), after.max(old.saturating_sub(less)));
                 passed += less;
@@ -219,10 +224,10 @@ pub(super) fn other_holder<'g>(
 ) -> Option<&'g str> {
     let own = groups.get(group);
     let holds = |group: EngineGroup| {
-        let is_held = |part: &Part| {
-            part.lease.is_some_and(|held| lease.is_none_or(|lease| held.worker == lease))
-        };
-        cursors.of((partition, group)).is_some_and(|parts| parts.find(is_held).is_some())
+        cursors.of((partition, group)).is_some_and(|parts| match lease {
+            Some(_) => parts.leased_by(lease).is_some(),
+            None => parts.taken().any(|part| part.lease.is_some()),
+        })
     };
     if holds(group) {
         return None;
@@ -238,7 +243,7 @@ pub(super) fn unsettled_in(
     passed: &[Range<Offset>],
 ) -> Vec<Offset> {
     let mut offsets = Vec::new();
-    for part in parts.iter() {
+    for part in spans_among(parts, passed).chain([&parts.head]) {
         let log = view.log(part);
         for range in overlap(part.wanted()..log.end(), passed) {
             let next = |from: Offset| Some(log.first(from)).filter(|offset| *offset < range.end);
@@ -247,6 +252,17 @@ pub(super) fn unsettled_in(
         }
     }
     offsets
+}
+
+/// The spans that have an offset of any of these ranges, ascending.
+fn spans_among<'p>(
+    parts: &'p CursorParts,
+    ranges: &[Range<Offset>],
+) -> impl Iterator<Item = &'p Part> + use<'p> {
+    let mut spans: Vec<_> = ranges.iter().flat_map(|it| parts.spans_in(it.clone())).collect();
+    spans.sort_unstable_by_key(|span| span.end);
+    spans.dedup_by_key(|span| span.end);
+    spans.into_iter()
 }
 
 /// The offsets of `open` that are in any of `passed`, ascending.
@@ -335,7 +351,7 @@ impl Standing {
 fn was_skipped(view: &View<'_>, at: Offset) -> bool {
     use PassReason::{BeforeStart, Conflated, Seek};
     let group = view.queue().and_then(|queue| queue.group(&view.group));
-    group.into_iter().flat_map(|it| view.state.progress().passed(view.key.0, it.number)).any(|it| {
-        (it.first..=it.last).contains(&at) && matches!(it.reason, BeforeStart | Seek | Conflated)
-    })
+    let passed = group.map_or(&[][..], |it| view.state.progress().passed(view.key.0, it.number));
+    let range = passed.get(passed.partition_point(|it| it.last < at));
+    range.is_some_and(|it| it.first <= at && matches!(it.reason, BeforeStart | Seek | Conflated))
 }

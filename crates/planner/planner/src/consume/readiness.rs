@@ -1,6 +1,6 @@
 //! Owns each group's ready list, the partitions that wait for a time, and the groups to wake.
 //!
-//! It reads the groups and the cursors, and changes neither. A list is filled from the state on its
+//! It reads the groups and the cursors, and tells a cursor which of its spans wait. A list is filled from the state on its
 //! first use, and is kept by events from then on (`offers.rs`).
 
 mod arrivals;

@@ -12,6 +12,7 @@ mod named;
 mod order;
 mod overtaken;
 mod places;
+mod separate;
 mod settlement;
 mod transaction;
 
@@ -127,6 +128,8 @@ pub enum AckQuestion {
         from: Offset,
         /// Last offset of interest.
         to: Offset,
+        /// Whether the search may leave out older messages once it has found one of each hash.
+        is_newest_enough: bool,
     },
     /// The messages at these offsets.
     Messages {
@@ -180,6 +183,8 @@ pub(super) struct AckContext<'a> {
     pub(super) now: Micros,
     /// Whether the state has all that is planned for the cursor. Only a negative ack needs that.
     pub(super) is_applied: bool,
+    /// Whether the repeated ack of a separate job succeeds. A transaction would commit twice.
+    pub(super) confirms_repeats: bool,
 }
 
 fn signed(offset: Offset) -> i64 {

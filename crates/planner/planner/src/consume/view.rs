@@ -161,7 +161,7 @@ impl<'s> View<'s> {
 
     pub(super) fn conflates(&self) -> bool {
         self.is_conflating_pop
-            || self.row.traits.conflates
+            || self.row.traits().conflates
             || self.queue().and_then(|it| it.group(&self.group)).is_some_and(Group::conflates)
     }
 

@@ -138,9 +138,11 @@ impl State {
         name: &str,
         effect: &SpanChanges,
     ) -> Result<(), String> {
+        let has_blocks = self.features().has(Feature::SpanBlocks);
         let (row, changes) = (self.partitions.require(id)?, &mut self.changes);
         let group = self.catalog.group_number(changes, row.queue, name)?;
-        let added = self.progress.change_spans(changes, CursorAt { id, row, group }, effect)?;
+        let at = CursorAt { id, row, group };
+        let added = self.progress.change_spans(changes, at, effect, has_blocks)?;
         self.catalog.count_spans(row.queue, group, added);
         Ok(())
     }

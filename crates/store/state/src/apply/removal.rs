@@ -147,7 +147,7 @@ impl State {
         self.progress.drop_below(&mut self.changes, id, NO_END);
         self.removals.drop_partition(&mut self.changes, id);
         let row = self.partitions.remove(&mut self.changes, id).ok_or(NO_PARTITION)?;
-        self.catalog.remove_partition(id, &row);
+        self.catalog.remove_partition(&mut self.changes, id, &row);
         self.prune_copies(id, Offset(0)..NO_END);
         Ok(())
     }

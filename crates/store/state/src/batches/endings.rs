@@ -87,7 +87,18 @@ impl State {
     pub(crate) fn count_passed_in(&mut self, entry: &Entry) {
         for effect in &entry.effects {
             match (effect, extension(effect)) {
+                (Effect::CursorSet(cursor), _) if self.is_line(cursor.id) => {
+                    let last = u64::try_from(cursor.committed).ok().map(Offset);
+                    self.count_passed_near(cursor.id, Some(last.as_slice()));
+                }
                 (Effect::CursorSet(cursor), _) => self.count_passed(cursor.id),
+                (_, Some(ExtensionEffect::CursorSpans { id, changes, .. }))
+                    if self.is_line(*id) =>
+                {
+                    let bounds = changes.set.iter().map(|span| &span.first).chain(&changes.ended);
+                    let near: Vec<_> = bounds.map(|it| Offset(it.0.saturating_sub(1))).collect();
+                    self.count_passed_near(*id, Some(&near));
+                }
                 (Effect::GroupUpsert(group), _) => {
                     for id in self.partitions_with_parts(group.tenant, &group.queue) {
                         self.count_passed(id);
@@ -137,13 +148,24 @@ impl State {
         }
     }
 
+    fn is_line(&self, id: PartitionId) -> bool {
+        self.partitions.get(id).is_some_and(crate::Partition::is_line)
+    }
+
     fn count_passed(&mut self, id: PartitionId) {
+        self.count_passed_near(id, None);
+    }
+
+    /// With `near`, it looks only at those runs between spans that have one of these offsets.
+    fn count_passed_near(&mut self, id: PartitionId, near: Option<&[Offset]>) {
         let mut from = Some(0);
         while let Some((key @ (_, lane, _), run)) =
             from.and_then(|it| self.batches.runs_from(id, it).next())
         {
-            let ended =
-                self.batches.group_of(key, run).and_then(|group| self.passed_parts(key, group));
+            let ended = self
+                .batches
+                .group_of(key, run)
+                .and_then(|group| self.passed_parts(key, group, near));
             for (offsets, ending) in ended.into_iter().flatten() {
                 self.end_parts((id, lane), offsets, ending);
             }
@@ -156,6 +178,7 @@ impl State {
         &self,
         (id, lane, oldest): super::RunKey,
         name: &str,
+        near: Option<&[Offset]>,
     ) -> Option<Vec<(Range<Offset>, Ending)>> {
         let row = self.partition(id)?;
         let queue = self.queue_by_number(row.queue)?;
@@ -167,8 +190,17 @@ impl State {
         let spans = self.progress.spans(id, group.number);
         let frontier = spans.map_or(wanted, crate::Spans::frontier);
         let front = oldest..log.first(wanted);
-        let between =
-            spans.into_iter().flat_map(|it| it.settled_in(front.end.max(oldest)..frontier));
+        let from = front.end.max(oldest);
+        let mut between: Vec<_> = match (spans, near) {
+            (None, _) => Vec::new(),
+            (Some(spans), None) => spans.settled_in(from..frontier).collect(),
+            (Some(spans), Some(near)) => {
+                let runs = near.iter().filter_map(|offset| spans.settled_around(*offset));
+                runs.map(|run| run.start.max(from)..run.end).collect()
+            }
+        };
+        between.sort_unstable_by_key(|run| run.start);
+        between.dedup();
         let skipped = (frontier > front.end).then(|| frontier..log.first(frontier));
         let ahead = self.progress.ahead(id, group.number).into_iter().flat_map(|it| &it.settled);
         let passed = [front.clone()]

@@ -40,18 +40,21 @@ impl Catalog {
 impl Queue {
     fn check(&self, partitions: &Partitions, progress: &GroupProgress) -> Checked {
         let (mut bytes, mut consuming, mut counts) = (0, 0, BTreeMap::<_, (u64, usize)>::new());
+        let mut kinds = BTreeMap::new();
         for id in self.partitions() {
             let row = partitions.require(id)?;
             let is_found = self.names.find(&row.name, partitions.table()) == Some(id);
             require(is_found && row.queue == self.number, "a partition is not found by its name")?;
             bytes += row.retained_bytes;
+            row.kind().into_iter().for_each(|kind| *kinds.entry(kind).or_insert(0) += 1);
             for cursor in row.cursors() {
                 consuming += u64::from(cursor.consumed > 0);
                 let (cursors, spans) = counts.entry(cursor.group).or_default();
                 *cursors += 1;
-                *spans += progress.spans(id, cursor.group).map_or(0, |it| it.open().len());
+                *spans += progress.spans(id, cursor.group).map_or(0, crate::Spans::count);
             }
         }
+        same("the partitions of kinds", &self.kinds.counts(), &kinds)?;
         same("retained bytes", &self.retained_bytes, &bytes)?;
         same("consuming cursors", &self.consuming_cursors, &consuming)?;
         let kept = self.groups.iter().map(|(at, it)| (*at, (it.cursor_count, it.span_count)));

@@ -9,6 +9,7 @@ use queen_record::hash::queue_id;
 use queen_record::ids::{Micros, PartitionId, QueueId, Tenant, Uuid};
 use roaring::RoaringTreemap;
 
+use super::Kinds;
 use super::names::Names;
 use crate::cursor::GroupNumber;
 use crate::letters::Letters;
@@ -95,6 +96,7 @@ pub struct Queue {
     pub(super) groups: BTreeMap<GroupNumber, Group>,
     pub(super) group_names: BTreeMap<Arc<str>, GroupNumber>,
     pub(super) letters: Letters,
+    pub(super) kinds: Kinds,
 }
 
 impl Queue {
@@ -119,12 +121,18 @@ impl Queue {
             groups: BTreeMap::new(),
             group_names: BTreeMap::new(),
             letters: Letters::default(),
+            kinds: Kinds::default(),
         }
     }
 
     /// Its dead letters. They outlive their group, because nobody may lose a message.
     pub fn letters(&self) -> &Letters {
         &self.letters
+    }
+
+    /// The kinds that its partitions have.
+    pub fn kinds(&self) -> &Kinds {
+        &self.kinds
     }
 
     /// Whether it was deleted, and its rows are still to be removed.

@@ -22,7 +22,8 @@ pub(crate) fn queue_row(queue: &Queue) -> Vec<u8> {
     // Each part is written if it or a later one has anything to say.
     let consumed_s = queue.options.cleanup.consumed_retention_seconds;
     let switches = [queue.options.timeline, queue.options.declared_groups_only];
-    let has_switches = switches.contains(&true) || queue.options.unordered_spread;
+    let has_spread = queue.options.unordered_spread || queue.kinds.last_number > 0;
+    let has_switches = has_spread || switches.contains(&true);
     let has_consumed = has_switches || consumed_s != 0;
     let has_prefixes = has_consumed || queue.pauses.has_prefixes();
     let has_cleanup = has_prefixes || queue.options.cleanup != queen_model::CleanupOptions::DEFAULT;
@@ -43,7 +44,10 @@ pub(crate) fn queue_row(queue: &Queue) -> Vec<u8> {
     if has_switches {
         row.extend(switches.map(u8::from));
     }
-    row.extend(queue.options.unordered_spread.then_some(1));
+    row.extend(has_spread.then_some(u8::from(queue.options.unordered_spread)));
+    if queue.kinds.last_number > 0 {
+        row.put_number(queue.kinds.last_number.into());
+    }
     row
 }
 
@@ -70,6 +74,9 @@ pub(crate) fn queue_from_row(number: NonZeroU32, row: &[u8]) -> Result<Queue, Ro
         queue.options.declared_groups_only = take.byte()? != 0;
     }
     queue.options.unordered_spread = !take.is_empty() && take.byte()? != 0;
+    if !take.is_empty() {
+        queue.kinds.last_number = take.narrow("the last number of a kind")?;
+    }
     take.end()?;
     Ok(queue)
 }

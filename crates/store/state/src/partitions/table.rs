@@ -144,7 +144,7 @@ pub(crate) mod tests {
             created: Micros(0),
             last_created: Micros(0),
             retained_bytes: 0,
-            traits: queen_model::PartitionTraits::default(),
+            traits_and_kind: 0,
             marks: None,
             cursor: None,
             other_cursors: Box::default(),

@@ -14,7 +14,7 @@ use crate::cursor::GroupNumber;
 use crate::cut::{Changes, RowKey};
 use crate::rows::{self, PutRow, RowError, TakeRow, VERSION};
 
-/// The ranges of one cursor.
+/// The ranges of one cursor. A line has more, by its width.
 const RANGES_MAX: usize = 64;
 /// The same for a conflating group, which can add a range with every delivery in every partition.
 const CONFLATED_RANGES_MAX: usize = 8;
@@ -83,26 +83,36 @@ fn clip(range: &PassedRange, after: i64, last: i64) -> Option<PassedRange> {
     PassedRange::between(after, last.min(range.last.0.cast_signed()), range.reason)
 }
 
-/// The ranges with `new` in place of whatever it overlaps.
-fn insert(ranges: &[PassedRange], new: PassedRange) -> Vec<PassedRange> {
-    let below = ranges.iter().filter_map(|old| clip(old, -1, new.first.0.cast_signed() - 1));
-    let above = ranges.iter().filter_map(|old| clip(old, new.last.0.cast_signed(), i64::MAX));
-    let mut all: Vec<PassedRange> = below.chain([new]).chain(above).collect();
-    all.dedup_by(|next, kept| {
+/// Puts `new` in place of whatever it overlaps, in a partition of this width.
+fn insert(ranges: &mut Vec<PassedRange>, new: PassedRange, width: u32) {
+    let from = ranges.partition_point(|old| old.last.0 + 1 < new.first.0);
+    let to = ranges.partition_point(|old| old.first.0 <= new.last.0 + 1);
+    let near = ranges.get(from..to).unwrap_or_default();
+    let below = near.iter().filter_map(|old| clip(old, -1, new.first.0.cast_signed() - 1));
+    let above = near.iter().filter_map(|old| clip(old, new.last.0.cast_signed(), i64::MAX));
+    let mut joined: Vec<PassedRange> = below.chain([new]).chain(above).collect();
+    joined.dedup_by(|next, kept| {
         let continues = kept.reason == next.reason && kept.last.0 + 1 == next.first.0;
         if continues {
             kept.last = next.last;
         }
         continues
     });
-    let max = if new.reason == PassReason::Conflated { CONFLATED_RANGES_MAX } else { RANGES_MAX };
-    let first = all.first().map_or(new.first, |oldest| oldest.first);
-    if all.drain(..all.len().saturating_sub(max)).count() > 0
-        && let Some(merged) = all.first_mut()
+    ranges.splice(from..to, joined);
+    let max = if new.reason == PassReason::Conflated {
+        CONFLATED_RANGES_MAX
+    } else {
+        RANGES_MAX * width as usize
+    };
+    let first = ranges.first().map_or(new.first, |oldest| oldest.first);
+    if ranges.drain(..ranges.len().saturating_sub(max)).count() > 0
+        && let Some(merged) = ranges.first_mut()
     {
         (merged.first, merged.reason) = (first, PassReason::Unknown);
     }
-    all
+    if ranges.len() <= RANGES_MAX {
+        ranges.shrink_to_fit();
+    }
 }
 
 impl GroupProgress {
@@ -122,7 +132,8 @@ impl GroupProgress {
         let CursorAt { id, row, group } = at;
         let Some(last) = self.frontier(at).map(|it| it.0.cast_signed() - 1) else { return };
         if let Some(range) = clip(range, row.log_start().0.cast_signed() - 1, last) {
-            self.set_passed(changes, (id, group), insert(self.passed(id, group), range));
+            changes.touch(&RowKey::Passed(id, group), self);
+            insert(self.passed.entry((id, group)).or_default(), range, row.traits().width());
         }
     }
 
@@ -163,13 +174,14 @@ impl GroupProgress {
         &mut self,
         changes: &mut Changes,
         key: (PartitionId, GroupNumber),
-        ranges: Vec<PassedRange>,
+        mut ranges: Vec<PassedRange>,
     ) {
         changes.touch(&RowKey::Passed(key.0, key.1), self);
         if ranges.is_empty() {
             self.passed.remove(&key);
         } else {
-            self.passed.insert(key, ranges.into());
+            ranges.shrink_to_fit();
+            self.passed.insert(key, ranges);
         }
     }
 }
@@ -177,6 +189,12 @@ impl GroupProgress {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn with(ranges: &[PassedRange], new: PassedRange, width: u32) -> Vec<PassedRange> {
+        let mut ranges = ranges.to_vec();
+        insert(&mut ranges, new, width);
+        ranges
+    }
 
     fn reason_at(ranges: &[PassedRange], offset: u64) -> Option<PassReason> {
         let covers = |range: &&PassedRange| (range.first.0..=range.last.0).contains(&offset);
@@ -187,9 +205,9 @@ mod tests {
     fn a_range_replaces_what_it_overlaps_and_joins_its_neighbours() {
         let seek = |after, last| PassedRange::between(after, last, PassReason::Seek).unwrap();
         let purged = PassedRange::one(Offset(4), PassReason::Purged);
-        let split = insert(&[seek(-1, 9)], purged);
+        let split = with(&[seek(-1, 9)], purged, 1);
         assert_eq!(split, [seek(-1, 3), purged, seek(4, 9)]);
-        assert_eq!(insert(&split, seek(2, 5)), [seek(-1, 9)]);
+        assert_eq!(with(&split, seek(2, 5), 1), [seek(-1, 9)]);
         let of = (PartitionId(7), GroupNumber(NonZeroU32::MIN));
         assert!(is_key(&key(of.0, of.1)));
         assert_eq!(from_row(&key(of.0, of.1), &row(&split)), Ok((of, split)));
@@ -197,11 +215,14 @@ mod tests {
 
     #[test]
     fn the_oldest_ranges_become_unknown_and_never_completed() {
-        for (reason, max) in
-            [(PassReason::Dropped, RANGES_MAX), (PassReason::Conflated, CONFLATED_RANGES_MAX)]
-        {
-            let add =
-                |ranges: Vec<_>, n: u64| insert(&ranges, PassedRange::one(Offset(2 * n), reason));
+        for (reason, width, max) in [
+            (PassReason::Dropped, 1, RANGES_MAX),
+            (PassReason::Dropped, 2, 2 * RANGES_MAX),
+            (PassReason::Conflated, 1, CONFLATED_RANGES_MAX),
+        ] {
+            let add = |ranges: Vec<_>, n: u64| {
+                with(&ranges, PassedRange::one(Offset(2 * n), reason), width)
+            };
             let ranges = (1..=200).fold(Vec::new(), add);
             assert_eq!(ranges.len(), max);
             assert!((1..=200).all(|n| reason_at(&ranges, 2 * n).is_some()));

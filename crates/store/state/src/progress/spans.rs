@@ -1,36 +1,73 @@
-//! The spans of cursors in unordered partitions: apply, stored form, and what readers ask.
+//! The spans of cursors in unordered partitions: how they are applied, and what readers ask.
 //!
 //! - U1: spans ascend, do not overlap, and end at or below the *frontier*. An offset between the
 //!   cursor and the frontier that is in no span is settled.
 //! - U2: `committed` is below the first span. A reader that ignores spans counts too much, and
 //!   never takes an open job for settled.
-//!
-//! A cursor's spans are one row of the `cursors` table, under `partition u64 | group u32 | 3`: the
-//! frontier, the breaker, and for each span its end and the length and bytes of a cursor row.
+//! - U3: applying a change visits only the spans that it names, and their neighbours.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use queen_model::{Breaker, RetryState, Span, SpanChanges};
 use queen_record::ids::{Micros, Offset, PartitionId};
 
+use super::span_rows::{self, block_of, block_start};
 use super::{CursorAt, GroupProgress};
 use crate::cursor::{Busy, Cursor, GroupNumber};
 use crate::cut::{Changes, RowKey};
-use crate::passed;
-use crate::rows::{self, PutRow, RowError, TakeRow, VERSION};
-
-const KEY_SUFFIX: u8 = 3;
+use crate::rows::RowError;
 
 /// The end of a cursor's *head*: the part of its partition from the frontier on.
 pub const NO_END: Offset = Offset(u64::MAX);
 
+/// More spans than this are stored in blocks. Apply depends on it, so it must not change.
+const ONE_ROW_MAX: usize = 64;
+
+pub(super) const DISORDER: &str = "the spans of a cursor overlap, or pass its frontier";
+
 /// The open spans of one cursor. It exists while there is one, or while the breaker is tripped.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Spans {
-    frontier: Offset,
-    breaker: Breaker,
-    /// Each with its end.
-    open: Vec<(Offset, Cursor)>,
+    pub(super) frontier: Offset,
+    pub(super) breaker: Breaker,
+    /// Whether the spans are stored in rows of their own.
+    pub(super) is_in_blocks: bool,
+    /// By their ends.
+    open: BTreeMap<Offset, Box<Cursor>>,
+    sums: Sums,
+}
+
+/// What is derived from all spans of a cursor.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Sums {
+    offsets: u64,
+    failure_bytes: usize,
+    stuck: usize,
+    /// The offset of each held job, with the end of its span.
+    held: BTreeSet<(Offset, Offset)>,
+}
+
+impl Sums {
+    fn add(&mut self, end: Offset, span: &Cursor) {
+        self.offsets += end.0.saturating_sub(span.wanted().0);
+        self.failure_bytes += span.failure_bytes();
+        self.stuck += usize::from(span.retry_state().is_stuck());
+        self.held.extend(held_job(span).map(|job| (job, end)));
+    }
+
+    fn remove(&mut self, end: Offset, span: &Cursor) {
+        self.offsets -= end.0.saturating_sub(span.wanted().0);
+        self.failure_bytes -= span.failure_bytes();
+        self.stuck -= usize::from(span.retry_state().is_stuck());
+        if let Some(job) = held_job(span) {
+            self.held.remove(&(job, end));
+        }
+    }
+}
+
+fn held_job(span: &Cursor) -> Option<Offset> {
+    span.last_failure(Offset(0)).filter(|failure| failure.is_held).map(|failure| failure.offset)
 }
 
 impl Spans {
@@ -44,41 +81,111 @@ impl Spans {
         self.breaker
     }
 
-    /// The cursor of each span, with its end.
-    pub fn open(&self) -> &[(Offset, Cursor)] {
-        &self.open
+    /// The number of spans.
+    pub fn count(&self) -> usize {
+        self.open.len()
     }
 
-    pub(crate) fn ending_after(&self, offset: Offset) -> &[(Offset, Cursor)] {
-        self.open.split_at(self.open.partition_point(|(end, _)| *end <= offset)).1
+    /// The end and the cursor of each span, ascending.
+    pub fn open(&self) -> impl DoubleEndedIterator<Item = (Offset, &Cursor)> + Clone {
+        self.open.iter().map(|(end, span)| (*end, &**span))
+    }
+
+    /// The same for the spans that end at or after an offset.
+    pub(super) fn ending_from(
+        &self,
+        end: Offset,
+    ) -> impl Iterator<Item = (Offset, &Cursor)> + Clone {
+        self.open.range(end..).map(|(end, span)| (*end, &**span))
+    }
+
+    /// The same for the spans that have an offset of a range.
+    pub fn overlapping(&self, offsets: Range<Offset>) -> impl Iterator<Item = (Offset, &Cursor)> {
+        self.ending_after(offsets.start).take_while(move |(_, span)| span.wanted() < offsets.end)
+    }
+
+    fn ending_after(&self, offset: Offset) -> impl Iterator<Item = (Offset, &Cursor)> {
+        self.ending_from(Offset(offset.0.saturating_add(1)))
+    }
+
+    /// The span in which an offset is open.
+    pub(crate) fn holding(&self, offset: Offset) -> Option<&Cursor> {
+        self.ending_after(offset).next().map(|it| it.1).filter(|span| span.wanted() <= offset)
+    }
+
+    /// The number of offsets in all spans.
+    pub(crate) fn offset_count(&self) -> u64 {
+        self.sums.offsets
     }
 
     /// The next open offset, if this one is settled above the cursor.
     pub(crate) fn skip(&self, offset: Offset) -> Option<Offset> {
-        self.open.first().filter(|(end, _)| *end <= offset)?;
-        let next = self.ending_after(offset).first().map_or(self.frontier, |it| it.1.wanted());
+        self.open.first_key_value().filter(|(end, _)| **end <= offset)?;
+        let next = self.ending_after(offset).next().map_or(self.frontier, |it| it.1.wanted());
         (next > offset).then_some(next)
+    }
+
+    /// The settled run above the cursor that has an offset.
+    pub(crate) fn settled_around(&self, offset: Offset) -> Option<Range<Offset>> {
+        Some(*self.open.range(..=offset).next_back()?.0..self.skip(offset)?)
     }
 
     /// The parts of a range that are settled above the cursor, ascending.
     pub fn settled_in(&self, offsets: Range<Offset>) -> impl Iterator<Item = Range<Offset>> {
-        let nexts = self.open.iter().skip(1).map(|it| it.1.wanted()).chain([self.frontier]);
-        let between = self.open.iter().zip(nexts);
-        let clipped =
-            between.map(move |(span, next)| span.0.max(offsets.start)..next.min(offsets.end));
-        clipped.filter(|range| !range.is_empty())
+        let Range { start, end } = offsets;
+        let before = self.open.range(..=start).next_back().map_or(start, |(end, _)| *end);
+        let spans = self.ending_from(before);
+        let nexts = spans.clone().skip(1).map(|it| it.1.wanted()).chain([self.frontier]);
+        let between = spans.map(|it| it.0).take_while(move |from| *from < end).zip(nexts);
+        between.map(move |(from, next)| from.max(start)..next.min(end)).filter(|it| !it.is_empty())
     }
 
     pub(super) fn is_ordered(&self) -> bool {
         let mut next = Offset(0);
-        let follows = |(end, cursor): &(Offset, Cursor)| {
-            (std::mem::replace(&mut next, *end)..*end).contains(&cursor.wanted())
+        let follows = |(end, span): (Offset, &Cursor)| {
+            (std::mem::replace(&mut next, end)..end).contains(&span.wanted())
         };
-        self.open.iter().all(follows) && next <= self.frontier
+        self.open().all(follows) && next <= self.frontier
     }
 
-    fn failure_bytes(&self) -> usize {
-        self.open.iter().map(|(_, cursor)| cursor.failure_bytes()).sum()
+    /// Whether the span with this end lies between its neighbours.
+    fn fits(&self, end: Offset) -> bool {
+        let before = self.open.range(..end).next_back().map_or(Offset(0), |(end, _)| *end);
+        let mut from = self.ending_from(end).map(|(_, span)| span.wanted());
+        from.next().is_some_and(|first| (before..end).contains(&first))
+            && from.next().is_none_or(|next| next >= end)
+    }
+
+    #[cfg(any(test, feature = "invariants"))]
+    pub(super) fn has_true_sums(&self) -> bool {
+        let mut sums = Sums::default();
+        self.open().for_each(|(end, span)| sums.add(end, span));
+        sums == self.sums
+    }
+
+    /// Adds a span, or replaces the one with this end.
+    pub(super) fn insert(&mut self, end: Offset, span: Cursor) {
+        if let Some(old) = self.open.get_mut(&end) {
+            self.sums.remove(end, old);
+            self.sums.add(end, &span);
+            **old = span;
+        } else {
+            self.sums.add(end, &span);
+            self.open.insert(end, Box::new(span));
+        }
+    }
+
+    fn remove(&mut self, end: Offset) -> Result<(), String> {
+        let span = self.open.remove(&end).ok_or_else(|| format!("no span ends at {end}"))?;
+        self.sums.remove(end, &span);
+        Ok(())
+    }
+
+    /// The blocks in which a span ends.
+    fn blocks(&self) -> impl Iterator<Item = u64> {
+        let first_from =
+            |block| self.ending_from(block_start(block)).next().map(|it| block_of(it.0));
+        std::iter::successors(first_from(0), move |block| first_from(block + 1))
     }
 }
 
@@ -103,43 +210,6 @@ fn cursor_of(group: GroupNumber, span: &Span) -> Option<Cursor> {
     })
 }
 
-pub(crate) fn key(id: PartitionId, group: GroupNumber) -> Vec<u8> {
-    passed::key_with(id, group, KEY_SUFFIX)
-}
-
-pub(crate) fn is_key(key: &[u8]) -> bool {
-    key.get(12..) == Some(&[KEY_SUFFIX])
-}
-
-pub(crate) fn row(spans: &Spans) -> Vec<u8> {
-    let mut row = vec![VERSION];
-    row.put_number(spans.frontier.0);
-    row.put_number(spans.breaker.counted_from.0);
-    row.push(spans.breaker.is_tripped.into());
-    for (end, cursor) in &spans.open {
-        let cursor = rows::cursor_row(cursor);
-        row.put_number(end.0);
-        row.put_number(cursor.len() as u64);
-        row.extend(cursor);
-    }
-    row
-}
-
-pub(crate) fn from_row(row: &[u8]) -> Result<Spans, RowError> {
-    let mut take = TakeRow::versioned(row)?;
-    let mut spans = Spans { frontier: Offset(take.number()?), ..Spans::default() };
-    spans.breaker.counted_from = Offset(take.number()?);
-    spans.breaker.is_tripped = take.byte()? != 0;
-    while !take.is_empty() {
-        let (end, len) = (Offset(take.number()?), take.narrow("the length of a span")?);
-        spans.open.push((end, rows::cursor_from_row(take.bytes(len)?)?));
-    }
-    let is_valid = spans.open.iter().all(|it| it.1.committed < i64::MAX) && spans.is_ordered();
-    is_valid.then_some(spans).ok_or_else(|| RowError(DISORDER.to_owned()))
-}
-
-const DISORDER: &str = "the spans of a cursor overlap, or pass its frontier";
-
 impl GroupProgress {
     /// Whether any cursor may have spans.
     pub fn has_spans(&self) -> bool {
@@ -155,13 +225,13 @@ impl GroupProgress {
     /// Every cursor that can have a lease or a failure of a group in a partition: those of its
     /// spans, and then its own.
     pub(crate) fn cursors_of<'s>(&'s self, at: CursorAt<'s>) -> impl Iterator<Item = &'s Cursor> {
-        let spans = self.spans(at.id, at.group).map_or(&[][..], Spans::open);
-        spans.iter().map(|(_, cursor)| cursor).chain(at.cursor())
+        let spans = self.spans(at.id, at.group).into_iter().flat_map(Spans::open);
+        spans.map(|(_, cursor)| cursor).chain(at.cursor())
     }
 
     /// The cursors of all spans.
     pub(crate) fn span_cursors(&self) -> impl Iterator<Item = (PartitionId, &Cursor)> {
-        self.spans.iter().flat_map(|(key, all)| all.open.iter().map(|it| (key.0, &it.1)))
+        self.spans.iter().flat_map(|(key, all)| all.open().map(|it| (key.0, it.1)))
     }
 
     /// The first offset that the group has never claimed, if it has a cursor.
@@ -170,16 +240,60 @@ impl GroupProgress {
         Some(self.spans(at.id, at.group).map_or(wanted, Spans::frontier))
     }
 
-    /// The cursor of a span that is about to change.
-    pub(crate) fn change_span(
-        &mut self,
-        changes: &mut Changes,
+    /// The rows of a cursor's blocks.
+    pub(super) fn span_blocks(
+        &self,
         id: PartitionId,
         group: GroupNumber,
-        place: usize,
-    ) -> Option<&mut Cursor> {
+    ) -> impl Iterator<Item = RowKey> {
+        let spans = self.spans(id, group).filter(|spans| spans.is_in_blocks);
+        spans.into_iter().flat_map(Spans::blocks).map(move |it| RowKey::SpanBlock(id, group, it))
+    }
+
+    /// Whether a span has a held job that is retained.
+    pub(super) fn has_held_span(&self, at: CursorAt<'_>) -> bool {
+        let newest = self.spans(at.id, at.group).and_then(|spans| spans.sums.held.last());
+        newest.is_some_and(|(job, _)| *job >= at.row.log_start())
+    }
+
+    /// Moves the time of the retry of the span with this end. Returns false if it has none.
+    pub(crate) fn move_span_retry(
+        &mut self,
+        changes: &mut Changes,
+        (id, group): (PartitionId, GroupNumber),
+        end: Offset,
+        until: Micros,
+    ) -> bool {
         changes.touch(&RowKey::Spans(id, group), self);
-        Some(&mut self.spans.get_mut(&(id, group))?.open.get_mut(place)?.1)
+        if self.spans(id, group).is_some_and(|spans| spans.is_in_blocks) {
+            changes.touch(&RowKey::SpanBlock(id, group, block_of(end)), self);
+        }
+        let span = self.spans.get_mut(&(id, group)).and_then(|spans| spans.open.get_mut(&end));
+        let retry = span.and_then(|span| span.busy.as_mut()?.retry.as_mut());
+        retry.map(|retry| retry.not_before = Some(until)).is_some()
+    }
+
+    /// Marks the rows that an effect changes. Returns whether the spans are in blocks afterwards.
+    fn touch_spans(
+        &self,
+        changes: &mut Changes,
+        CursorAt { id, group, .. }: CursorAt<'_>,
+        effect: &SpanChanges,
+        may_use_blocks: bool,
+    ) -> bool {
+        changes.touch(&RowKey::Spans(id, group), self);
+        let stored = self.spans(id, group);
+        let were_in_blocks = stored.is_some_and(|spans| spans.is_in_blocks);
+        let are_many = stored.map_or(0, Spans::count) + effect.set.len() > ONE_ROW_MAX;
+        let are_in_blocks = were_in_blocks || may_use_blocks && are_many;
+        if are_in_blocks {
+            let moved = stored.filter(|_| !were_in_blocks).into_iter().flat_map(Spans::blocks);
+            let ends = effect.ended.iter().copied().chain(effect.set.iter().map(|span| span.end));
+            for block in moved.chain(ends.map(block_of)) {
+                changes.touch(&RowKey::SpanBlock(id, group, block), self);
+            }
+        }
+        are_in_blocks
     }
 
     /// Returns by how many the spans have grown.
@@ -188,34 +302,25 @@ impl GroupProgress {
         changes: &mut Changes,
         at: CursorAt<'_>,
         effect: &SpanChanges,
+        may_use_blocks: bool,
     ) -> Result<isize, String> {
         let CursorAt { id, group, .. } = at;
-        changes.touch(&RowKey::Spans(id, group), self);
+        let is_in_blocks = self.touch_spans(changes, at, effect, may_use_blocks);
         self.release(at);
         let spans = self.spans.entry((id, group)).or_default();
-        let before = spans.open.len();
-        spans.breaker = effect.breaker;
-        for end in &effect.ended {
-            let at = spans.open.binary_search_by_key(end, |it| it.0);
-            let at = at.map_err(|_| format!("no span ends at {end}"))?;
-            self.failure_bytes -= spans.open.remove(at).1.failure_bytes();
-        }
+        let (before, bytes) = (spans.count(), spans.sums.failure_bytes);
+        (spans.breaker, spans.is_in_blocks) = (effect.breaker, is_in_blocks);
+        effect.ended.iter().try_for_each(|end| spans.remove(*end))?;
         for span in &effect.set {
-            let cursor = cursor_of(group, span).ok_or(DISORDER)?;
-            self.failure_bytes += cursor.failure_bytes();
-            let at = spans.open.partition_point(|it| it.0 < span.end);
-            match spans.open.get_mut(at).filter(|it| it.0 == span.end) {
-                Some((_, old)) => {
-                    self.failure_bytes -= std::mem::replace(old, cursor).failure_bytes();
-                }
-                None => spans.open.insert(at, (span.end, cursor)),
-            }
+            spans.insert(span.end, cursor_of(group, span).ok_or(DISORDER)?);
         }
-        let after = spans.open.len();
+        if !effect.set.iter().all(|span| spans.fits(span.end)) {
+            return Err(DISORDER.to_owned());
+        }
+        self.failure_bytes = self.failure_bytes + spans.sums.failure_bytes - bytes;
+        let after = spans.count();
         if after == 0 && !spans.breaker.is_tripped {
             self.spans.remove(&(id, group));
-        } else if spans.open.capacity() > 4 * after {
-            spans.open.shrink_to(2 * after);
         }
         Ok(after.cast_signed() - before.cast_signed())
     }
@@ -235,20 +340,27 @@ impl GroupProgress {
         }
         let spans = self.spans.entry((id, group)).or_default();
         spans.frontier = frontier;
-        if !spans.is_ordered() {
+        if spans.open.last_key_value().is_some_and(|(end, _)| *end > frontier) {
             return Err(DISORDER.to_owned());
         }
-        cursor.committed = spans.open.first().map_or(cursor.committed, |it| it.1.committed);
+        cursor.committed =
+            spans.open.first_key_value().map_or(cursor.committed, |it| it.1.committed);
         self.index_spans(at);
         Ok(())
     }
 
     /// Returns how many spans the row has.
-    pub(crate) fn load_spans(&mut self, at: CursorAt<'_>, row: &[u8]) -> Result<isize, RowError> {
-        let spans = from_row(row)?;
-        let count = spans.open.len().cast_signed();
-        self.failure_bytes += spans.failure_bytes();
-        self.spans.insert((at.id, at.group), spans);
+    pub(crate) fn load_spans(
+        &mut self,
+        at: CursorAt<'_>,
+        key: &[u8],
+        row: &[u8],
+    ) -> Result<isize, RowError> {
+        let spans = self.spans.entry((at.id, at.group)).or_default();
+        let (before, bytes) = (spans.count(), spans.sums.failure_bytes);
+        span_rows::read(spans, key, row)?;
+        self.failure_bytes += spans.sums.failure_bytes - bytes;
+        let count = (spans.count() - before).cast_signed();
         self.index_spans(at);
         Ok(count)
     }
@@ -256,8 +368,9 @@ impl GroupProgress {
     /// Returns how many there were.
     pub(super) fn drop_spans(&mut self, changes: &mut Changes, at: CursorAt<'_>) -> isize {
         let Some(spans) = self.spans(at.id, at.group) else { return 0 };
-        let (count, bytes) = (spans.open.len(), spans.failure_bytes());
+        let (count, bytes) = (spans.count(), spans.sums.failure_bytes);
         changes.touch(&RowKey::Spans(at.id, at.group), self);
+        self.span_blocks(at.id, at.group).for_each(|block| changes.touch(&block, self));
         self.spans.remove(&(at.id, at.group));
         self.failure_bytes -= bytes;
         self.release(at);
@@ -265,12 +378,10 @@ impl GroupProgress {
     }
 
     fn index_spans(&mut self, at: CursorAt<'_>) {
-        let Some(spans) = self.spans.get(&(at.id, at.group)) else { return };
-        let cursors = || spans.open.iter().map(|(_, cursor)| cursor);
-        if cursors().any(|cursor| cursor.retry_state().is_stuck()) {
+        if self.spans(at.id, at.group).is_some_and(|spans| spans.sums.stuck > 0) {
             self.stuck.insert((at.id, at.group));
         }
-        if cursors().any(|cursor| at.holds(cursor)) {
+        if self.has_held_span(at) {
             self.hold(at);
         }
     }

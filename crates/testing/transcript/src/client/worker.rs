@@ -37,6 +37,7 @@ impl Pop {
         request.partitions = words.number("partitions");
         request.per_partition = words.number("per-partition");
         request.shares_partitions = words.flag("shared");
+        request.separates_jobs = words.flag("separate");
         request.wait = words.flag("wait");
         if words.flag("only-new") {
             request.subscribe = queen_api::Subscribe::New;
@@ -128,7 +129,7 @@ impl Client {
         let job = self.labels.borrow().delivery(&group_of(words), &words.next());
         let mut release = LeaseRelease::new(TENANT, job.lease);
         if words.flag("started") {
-            release.started.insert(job.partition, job.place.offset);
+            release.started.insert((job.partition, job.place.offset));
         }
         let command = |reply| Command::ReleaseLease(release, reply);
         Ok(vec![format!("{} released", self.service.call(DEADLINE, command).await?)])

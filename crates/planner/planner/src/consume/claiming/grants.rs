@@ -56,6 +56,8 @@ pub struct Grant {
     pub attempt: u32,
     /// Messages that the granted one stands for, besides itself.
     pub passed_over: u64,
+    /// How many of the messages that were read it has. Of separate jobs, the last ones may be missing.
+    pub messages: usize,
 }
 
 /// The end of a grant.
@@ -140,6 +142,7 @@ pub(crate) fn start_probe(view: &View<'_>, part: &Part) -> Option<Claim> {
         messages_max: 1,
         // No message is that old, so none is returned.
         deliver_until: Some(Micros(0)),
+        is_separate: false,
     })
 }
 

@@ -9,10 +9,21 @@ use queen_state::State;
 use super::leases::over;
 use super::{CursorParts, Cursors};
 use crate::consume::engine::check::{Checked, require, same};
-use crate::consume::{Groups, queue_of};
+use crate::consume::{Groups, PartKey, queue_of};
 
 impl Cursors {
-    pub(crate) fn check(&self, state: &State, groups: &Groups, now: Micros) -> Checked {
+    /// `has_wait` says whether the ready list has a wait for a part.
+    pub(crate) fn check(
+        &self,
+        state: &State,
+        groups: &Groups,
+        now: Micros,
+        has_wait: impl Fn(PartKey) -> bool,
+    ) -> Checked {
+        for (key, slot) in &self.slots {
+            let is_indexed = slot.parts.is_indexed(|end| has_wait((key.0, key.1, end)));
+            require!(is_indexed, "the index of the spans of {key:?} is wrong");
+        }
         self.check_slots(state, groups)?;
         self.check_index()?;
         self.check_stored_leases(state, groups, now)
@@ -31,7 +42,10 @@ impl Cursors {
             same("rows in flight", &slot.rows_in_flight, &in_flight.remove(key).unwrap_or(0))?;
             require!(!slot.is_dirty || dirty.contains(key), "{key:?} would never be written");
             let is_applied = self.is_applied(*key);
-            require!(!is_applied || slot.parts.is_taken(), "{key:?} is idle, but still loaded");
+            require!(
+                !slot.is_idle() || slot.parts.is_resident(),
+                "{key:?} is idle, but still loaded"
+            );
             let mut end = Offset(0);
             for part in slot.parts.iter() {
                 require!(end <= part.wanted(), "the spans of {key:?} overlap at {end}");
@@ -43,7 +57,7 @@ impl Cursors {
                     parts.iter().map(|part| part.wanted()..part.end).collect()
                 };
                 let name = &groups.get(key.1).name;
-                let read = |row| self.read(state, *key, name, Start::Stored, row);
+                let read = |row| self.read(state, (*key, name), Start::Stored, row, |_| false);
                 if let Some(stored) = state.partition(key.0).and_then(read) {
                     same("the spans of a cursor", &outline(&slot.parts), &outline(&stored))?;
                 }

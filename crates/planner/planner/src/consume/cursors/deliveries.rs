@@ -25,12 +25,14 @@ impl Cursors {
     /// Moves a cursor over the offsets below `end` that its group does not receive. If only the log
     /// could tell its start, it then starts at `first`. Returns whether it has skipped any.
     pub(crate) fn skip(&mut self, view: &View<'_>, end: Offset, first: Offset) -> bool {
-        let Some(part) = self.get_mut(view.key) else { return false };
-        let has_moved = part.step(view, Step::Skip(end));
-        if part.cursor().since().is_some() {
-            part.step(view, Step::Pass(first, Reason::BeforeStart));
-        }
-        has_moved
+        let has_moved = self.change(view.key, |part| {
+            let has_moved = part.step(view, Step::Skip(end));
+            if part.cursor().since().is_some() {
+                part.step(view, Step::Pass(first, Reason::BeforeStart));
+            }
+            has_moved
+        });
+        has_moved == Some(true)
     }
 
     /// Reserves a part for a pop. `offsets` lists the claimed messages of a filtered group.
@@ -40,25 +42,23 @@ impl Cursors {
         reservation: Reservation,
         offsets: Option<Arc<[Offset]>>,
     ) -> Option<&Part> {
-        let part = self.get_mut(key)?;
-        debug_assert!(!part.is_taken(), "{key:?} has one holder");
-        (part.reserved, part.offsets) = (Some(reservation), offsets);
-        Some(part)
+        let parts = self.of_mut(cursor_key(key))?;
+        parts.change(key.2, |part| {
+            debug_assert!(!part.is_taken(), "{key:?} has one holder");
+            (part.reserved, part.offsets) = (Some(reservation), offsets);
+        });
+        parts.get(key.2)
     }
 
-    /// Ends a part's reservation. With a token, only that pop's.
-    pub(crate) fn unreserve(
-        &mut self,
-        key: PartKey,
-        token: Option<u64>,
-    ) -> Option<(Reservation, &Part)> {
-        let part = self.get_mut(key)?;
-        Some((part.reserved.take_if(|it| token.is_none_or(|token| it.token == token))?, part))
+    /// Ends a part's reservation.
+    pub(crate) fn unreserve(&mut self, key: PartKey) -> Option<(Reservation, &Part)> {
+        let parts = self.of_mut(cursor_key(key))?;
+        parts.change(key.2, |part| part.reserved.take())?.zip(parts.get(key.2))
     }
 
     /// The messages below `end` have waited for `windowBuffer`.
     pub(crate) fn open_window(&mut self, key: PartKey, end: Offset) {
-        self.get_mut(key).into_iter().for_each(|part| part.cursor.open_window(end));
+        self.change(key, |part| part.cursor.open_window(end));
     }
 
     /// The job of a span is about to be leased as a trial.
@@ -70,15 +70,18 @@ impl Cursors {
 
     /// Leases the delivered messages, and returns their attempt.
     pub(crate) fn lease(&mut self, view: &View<'_>, lease: Lease, delivered: &Delivered) -> u32 {
-        let Some(part) = self.get_mut(view.key) else { return 0 };
-        debug_assert!(part.lease.is_none() && lease.batch_end < part.end, "{:?}", view.key);
-        let offsets = (delivered.first, lease.batch_end);
-        let attempt = part.count_delivery(offsets, lease.conflated, view.max_deliveries());
-        (part.lease, part.lease_low) = (Some(lease), delivered.first);
-        part.keys = Some(Arc::from(&*delivered.hashes));
-        part.retry.trial = part.retry.trial.and(Some(Trial::Spent));
+        let attempt = self.change(view.key, |part| {
+            debug_assert!(part.lease.is_none() && lease.batch_end < part.end, "{:?}", view.key);
+            let offsets = (delivered.first, lease.batch_end);
+            let attempt = part.count_delivery(offsets, lease.conflated, view.max_deliveries());
+            (part.lease, part.lease_low) = (Some(lease), delivered.first);
+            part.keys = Some(Arc::from(&*delivered.hashes));
+            part.retry.trial = part.retry.trial.and(Some(Trial::Spent));
+            attempt
+        });
+        let Some(attempt) = attempt else { return 0 };
         self.leases.insert(view.key, &lease);
-        // A lease that covers several partitions is no message's final delivery (D2).
+        // A lease that covers several parts is no message's final delivery (D2).
         if let &[first, .., last] = self.leased_by(lease.worker) {
             self.clear_final_delivery(first);
             self.clear_final_delivery(last);
@@ -88,24 +91,27 @@ impl Cursors {
 
     /// Leases a part without a message, at the offset `first` that follows all of them.
     pub(crate) fn lease_quietly(&mut self, view: &View<'_>, first: Offset, lease: Lease) {
-        let Some(part) = self.get_mut(view.key) else { return };
-        part.step(view, Step::Skip(first));
-        // If the group's start was unknown, it is here.
-        part.step(view, Step::Pass(first, Reason::BeforeStart));
-        (part.lease, part.lease_low) = (Some(lease), part.wanted());
-        self.leases.insert(view.key, &lease);
+        let leased = self.change(view.key, |part| {
+            part.step(view, Step::Skip(first));
+            // If the group's start was unknown, it is here.
+            part.step(view, Step::Pass(first, Reason::BeforeStart));
+            (part.lease, part.lease_low) = (Some(lease), part.wanted());
+        });
+        leased.inspect(|()| self.leases.insert(view.key, &lease));
     }
 
     /// Completes the messages up to `last` at their delivery.
-    pub(crate) fn commit(&mut self, view: &View<'_>, last: Offset, now: Micros) {
+    pub(crate) fn commit(&mut self, view: &View<'_>, last: Offset) {
         let Some(parts) = self.of_mut(cursor_key(view.key)) else { return };
-        let Some(part) = parts.get_mut(view.key.2) else { return };
-        if view.is_conflating_pop {
-            part.step(view, Step::Pass(last, Reason::Conflated));
-        }
-        part.step(view, Step::Pass(Offset(last.0 + 1), Reason::Completed));
-        (part.retry.not_before, part.offsets) = (None, None);
-        parts.note_success(view, Offset(last.0 + 1), now);
+        let next = Offset(last.0 + 1);
+        let committed = parts.change(view.key.2, |part| {
+            if view.is_conflating_pop {
+                part.step(view, Step::Pass(last, Reason::Conflated));
+            }
+            part.step(view, Step::Pass(next, Reason::Completed));
+            (part.retry.not_before, part.offsets) = (None, None);
+        });
+        committed.inspect(|()| parts.note_success(next));
     }
 
     /// Carries a settlement out, ends the lease if it says so, and stores the time of a retry.
@@ -113,7 +119,6 @@ impl Cursors {
         &mut self,
         view: &View<'_>,
         settlement: &Settlement,
-        now: Micros,
         retry_at: Option<Micros>,
     ) -> Option<Advanced> {
         let Slot { parts, rows_in_flight, .. } = self.slots.get_mut(&cursor_key(view.key))?;
@@ -121,22 +126,24 @@ impl Cursors {
             parts.mark_trial(view.key.2, Trial::Spent);
         }
         if view.key.2 != NO_END && settlement.given_up().next().is_some() {
-            parts.note_give_up(view, settlement, *rows_in_flight + 1, now);
+            parts.note_give_up(view, settlement, *rows_in_flight + 1);
         }
-        let part = parts.get_mut(view.key.2)?;
-        let advanced = advance(view, part, settlement);
-        if let Some(until) = retry_at {
-            // Where no failure is stored, this says which message waits.
-            part.attempt_offset = part.attempt_offset.or(Some(part.wanted()));
-            (part.retry.not_before, part.reserved) = (Some(until), None);
-        }
+        let (advanced, next) = parts.change(view.key.2, |part| {
+            let advanced = advance(view, part, settlement);
+            if let Some(until) = retry_at {
+                // Where no failure is stored, this says which message waits.
+                part.attempt_offset = part.attempt_offset.or(Some(part.wanted()));
+                (part.retry.not_before, part.reserved) = (Some(until), None);
+            }
+            if advanced.ended.is_some() {
+                (part.lease, part.keys, part.offsets, part.holder) = (None, None, None, None);
+            }
+            (advanced, part.wanted())
+        })?;
         if advanced.completed > 0 {
-            let next = part.wanted();
-            parts.note_success(view, next, now);
+            parts.note_success(next);
         }
-        if advanced.ended.is_some() {
-            self.end_lease(view.key);
-        }
+        advanced.ended.inspect(|lease| self.leases.remove(view.key, lease));
         Some(advanced)
     }
 }
@@ -148,11 +155,11 @@ impl CursorParts {
             self.split(view, *cut);
         }
         for piece in &acks.pieces {
-            if let Some(part) = self.get_mut(piece.offsets.end)
-                && advance(view, part, &piece.settlement).ended.is_some()
-            {
-                (part.lease, part.keys) = (None, None);
-            }
+            self.change(piece.offsets.end, |part| {
+                if advance(view, part, &piece.settlement).ended.is_some() {
+                    (part.lease, part.keys) = (None, None);
+                }
+            });
         }
     }
 }

@@ -108,69 +108,75 @@ impl Cursors {
         key: PartKey,
         change: impl Fn(&mut Lease) -> Option<Micros>,
     ) -> bool {
-        let part = self.slots.get_mut(&cursor_key(key)).and_then(|it| it.parts.get_mut(key.2));
-        let Some(lease) = part.and_then(|part| part.lease.as_mut()) else { return false };
-        change(lease).map(|expires| self.leases.set_expiry(key, lease, expires)).is_some()
+        let Some(slot) = self.slots.get_mut(&cursor_key(key)) else { return false };
+        let changed = slot.parts.change(key.2, |part| {
+            let lease = part.lease.as_mut()?;
+            change(lease).map(|expires| self.leases.set_expiry(key, lease, expires))
+        });
+        changed.flatten().is_some()
     }
 
     pub(crate) fn name_holder(&mut self, lease: Uuid, holder: &Arc<str>) {
         for key in self.leases.by_id.get(&lease).into_iter().flatten() {
-            let slot = self.slots.get_mut(&cursor_key(*key));
-            if let Some(part) = slot.and_then(|it| it.parts.get_mut(key.2)) {
-                part.holder = Some(holder.clone());
+            if let Some(slot) = self.slots.get_mut(&cursor_key(*key)) {
+                slot.parts.change(key.2, |part| part.holder = Some(holder.clone()));
             }
         }
     }
 
     /// Takes the lease off a part, if it has one.
     pub(crate) fn end_lease(&mut self, key: PartKey) {
-        if let Some(part) = self.get_mut(key)
-            && let Some(lease) = part.lease.take()
-        {
+        let ended = self.change(key, |part| {
+            let lease = part.lease.take()?;
             (part.keys, part.offsets, part.holder) = (None, None, None);
+            Some(lease)
+        });
+        if let Some(lease) = ended.flatten() {
             self.leases.remove(key, &lease);
         }
     }
 
     /// Ends a lease on a part without counting its delivery. Returns false if the part lacks it.
     pub(crate) fn revoke(&mut self, key: PartKey, lease: Uuid) -> bool {
-        let is_held = |part: &&mut Part| part.lease.is_some_and(|held| held.worker == lease);
-        let Some(part) = self.get_mut(key).filter(is_held) else { return false };
-        part.uncount_delivery();
-        part.allow_trial();
-        self.end_lease(key);
-        true
+        let is_held =
+            self.get(key).and_then(|part| part.lease).is_some_and(|it| it.worker == lease);
+        if is_held {
+            self.change(key, |part| {
+                part.uncount_delivery();
+                part.allow_trial()
+            });
+            self.end_lease(key);
+        }
+        is_held
     }
 
     /// Ends the lease of a part whose messages up to `last` had started. If that is one message,
     /// this was its final delivery, and the others have had none. Several count as an incomplete
     /// batch (D1). Returns false if `last` is not an open message of the lease.
     pub(crate) fn interrupt(&mut self, view: &View<'_>, last: Offset) -> bool {
-        let Some(part) = self.get_mut(view.key) else { return false };
+        let Some(part) = self.get(view.key) else { return false };
         let Some(lease) = part.lease else { return false };
         let first =
             if lease.conflated { lease.batch_end } else { view.log(part).first(part.wanted()) };
         if !(first..=lease.batch_end).contains(&last) || view.log(part).skip(last).is_some() {
             return false;
         }
-        if last == first {
-            part.retry.redeliver_until = part.retry.redeliver_until.max(Some(last));
-            part.retry.final_delivery = Some(last);
-            part.attempt_offset = part.attempt_offset.or(Some(part.wanted()));
-            part.attempts = part.attempts.max(1);
-        } else {
-            part.note_incomplete_batch();
-        }
+        self.change(view.key, |part| {
+            if last == first {
+                part.retry.redeliver_until = part.retry.redeliver_until.max(Some(last));
+                part.retry.final_delivery = Some(last);
+                part.attempt_offset = part.attempt_offset.or(Some(part.wanted()));
+                part.attempts = part.attempts.max(1);
+            } else {
+                part.note_incomplete_batch();
+            }
+        });
         self.end_lease(view.key);
         true
     }
 
     /// Counts the expiry of a lease that leaves messages, and returns its part, which still has it.
     pub(crate) fn count_expiry(&mut self, key: PartKey) -> Option<&Part> {
-        let part = self.get_mut(key)?;
-        part.note_incomplete_batch().then(|| {
-            part.retry.expired_leases = part.retry.expired_leases.saturating_add(1);
-            &*part
-        })
+        self.change(key, Part::count_expiry)?.then(|| self.get(key))?
     }
 }

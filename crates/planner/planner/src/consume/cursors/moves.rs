@@ -4,8 +4,8 @@ use queen_model::{Failure, PassReason};
 use queen_record::ids::{Micros, Offset};
 use queen_state::Partition;
 
-use super::Cursors;
 use super::leases::over;
+use super::{Cursors, Part};
 use crate::ack::Reason;
 use crate::consume::{CursorKey, PartKey, View};
 
@@ -33,14 +33,12 @@ impl Cursors {
     pub(crate) fn move_to(&mut self, key: PartKey, first: Offset, reason: Reason) {
         self.end_lease(key);
         let first = first.min(key.2).min(Offset(i64::MAX.cast_unsigned()));
-        self.get_mut(key).into_iter().for_each(|part| part.move_to(first, reason));
+        self.change(key, |part| part.move_to(first, reason));
     }
 
     /// Stores the text that a consumer has committed with its position.
     pub(crate) fn set_metadata(&mut self, key: PartKey, metadata: String) {
-        if let Some(part) = self.get_mut(key) {
-            part.metadata = metadata;
-        }
+        self.change(key, |part| part.metadata = metadata);
     }
 
     /// Prepares a cursor for settling imported messages from `first` on.
@@ -67,38 +65,44 @@ impl Cursors {
 
     /// An open message is cancelled. Returns whether the part's row changes.
     pub(crate) fn cancel(&mut self, key: PartKey, offset: Offset) -> bool {
-        let Some(part) = self.get_mut(key) else { return false };
-        // A pop that is reading it claims again.
-        part.reserved = None;
-        let has_failed = part.failures.is_some() || part.retry.final_delivery.is_some();
-        if has_failed {
-            part.forget_failures_of(offset);
-        }
-        has_failed
+        let has_failed = self.change(key, |part| {
+            // A pop that is reading it claims again.
+            part.reserved = None;
+            let has_failed = part.failures.is_some() || part.retry.final_delivery.is_some();
+            if has_failed {
+                part.forget_failures_of(offset);
+            }
+            has_failed
+        });
+        has_failed == Some(true)
     }
 
     /// Ends the wait or the hold of a part's message. Returns whether its row changes.
     pub(crate) fn retry_now(&mut self, key: PartKey) -> bool {
-        let Some(part) = self.get_mut(key) else { return false };
-        let has_waited = part.retry.not_before.take().is_some();
-        let was_final = part.retry.final_delivery.take().is_some();
-        if let Some(mut failure) = part.last_failure().cloned() {
-            failure.is_held = false;
-            part.set_last_failure(failure);
-        }
-        part.allow_trial() || has_waited || was_final || part.failures.is_some()
+        let is_changed = self.change(key, |part| {
+            let has_waited = part.retry.not_before.take().is_some();
+            let was_final = part.retry.final_delivery.take().is_some();
+            if let Some(mut failure) = part.last_failure().cloned() {
+                failure.is_held = false;
+                part.set_last_failure(failure);
+            }
+            part.allow_trial() || has_waited || was_final || part.failures.is_some()
+        });
+        is_changed == Some(true)
     }
 
     /// Takes the time of a retry from the stored row, after the state has moved it.
     pub(crate) fn reload_retry_time(&mut self, key: CursorKey, stored: &queen_state::Cursor) {
-        let end = self.of(key).map(|parts| parts.at(stored.wanted()).end);
-        if let Some(part) = end.and_then(|end| self.get_mut((key.0, key.1, end))) {
-            part.retry.not_before = stored.retry_state().not_before;
+        if let Some(parts) = self.of_mut(key) {
+            let end = parts.at(stored.wanted()).end;
+            parts.change(end, |part| part.retry.not_before = stored.retry_state().not_before);
         }
     }
 
     pub(crate) fn clear_final_delivery(&mut self, key: PartKey) {
-        self.get_mut(key).into_iter().for_each(|part| part.retry.final_delivery = None);
+        if self.get(key).is_some_and(|part| part.retry.final_delivery.is_some()) {
+            self.change(key, |part| part.retry.final_delivery = None);
+        }
     }
 
     /// Keeps a message that has reached `maxDeliveries`: held by `failure`, or until `retry_at`.
@@ -108,27 +112,31 @@ impl Cursors {
         failure: Failure,
         retry_at: Option<Micros>,
     ) {
-        let Some(part) = self.get_mut(key) else { return };
-        part.set_last_failure(failure);
-        part.retry.not_before = retry_at.or(part.retry.not_before);
-        part.retry.final_delivery = None;
+        self.change(key, |part| {
+            part.set_last_failure(failure);
+            part.retry.not_before = retry_at.or(part.retry.not_before);
+            part.retry.final_delivery = None;
+        });
     }
 
     /// Takes a message from its consumer, so that an operator can give it up. If that ends a lease,
     /// returns the time until which the consumer may still be working.
     pub(crate) fn seize(&mut self, view: &View<'_>, offset: Offset) -> Option<Micros> {
-        let part = self.get_mut(view.key)?;
-        part.uncount_last_failure(offset);
-        let lease = part.lease.filter(|lease| lease.batch_end >= offset || view.conflates())?;
-        part.note_incomplete_batch();
+        let lease = self.change(view.key, |part| {
+            part.uncount_last_failure(offset);
+            let lease = part.lease.filter(|lease| lease.batch_end >= offset || view.conflates())?;
+            part.note_incomplete_batch();
+            Some(lease)
+        })??;
         self.end_lease(view.key);
         Some(over(lease.expires))
     }
 
     /// Stores a wait that belongs to no message. Returns false if the part is gone.
     pub(crate) fn wait_until(&mut self, key: PartKey, until: Micros) -> bool {
-        let Some(part) = self.get_mut(key) else { return false };
-        (part.attempt_offset, part.attempts, part.retry.not_before) = (None, 0, Some(until));
-        true
+        let wait = |part: &mut Part| {
+            (part.attempt_offset, part.attempts, part.retry.not_before) = (None, 0, Some(until));
+        };
+        self.change(key, wait).is_some()
     }
 }

@@ -292,6 +292,14 @@ impl Part {
         end.is_some()
     }
 
+    /// Counts the expiry of its lease, if that leaves messages. Returns whether it does.
+    pub(super) fn count_expiry(&mut self) -> bool {
+        let leaves_messages = self.note_incomplete_batch();
+        self.retry.expired_leases =
+            self.retry.expired_leases.saturating_add(leaves_messages.into());
+        leaves_messages
+    }
+
     /// Counts a leased delivery of the messages from `first` to `last`, and returns its attempt.
     pub(super) fn count_delivery(
         &mut self,

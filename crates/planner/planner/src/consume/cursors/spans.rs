@@ -1,79 +1,58 @@
 //! The parts of one cursor: its head, and its spans if its partition is unordered.
 
+use std::ops::Range;
 use std::sync::Arc;
 
-use queen_model::{Breaker, ExtensionEffect, PassReason, SpanChanges, Trial};
+use queen_model::{Breaker, ExtensionEffect, PassReason, PassedRange, Trial};
 use queen_planner_ingest::draft::{Draft, Route};
-use queen_record::ids::{Micros, Offset, PartitionId, Uuid};
-use queen_state::{Intake, NO_END, Parking, Spans};
+use queen_record::ids::{Offset, PartitionId, Uuid};
+use queen_state::{Bounds, Intake, NO_END, Partition, Spans};
 use smallvec::SmallVec;
 
 use super::part::Part;
+use super::span_set::{Free, Holder, Setting, SpanSet};
 use crate::consume::View;
 use crate::consume::settling::Settlement;
 
-/// The parked trials that one success lets run. Their successes release the next.
-const RELEASED_PER_SUCCESS: usize = 8;
+/// A cursor with so many spans stays loaded between two jobs, because loading it copies them all.
+const RESIDENT_SPANS: usize = 16;
 
 /// Offsets at which parts end, ascending.
 pub(crate) type Ends = SmallVec<[Offset; 4]>;
-
-#[derive(Clone)]
-struct OpenSpan {
-    part: Box<Part>,
-    is_changed: bool,
-    /// Whether it is stored or in flight.
-    is_written: bool,
-}
-
-#[derive(Clone, Default)]
-struct SpanSet {
-    /// Ascending.
-    open: Vec<OpenSpan>,
-    /// Written spans that have ended since the last write.
-    ended: Vec<Offset>,
-    breaker: Breaker,
-    written_breaker: Breaker,
-    /// Whether any span may be a trial.
-    has_trials: bool,
-    /// Jobs whose end the state does not show yet, each with the rows to be applied until it does.
-    given_up: Vec<(Offset, u32)>,
-}
 
 #[derive(Clone)]
 pub(crate) struct CursorParts {
     /// From the frontier on. It also counts what the spans have consumed and passed.
     pub(crate) head: Part,
     spans: Option<Box<SpanSet>>,
+    setting: Setting,
 }
 
+fn setting_of(row: &Partition, log_start: Offset) -> Setting {
+    Setting { bounds: Bounds::of(row.traits()), log_start }
+}
+
+/// Reads.
 impl CursorParts {
-    pub(super) fn new(head: Part) -> Self {
-        Self { head, spans: None }
-    }
-
-    /// Adds the stored spans to a head that was loaded from its cursor's row.
-    pub(super) fn load_spans(&mut self, stored: &Spans) {
-        let open = stored.open().iter().map(|(end, cursor)| OpenSpan {
-            part: Box::new(Part::of_span(self.head.route, *end, cursor)),
-            is_changed: false,
-            is_written: true,
-        });
-        let (open, breaker) = (open.collect(), stored.breaker());
-        let has_trials = stored.open().iter().any(|(_, span)| span.retry_state().trial.is_some());
-        let set =
-            SpanSet { open, breaker, written_breaker: breaker, has_trials, ..SpanSet::default() };
-        self.spans = Some(Box::new(set));
-    }
-
-    #[inline]
-    fn open(&self) -> &[OpenSpan] {
-        self.spans.as_ref().map_or(&[], |set| &set.open)
+    fn set(&self) -> Option<&SpanSet> {
+        self.spans.as_deref()
     }
 
     #[inline]
     pub(crate) fn has_spans(&self) -> bool {
-        !self.open().is_empty()
+        self.set().is_some_and(|set| set.len() > 0)
+    }
+
+    /// Whether it stays loaded while nobody uses it.
+    #[inline]
+    pub(super) fn is_resident(&self) -> bool {
+        self.set().is_some_and(|set| set.len() >= RESIDENT_SPANS)
+    }
+
+    /// Whether its partition is a line.
+    #[inline]
+    pub(crate) fn is_line(&self) -> bool {
+        self.setting.bounds.is_line()
     }
 
     /// Whether claims and acks must look at spans. A lease that cannot become one ends first.
@@ -82,8 +61,18 @@ impl CursorParts {
         self.has_spans() || view.is_unordered() && self.head.lease.is_none()
     }
 
-    pub(crate) fn spans(&self) -> impl DoubleEndedIterator<Item = &Part> {
-        self.open().iter().map(|span| &*span.part)
+    pub(crate) fn spans(&self) -> impl Iterator<Item = &Part> {
+        self.set().into_iter().flat_map(|set| set.ending_after(Offset(0)))
+    }
+
+    /// The spans that have an offset of a range.
+    pub(crate) fn spans_in(&self, offsets: Range<Offset>) -> impl Iterator<Item = &Part> {
+        self.set().map(|set| set.overlapping(offsets)).into_iter().flatten()
+    }
+
+    /// The number of offsets in all spans.
+    pub(crate) fn span_offsets(&self) -> u64 {
+        self.set().map_or(0, SpanSet::offset_count)
     }
 
     /// The spans, and then the head.
@@ -91,38 +80,66 @@ impl CursorParts {
         self.spans().chain([&self.head])
     }
 
-    #[inline]
-    pub(crate) fn find(&self, is_wanted: impl Fn(&Part) -> bool) -> Option<&Part> {
-        if is_wanted(&self.head) {
-            Some(&self.head)
-        } else {
-            self.spans().rfind(|it| is_wanted(it))
-        }
+    /// The spans that are leased or reserved, in no particular order.
+    pub(crate) fn taken_spans(&self) -> impl Iterator<Item = &Part> {
+        self.set().into_iter().flat_map(SpanSet::taken)
+    }
+
+    /// The same with the head.
+    pub(crate) fn taken(&self) -> impl Iterator<Item = &Part> {
+        Some(&self.head).filter(|head| head.is_taken()).into_iter().chain(self.taken_spans())
     }
 
     #[inline]
     pub(crate) fn is_taken(&self) -> bool {
-        self.find(Part::is_taken).is_some()
+        self.head.is_taken() || self.set().is_some_and(|set| set.taken().next().is_some())
     }
 
-    pub(crate) fn leased_by(&self, lease: Option<Uuid>) -> Option<&Part> {
-        self.find(|part| part.lease.is_some_and(|held| Some(held.worker) == lease))
+    /// The spans under a lease, ascending. Only in a line can there be several.
+    pub(crate) fn spans_leased_by(&self, lease: Uuid) -> impl Iterator<Item = &Part> {
+        self.set().into_iter().flat_map(move |set| set.taken_by(Holder::Lease(lease), Offset(0)))
     }
 
+    /// The first part under a lease.
     #[inline]
-    pub(crate) fn reserved_by(&self, token: u64) -> Option<&Part> {
-        self.find(|part| part.reserved.is_some_and(|it| it.token == token))
+    pub(crate) fn leased_by(&self, lease: Option<Uuid>) -> Option<&Part> {
+        let lease = lease?;
+        if self.head.lease.is_some_and(|held| held.worker == lease) {
+            return Some(&self.head);
+        }
+        self.set()?.taken_by(Holder::Lease(lease), Offset(0)).next()
+    }
+
+    /// The first part above an offset that a pop has reserved.
+    #[inline]
+    pub(crate) fn reserved_by(&self, token: u64, after: Offset) -> Option<&Part> {
+        let span = self.set().and_then(|set| set.taken_by(Holder::Pop(token), after).next());
+        span.or(Some(&self.head).filter(|head| head.reserved.is_some_and(|it| it.token == token)))
+    }
+
+    /// The end of the first such span above an offset.
+    pub(crate) fn next_free(&self, free: Free, after: Offset) -> Option<Offset> {
+        self.set()?.next_free(free, after)
+    }
+
+    /// Whether a pop may try any of its spans.
+    pub(crate) fn has_free_span(&self) -> bool {
+        self.set().is_some_and(SpanSet::has_free)
+    }
+
+    /// The spans that have become free, or may have lost their jobs, since a pop has looked at them.
+    pub(crate) fn unchecked(&self) -> Ends {
+        self.set().into_iter().flat_map(SpanSet::unchecked).collect()
     }
 
     /// The part with the oldest open message.
     pub(crate) fn oldest(&self) -> &Part {
-        self.spans().next().unwrap_or(&self.head)
+        self.at(Offset(0))
     }
 
     /// The first part that ends above an offset. If its cursor is above it too, the offset is settled.
     pub(crate) fn at(&self, offset: Offset) -> &Part {
-        let open = self.open();
-        open.get(open.partition_point(|it| it.part.end <= offset)).map_or(&self.head, |it| &it.part)
+        self.set().and_then(|set| set.ending_after(offset).next()).unwrap_or(&self.head)
     }
 
     pub(crate) fn is_open(&self, offset: Offset) -> bool {
@@ -133,38 +150,114 @@ impl CursorParts {
     pub(crate) fn is_among_open_jobs(&self, view: &View<'_>, offset: Offset) -> bool {
         let is_open_before =
             |span: &Part| view.log(span).first(span.wanted()) < offset.min(span.end);
-        offset < self.head.wanted() && self.spans().any(is_open_before)
-    }
-
-    fn index_of(&self, end: Offset) -> Option<usize> {
-        self.open().binary_search_by_key(&end, |span| span.part.end).ok()
-    }
-
-    fn span_mut(&mut self, end: Offset) -> Option<&mut OpenSpan> {
-        let at = self.index_of(end)?;
-        self.spans.as_mut()?.open.get_mut(at)
+        offset < self.head.wanted() && self.spans_in(Offset(0)..offset).any(is_open_before)
     }
 
     #[inline]
     pub(crate) fn get(&self, end: Offset) -> Option<&Part> {
-        if end == NO_END {
-            Some(&self.head)
-        } else {
-            Some(&self.open().get(self.index_of(end)?)?.part)
+        if end == NO_END { Some(&self.head) } else { self.set()?.get(end) }
+    }
+
+    /// The leases that have expired must have been ended.
+    pub(crate) fn intake(&self, view: &View<'_>) -> Intake {
+        let breaker = self.set().map(SpanSet::breaker).unwrap_or_default();
+        let spans = self.set().map(|set| (set.len(), set.counts())).unwrap_or_default();
+        let group = self.has_spans().then(|| view.queue()?.group(&view.group)).flatten();
+        Intake::new(self.setting.bounds, breaker, spans, group)
+    }
+
+    /// Why a settled job was not completed, as far as that is known.
+    pub(crate) fn pass_reason(&self, view: &View<'_>, job: Offset) -> Option<PassReason> {
+        let mut given_up = self.spans.iter().flat_map(|set| &set.given_up);
+        if given_up.any(|(offset, _)| *offset == job) || view.is_dead_letter(job) {
+            return Some(PassReason::DeadLettered);
+        }
+        let passed =
+            view.state.progress().passed(view.key.0, view.queue()?.group(&view.group)?.number);
+        let find = |ranges: &[PassedRange]| {
+            let range = ranges.get(ranges.partition_point(|range| range.last < job))?;
+            (range.first <= job).then_some(range.reason)
+        };
+        let reason = find(passed).or_else(|| find(self.head.cursor().settled()));
+        reason.filter(|reason| *reason != PassReason::Unknown)
+    }
+}
+
+#[cfg(feature = "invariants")]
+impl CursorParts {
+    /// Whether a span is a failed trial that is not retried yet.
+    pub(crate) fn is_parked(&self, end: Offset) -> bool {
+        self.set().is_some_and(|set| set.is_parked(end))
+    }
+
+    /// See [`SpanSet::is_indexed`].
+    pub(super) fn is_indexed(&self, has_wait: impl Fn(Offset) -> bool) -> bool {
+        self.set().is_none_or(|set| set.is_indexed(has_wait))
+    }
+
+    /// Makes a copy what the next claim would find: it has the planned log start, and its spans have
+    /// no lease that has expired.
+    pub(crate) fn catch_up(&mut self, view: &View<'_>, now: queen_record::ids::Micros) {
+        self.follow(view);
+        let has_expired = |span: &&Part| span.lease.is_some_and(|lease| lease.expires < now);
+        for end in self.taken_spans().filter(has_expired).map(|span| span.end).collect::<Ends>() {
+            self.change(end, |span| (span.count_expiry(), span.lease.take()));
+        }
+    }
+}
+
+/// Changes.
+impl CursorParts {
+    /// A cursor without spans. `row` is `None` for a partition that the current plan creates.
+    pub(super) fn new(head: Part, row: Option<&Partition>) -> Self {
+        let setting = row.map(|row| setting_of(row, row.log_start())).unwrap_or_default();
+        Self { head, spans: None, setting }
+    }
+
+    /// Adds the stored spans to a head that was loaded from its cursor's row.
+    pub(super) fn load_spans(&mut self, stored: &Spans, has_wait: impl Fn(Offset) -> bool) {
+        let mut set = SpanSet::new(self.setting, stored.breaker());
+        for (end, cursor) in stored.open() {
+            set.load(Part::of_span(self.head.route, end, cursor), has_wait(end));
+        }
+        self.spans = Some(Box::new(set));
+    }
+
+    /// Takes the traits and the planned log start of the partition, on which its breaker depends.
+    #[inline]
+    pub(super) fn follow(&mut self, view: &View<'_>) {
+        let setting = setting_of(view.row, view.start);
+        if std::mem::replace(&mut self.setting, setting) != setting
+            && let Some(set) = &mut self.spans
+        {
+            set.follow(setting);
         }
     }
 
+    /// The only way to change a span, so that the indexes follow.
     #[inline]
-    pub(super) fn get_mut(&mut self, end: Offset) -> Option<&mut Part> {
-        if end == NO_END { Some(&mut self.head) } else { Some(&mut self.span_mut(end)?.part) }
+    pub(super) fn change<T>(
+        &mut self,
+        end: Offset,
+        change: impl FnOnce(&mut Part) -> T,
+    ) -> Option<T> {
+        if end == NO_END {
+            Some(change(&mut self.head))
+        } else {
+            self.spans.as_mut()?.change(end, change)
+        }
+    }
+
+    /// Calls `change` if the cursor has, or has had, spans.
+    #[inline]
+    pub(super) fn change_set(&mut self, change: impl FnOnce(&mut SpanSet)) {
+        self.spans.as_deref_mut().map(change);
     }
 
     #[inline]
     pub(super) fn mark_changed(&mut self, end: Offset) {
-        if end != NO_END
-            && let Some(span) = self.span_mut(end)
-        {
-            span.is_changed = true;
+        if end != NO_END {
+            self.change_set(|set| set.mark_changed(end));
         }
     }
 
@@ -172,7 +265,7 @@ impl CursorParts {
     /// if `cut` is not inside a part.
     pub(super) fn split(&mut self, view: &View<'_>, cut: Offset) -> Option<Offset> {
         let end = Some(self.at(cut)).filter(|part| part.wanted() < cut)?.end;
-        let part = self.get_mut(end)?.split_before(view, cut);
+        let part = self.change(end, |part| part.split_before(view, cut))?;
         self.mark_changed(end);
         self.insert(part);
         Some(end)
@@ -180,81 +273,30 @@ impl CursorParts {
 
     pub(super) fn insert(&mut self, part: Part) {
         debug_assert!(part.end <= self.at(part.wanted()).wanted(), "spans do not overlap");
-        let open = &mut self.spans.get_or_insert_default().open;
-        let at = open.partition_point(|span| span.part.end < part.end);
-        open.insert(at, OpenSpan { part: Box::new(part), is_changed: true, is_written: false });
+        let new = || Box::new(SpanSet::new(self.setting, Breaker::default()));
+        self.spans.get_or_insert_with(new).insert(part);
     }
 
     pub(super) fn remove(&mut self, end: Offset) {
-        let Some((at, set)) = self.index_of(end).zip(self.spans.as_mut()) else { return };
-        let mut span = set.open.remove(at);
-        debug_assert!(span.part.lease.is_none(), "a lease ends before its span");
-        self.head.take_counts_of(&mut span.part);
-        set.ended.extend(span.is_written.then_some(end));
-    }
-
-    pub(crate) fn intake(&self, view: &View<'_>, now: Micros) -> Intake {
-        let breaker = self.spans.as_ref().map(|set| set.breaker).unwrap_or_default();
-        let group = self.has_spans().then(|| view.queue()?.group(&view.group)).flatten();
-        let mut intake = Intake::new(breaker, self.open().len(), group);
-        for span in self.spans().rev() {
-            if !intake.counts(span.end) {
-                break;
-            }
-            if span.progress().awaits_handler(view.start) && !span.is_taken() {
-                continue;
-            }
-            let (is_failing, is_taken) = (span.is_failing(view, now), span.is_taken());
-            intake.add(is_failing, is_taken);
-            if is_taken && !is_failing && span.is_trial() {
-                intake.add_running_trial();
-            }
-        }
-        intake
+        let Some(mut span) = self.spans.as_mut().and_then(|set| set.remove(end)) else { return };
+        debug_assert!(span.lease.is_none(), "a lease ends before its span");
+        self.head.take_counts_of(&mut span);
     }
 
     pub(super) fn mark_trial(&mut self, end: Offset, trial: Trial) {
-        let Some(span) = self.span_mut(end) else { return };
-        (span.part.retry.trial, span.is_changed) = (Some(trial), true);
-        self.spans.get_or_insert_default().has_trials = true;
-    }
-
-    /// The ends of the failed trials that are not retried yet.
-    pub(crate) fn parked(&self, view: &View<'_>, now: Micros) -> Ends {
-        if self.spans.as_ref().is_none_or(|set| !set.has_trials) {
-            return Ends::new();
-        }
-        let mut parking = Parking::default();
-        let parked = self.spans().filter(|span| parking.parks(&span.progress(), view.start, now));
-        parked.map(|span| span.end).collect()
-    }
-
-    /// The outage may be over. Those with the fewest attempts go first, because the others are more
-    /// likely to be at fault themselves.
-    #[cold]
-    fn release_trials(&mut self, view: &View<'_>, now: Micros) {
-        let mut parked = self.parked(view, now);
-        parked.sort_by_cached_key(|end| self.get(*end).map(|span| span.attempts));
-        for end in parked.into_iter().take(RELEASED_PER_SUCCESS) {
-            self.mark_trial(end, Trial::Allowed);
-        }
-        let has_trials = self.spans().any(|span| span.retry.trial.is_some());
-        self.spans.get_or_insert_default().has_trials = has_trials;
+        self.change_set(|set| set.mark_trial(end, trial));
     }
 
     /// Call it before the jobs of a settlement are given up. The state shows that after so many more rows.
-    pub(super) fn note_give_up(
-        &mut self,
-        view: &View<'_>,
-        settlement: &Settlement,
-        rows: u32,
-        now: Micros,
-    ) {
-        let trips = !settlement.is_expiry && self.intake(view, now).trips();
-        if let Some(set) = &mut self.spans {
-            set.breaker.is_tripped |= trips;
+    pub(super) fn note_give_up(&mut self, view: &View<'_>, settlement: &Settlement, rows: u32) {
+        self.follow(view);
+        let trips = !settlement.is_expiry && self.intake(view).trips();
+        self.change_set(|set| {
+            if trips {
+                set.trip();
+            }
             set.given_up.extend(settlement.given_up().map(|job| (job, rows)));
-        }
+        });
     }
 
     /// The oldest of its rows in flight has been applied.
@@ -268,71 +310,35 @@ impl CursorParts {
         }
     }
 
-    /// Why a settled job was not completed, as far as that is known.
-    pub(crate) fn pass_reason(&self, view: &View<'_>, job: Offset) -> Option<PassReason> {
-        let mut given_up = self.spans.iter().flat_map(|set| &set.given_up);
-        if given_up.any(|(offset, _)| *offset == job) || view.is_dead_letter(job) {
-            return Some(PassReason::DeadLettered);
-        }
-        let passed =
-            view.state.progress().passed(view.key.0, view.queue()?.group(&view.group)?.number);
-        let mut ranges = passed.iter().chain(self.head.cursor().settled());
-        let range = ranges.find(|range| (range.first..=range.last).contains(&job))?;
-        Some(range.reason).filter(|reason| *reason != PassReason::Unknown)
-    }
-
-    /// A job below `next` has been completed. No failure so far counts any longer.
+    /// A job below `next` has been completed.
     #[inline]
-    pub(super) fn note_success(&mut self, view: &View<'_>, next: Offset, now: Micros) {
-        let Some(set) = &mut self.spans else { return };
-        let from = set.breaker.counted_from.max(next);
-        let mut later = set.open.iter().rev().take_while(|span| span.part.end > from);
-        let failing = later.find(|span| span.part.is_failing(view, now));
-        set.breaker.counted_from = failing.map_or(from, |span| span.part.end);
-        set.breaker.is_tripped = false;
-        if set.has_trials {
-            self.release_trials(view, now);
-        }
-    }
-
-    pub(super) fn reset_breaker(&mut self) {
-        if let Some(set) = &mut self.spans {
-            set.breaker = Breaker::default();
-        }
-    }
-
-    /// A seek back has ended all earlier spans, and writes a row at its position. The spans that
-    /// were claimed since are above that frontier, so they must follow it.
-    #[cold]
-    fn write_rewind(&mut self, draft: &mut Draft<'_>, id: PartitionId, name: &Arc<str>) {
-        let Some(set) = &mut self.spans else { return };
-        let claimed = std::mem::take(&mut set.open);
-        self.write(draft, id, name);
-        self.spans.get_or_insert_default().open = claimed;
+    pub(super) fn note_success(&mut self, next: Offset) {
+        self.change_set(|set| set.note_success(next));
     }
 
     /// Adds the changes of the spans to the draft, and then the cursor's row.
     pub(super) fn write(&mut self, draft: &mut Draft<'_>, id: PartitionId, name: &Arc<str>) {
         if self.has_spans() && self.head.cursor().is_rewound() {
-            self.write_rewind(draft, id, name);
+            // A seek back has ended all earlier spans, and writes a row at its position. The spans
+            // that were claimed since are above that frontier, so they must follow it.
+            self.write_rows(draft, id, name, false);
         }
-        if let Some(set) = &mut self.spans {
-            let mut changes = SpanChanges::default();
-            (changes.breaker, changes.ended) = (set.breaker, std::mem::take(&mut set.ended));
-            for span in set.open.iter_mut().filter(|span| span.is_changed) {
-                (span.is_changed, span.is_written) = (false, true);
-                self.head.take_counts_of(&mut span.part);
-                changes.set.push(span.part.to_span());
-            }
-            let before = std::mem::replace(&mut set.written_breaker, set.breaker);
-            let has_row = before.is_tripped || set.breaker.is_tripped || !set.open.is_empty();
-            if !(changes.set.is_empty() && changes.ended.is_empty())
-                || has_row && before != set.breaker
-            {
-                let bytes = 24 + name.len() + changes.bytes();
-                let effect = ExtensionEffect::CursorSpans { id, group: name.clone(), changes };
-                draft.add(effect.into(), Route::Partition(self.head.route, id), bytes);
-            }
+        self.write_rows(draft, id, name, true);
+    }
+
+    fn write_rows(
+        &mut self,
+        draft: &mut Draft<'_>,
+        id: PartitionId,
+        name: &Arc<str>,
+        with_open: bool,
+    ) {
+        if let Some(set) = &mut self.spans
+            && let Some(changes) = set.take_changes(&mut self.head, with_open)
+        {
+            let bytes = 24 + name.len() + changes.bytes();
+            let effect = ExtensionEffect::CursorSpans { id, group: name.clone(), changes };
+            draft.add(effect.into(), Route::Partition(self.head.route, id), bytes);
         }
         self.head.write(draft, id, name);
     }

@@ -1,9 +1,12 @@
 //! Splits the parts of a cursor into spans, and removes the spans that are settled.
 
-use queen_record::ids::{Micros, Offset};
-use queen_state::{NO_END, State};
+use std::ops::Range;
 
-use super::Cursors;
+use queen_record::ids::Offset;
+use queen_state::{NO_END, Spans, State};
+
+use super::span_set::SpanSet;
+use super::{Cursors, Ends};
 use crate::ack::Step;
 use crate::consume::{CursorKey, PartKey, View, cursor_key, queue_of};
 
@@ -20,24 +23,28 @@ impl Cursors {
     pub(crate) fn has_spans(&self, state: &State, key: CursorKey, group: &str) -> bool {
         match self.of(key) {
             Some(parts) => parts.has_spans(),
-            None => self.stored_spans(state, key, group).next().is_some(),
+            None => self.stored_spans(state, key, group).is_some_and(|spans| spans.count() > 0),
         }
     }
 
-    /// The keys of the spans that the state has for a cursor.
-    pub(crate) fn stored_spans<'s>(
+    fn stored_spans<'s>(&self, state: &'s State, key: CursorKey, group: &str) -> Option<&'s Spans> {
+        if !state.progress().has_spans() || self.is_deleted(key) {
+            return None;
+        }
+        state.progress().spans(key.0, queue_of(state, key.0)?.group(group)?.number)
+    }
+
+    /// The ends of a cursor's spans that have an offset of a range, as stored and as planned.
+    pub(crate) fn spans_in(
         &self,
-        state: &'s State,
-        key: CursorKey,
-        group: &str,
-    ) -> impl Iterator<Item = PartKey> + use<'s> {
-        let find = || {
-            let group = queue_of(state, key.0)?.group(group)?;
-            state.progress().spans(key.0, group.number).filter(|_| !self.is_deleted(key))
-        };
-        let open =
-            state.progress().has_spans().then(find).flatten().map_or(&[][..], |spans| spans.open());
-        open.iter().map(move |(end, _)| (key.0, key.1, *end))
+        state: &State,
+        (key, group): (CursorKey, &str),
+        offsets: &Range<Offset>,
+    ) -> Ends {
+        let stored = self.stored_spans(state, key, group).into_iter();
+        let stored = stored.flat_map(|spans| spans.overlapping(offsets.clone())).map(|it| it.0);
+        let loaded = self.of(key).into_iter().flat_map(|parts| parts.spans_in(offsets.clone()));
+        stored.chain(loaded.map(|span| span.end)).collect()
     }
 
     /// Makes the front of a part a span that ends at `cut`. A pop that is reading it claims again.
@@ -46,10 +53,9 @@ impl Cursors {
         let parts = self.of_mut((id, group))?;
         let rest = (id, group, parts.split(view, cut)?);
         let is_rest_leased = parts.get(rest.2).is_some_and(|part| part.lease.is_some());
-        let span = parts.get_mut(cut)?;
-        span.reserved = None;
+        parts.change(cut, |span| span.reserved = None)?;
         // A lease on both sides is about to end.
-        let moved = span.lease.filter(|_| !is_rest_leased);
+        let moved = parts.get(cut)?.lease.filter(|_| !is_rest_leased);
         if let Some(lease) = &moved {
             self.leases.remove(rest, lease);
             self.leases.insert((id, group, cut), lease);
@@ -59,11 +65,10 @@ impl Cursors {
 
     /// Makes the claimed messages below `cut` a span of their own. Returns false for a span that
     /// stays whole, for lack of room.
-    pub(crate) fn split_claim(&mut self, view: &View<'_>, cut: Offset, now: Micros) -> bool {
+    pub(crate) fn split_claim(&mut self, view: &View<'_>, cut: Offset) -> bool {
         let key = view.key;
         let is_split = self.of_mut(cursor_key(key)).filter(|_| cut < key.2).is_some_and(|parts| {
-            (key.2 == NO_END || parts.intake(view, now).room() > 0)
-                && parts.split(view, cut).is_some()
+            (key.2 == NO_END || parts.intake(view).room() > 0) && parts.split(view, cut).is_some()
         });
         if is_split {
             self.mark_dirty(key);
@@ -73,13 +78,18 @@ impl Cursors {
 
     /// Removes a span that has neither a job left nor a holder. Returns whether it did.
     pub(crate) fn close_if_settled(&mut self, view: &View<'_>, key: PartKey) -> bool {
-        let Some(span) = self.get_mut(key).filter(|span| !span.is_taken()) else { return false };
+        let Some(parts) = self.of_mut(cursor_key(key)) else { return false };
+        let Some(span) = parts.get(key.2).filter(|span| !span.is_taken()) else { return false };
         let is_settled = span.wanted() >= key.2 || view.log(span).first(span.wanted()) >= key.2;
-        if is_settled {
-            span.step(view, Step::Skip(key.2));
-            self.remove_span(key);
+        if !is_settled {
+            parts.change_set(|set| set.mark_checked(key.2));
+            return false;
         }
-        is_settled
+        if span.wanted() < key.2 {
+            parts.change(key.2, |span| span.step(view, Step::Skip(key.2)));
+        }
+        parts.remove(key.2);
+        true
     }
 
     pub(crate) fn remove_span(&mut self, key: PartKey) {
@@ -87,6 +97,6 @@ impl Cursors {
     }
 
     pub(crate) fn reset_breaker(&mut self, key: CursorKey) {
-        self.of_mut(key).into_iter().for_each(super::CursorParts::reset_breaker);
+        self.of_mut(key).into_iter().for_each(|parts| parts.change_set(SpanSet::reset_breaker));
     }
 }

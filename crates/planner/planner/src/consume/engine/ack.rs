@@ -42,7 +42,16 @@ impl Engine {
         let rules = self.failure_rules(&view);
         let has_failures = call.items.iter().any(|item| item.verdict != Verdict::Completed);
         let is_applied = has_failures && self.cursors.is_applied(key);
-        let cx = AckContext { view: &view, call, facts, queue, rules, now, is_applied };
+        let cx = AckContext {
+            view: &view,
+            call,
+            facts,
+            queue,
+            rules,
+            now,
+            is_applied,
+            confirms_repeats: true,
+        };
         // 1. Load the cursor, and end its expired leases.
         let parts = self.load_converted(&view, Start::Stored, now);
         // 2. Place each item, and decide, without changing anything.
@@ -173,7 +182,7 @@ impl Engine {
         }
         let (is_trial, lease_id) = (part.retry.trial.is_some(), part.lease.map(|it| it.worker));
         self.events.settled(view, part, settlement, now, retry_at);
-        let Some(advanced) = self.cursors.advance(view, settlement, now, retry_at) else { return };
+        let Some(advanced) = self.cursors.advance(view, settlement, retry_at) else { return };
         let result = self.flows.count_result(view, lease_id, advanced.completed);
         result.failed += failed;
         if let Some(lease) = advanced.ended {
@@ -184,7 +193,7 @@ impl Engine {
                 self.throttles.refund(key, passed + advanced.completed);
             }
             self.throttles.release(key, Ended::After { lease_us });
-            if is_trial && advanced.completed == 0 {
+            if is_trial && advanced.completed == 0 && !view.row.is_line() {
                 self.readiness.pause_trials((key.0, key.1), lease_us, now);
             }
             if !is_settled {
@@ -192,8 +201,8 @@ impl Engine {
             }
         }
         match retry_at {
-            Some(until) => self.readiness.wait(key, until),
-            None => drop(self.readiness.end_wait(key)),
+            Some(until) => self.readiness.wait(&mut self.cursors, key, until),
+            None => drop(self.readiness.end_wait(&mut self.cursors, key)),
         }
         self.close_settled(view, [key.2]);
         if advanced.is_changed || retry_at.is_some() {
@@ -250,7 +259,19 @@ impl Engine {
             return Err(Undecided::all(call, ItemResult::LeaseLost));
         }
         let queue = &ack.queue;
-        decide_on(&AckContext { view, call, facts, queue, rules, now, is_applied: false }, parts)
+        decide_on(
+            &AckContext {
+                view,
+                call,
+                facts,
+                queue,
+                rules,
+                now,
+                is_applied: false,
+                confirms_repeats: false,
+            },
+            parts,
+        )
     }
 
     /// Carries out what was judged to hold; returns the results of each call.

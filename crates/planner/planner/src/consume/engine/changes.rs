@@ -1,6 +1,7 @@
 //! Tells the components about changes of messages, options and groups that others have planned.
 
 use std::num::NonZeroU32;
+use std::ops::Range;
 
 use queen_model::PauseScope;
 use queen_record::ids::{Offset, PartitionId, Tenant};
@@ -39,7 +40,7 @@ impl Engine {
     /// Where a group starts was changed: its ready list is filled anew, for those who wait too.
     pub fn start_changed(&mut self, tenant: Tenant, queue: &str, name: &str) {
         let group = self.group(tenant, queue, name);
-        self.readiness.review_waits(&self.cursors, &GroupSet::from_iter([group]));
+        self.readiness.review_waits(&mut self.cursors, &GroupSet::from_iter([group]));
         self.readiness.unload(group);
         self.readiness.wake_any(group);
     }
@@ -47,7 +48,7 @@ impl Engine {
     /// The delays of a queue changed: what was kept back for them is judged again.
     pub fn release_held(&mut self, tenant: Tenant, queue: &str) {
         let groups = self.groups.of_queue(tenant, queue).iter().copied().collect();
-        self.readiness.review_waits(&self.cursors, &groups);
+        self.readiness.review_waits(&mut self.cursors, &groups);
     }
 }
 
@@ -71,19 +72,25 @@ impl Engine {
         }
     }
 
-    /// Retention removed messages of a partition: a wait for one of them must not delay the rest.
-    pub fn messages_removed(&mut self, state: &State, id: PartitionId) {
+    /// Messages of a partition were removed or cancelled: a wait for one of them must not delay the rest.
+    pub fn messages_removed(&mut self, state: &State, id: PartitionId, offsets: &Range<Offset>) {
         if state.catalog().has_filters() || state.open_transactions().len() > 0 {
             // The message that a group waited for may have been uncommitted, or not evaluated.
             self.appended(state, id);
         }
-        let may_wait = self.readiness.has_waits() || state.progress().has_spans();
+        let may_wait = self.readiness.has_waits()
+            || state.progress().has_spans()
+            || state.partition(id).is_some_and(Partition::is_line);
         let Some(queue) = queue_of(state, id).filter(|_| may_wait) else { return };
         for key in self.groups.on(queue).map(|group| (id, group)) {
-            if self.readiness.end_wait(head(key)) {
+            if self.readiness.end_wait(&mut self.cursors, head(key)) {
                 self.readiness.offer(&self.cursors, head(key));
             }
-            self.readiness.offer_spans(state, &self.cursors, key, &self.groups.get(key.1).name);
+            self.readiness.offer_spans(
+                (state, &mut self.cursors),
+                (key, &self.groups.get(key.1).name),
+                offsets,
+            );
         }
     }
 
@@ -93,7 +100,7 @@ impl Engine {
         for &group in self.groups.of_queue(tenant, queue) {
             if scope.group.as_deref().is_none_or(|name| *name == *self.groups.get(group).name) {
                 let is_limited = self.throttles.is_limited(group);
-                self.readiness.resume(&self.cursors, group, &partitions, is_limited);
+                self.readiness.resume(&mut self.cursors, group, &partitions, is_limited);
             }
         }
     }

@@ -38,8 +38,9 @@ impl Engine {
     /// # Errors
     /// The first that does not hold.
     pub fn check(&self, state: &State, overlay: &Overlay) -> Checked {
+        let has_wait = |key| self.readiness.wait_of(key).is_some();
         let check_list = |group| self.check_list(state, overlay, group);
-        (self.cursors.check(state, &self.groups, self.throttles.now()))
+        (self.cursors.check(state, &self.groups, self.throttles.now(), has_wait))
             .and_then(|()| self.readiness.check())
             .and_then(|()| self.throttles.check(|group| self.slots_of(group)))
             .and_then(|()| self.readiness.filled_groups().try_for_each(check_list))
@@ -89,11 +90,10 @@ impl Engine {
         // The entry that raises its log start offers it when it is applied.
         let Some(view) = view.filter(|it| it.start == it.row.log_start()) else { return Ok(()) };
         let (now, loaded) = (self.throttles.now(), self.cursors.of(key));
-        let stored = || self.cursors.read(state, key, &view.group, start, view.row);
-        let Some(parts) = loaded.cloned().or_else(stored) else { return Ok(()) };
-        let stop =
-            parts.uses_spans(&view).then(|| parts.intake(&view, now).stop(view.is_unordered()));
-        let parked = parts.parked(&view, now);
+        let stored = || self.cursors.read(state, (key, &view.group), start, view.row, |_| false);
+        let Some(mut parts) = loaded.cloned().or_else(stored) else { return Ok(()) };
+        parts.catch_up(&view, now);
+        let stop = parts.uses_spans(&view).then(|| parts.intake(&view).stop(view.is_unordered()));
         let terms = Terms::new(now, options.delay_us, options.window_us);
         // The lease of a row that is not loaded has expired.
         for part in parts.iter().filter(|part| loaded.is_none() || !part.is_taken()) {
@@ -103,9 +103,9 @@ impl Engine {
             };
             let next = view.log(part).next(&part.progress(), &terms).next;
             let latest = match next {
-                _ if is_stopped || parked.contains(&part.end) => continue,
+                _ if is_stopped || parts.is_parked(part.end) => continue,
                 // It waits while its expired jobs are read.
-                Next::Deliver { is_due: true, .. } if view.row.traits.expires => {
+                Next::Deliver { is_due: true, .. } if view.row.traits().expires => {
                     now.plus_seconds(super::expiry::RECHECK_S)
                 }
                 Next::Deliver { is_due: true, .. } => now,

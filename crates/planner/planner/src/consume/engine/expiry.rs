@@ -6,7 +6,7 @@ use queen_state::State;
 
 use super::Engine;
 use crate::consume::settling::{GivenUp, can_give_up};
-use crate::consume::{DeadMessage, Expired, FailedJob, View, queue_of};
+use crate::consume::{DeadMessage, Expired, FailedJob, View, cursor_key, head, queue_of};
 
 /// The error of the dead letter of an expired job.
 const EXPIRED: &str = "expired";
@@ -14,19 +14,19 @@ const EXPIRED: &str = "expired";
 pub(super) const RECHECK_S: i64 = 1;
 
 impl Engine {
-    /// Keeps pops away from a part until its expired jobs have been read.
+    /// Keeps pops away from a part until its expired jobs have been read. Once a line has a whole run
+    /// of those, they keep away from its new jobs too, which bounds the work of one plan.
     pub(super) fn await_expiry(&mut self, view: &View<'_>, offsets: Vec<Offset>, now: Micros) {
-        self.letters.expired.insert(Expired {
-            partition: view.key.0,
-            group: view.group.clone(),
-            offsets,
-        });
-        self.readiness.wait(view.key, now.plus_seconds(RECHECK_S));
+        let (key, until) = (view.key, now.plus_seconds(RECHECK_S));
+        if self.letters.queue_expired(key.0, view.group.clone(), offsets) && view.row.is_line() {
+            self.readiness.wait(&mut self.cursors, head(cursor_key(key)), until);
+        }
+        self.readiness.wait(&mut self.cursors, key, until);
     }
 
     /// The next jobs to be read for [`Engine::dead_letter_expired`].
     pub fn take_expired(&mut self) -> Option<Expired> {
-        self.letters.expired.pop_first()
+        self.letters.take_expired()
     }
 
     /// Dead-letters an expired job, whatever its queue does with failures. Returns false if it has
@@ -58,6 +58,9 @@ impl Engine {
         let GivenUp { call, facts, mut settlement } =
             GivenUp::new(&view, part, offset, Some(message), EXPIRED.to_owned());
         settlement.is_expiry = true;
+        if view.row.is_line() {
+            self.readiness.end_wait(&mut self.cursors, head(cursor_key(key)));
+        }
         self.settle(&view, draft, &call, &facts, &settlement);
         true
     }

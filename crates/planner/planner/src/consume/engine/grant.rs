@@ -8,8 +8,8 @@ use queen_scheduler::Ended;
 use queen_state::{NO_END, State};
 
 use super::Engine;
-use crate::consume::claiming::{Read, Reading, quiet_start, start_probe};
-use crate::consume::{Delivered, EngineGroup, Grant, LeaseTerms, Taken, View, head};
+use crate::consume::claiming::{Read, Reading, quiet_start, reserved_for, start_probe};
+use crate::consume::{Delivered, Ends, EngineGroup, Grant, LeaseTerms, Taken, View, head};
 
 impl Engine {
     /// Turns what was read for a claim into a lease or a commit.
@@ -26,7 +26,57 @@ impl Engine {
     }
 
     /// The same, but if the claim begins with `expired` jobs, it gives those up and grants nothing.
+    #[inline]
     pub fn grant_unless_expired(
+        &mut self,
+        state: &State,
+        pop: (EngineGroup, u64),
+        claim: &Claim,
+        delivered: &Delivered,
+        terms: (Micros, i64, LeaseTerms),
+        expired: Vec<Offset>,
+    ) -> Taken {
+        if claim.is_separate && claim.messages_max > 1 {
+            self.grant_separately(state, pop, claim, delivered, terms, &expired)
+        } else {
+            self.grant_part(state, pop, claim, delivered, terms, expired)
+        }
+    }
+
+    /// Grants the adjacent jobs of a claim one by one, up to the first that it has lost, and gives
+    /// the others back.
+    fn grant_separately(
+        &mut self,
+        state: &State,
+        (group, token): (EngineGroup, u64),
+        claim: &Claim,
+        delivered: &Delivered,
+        terms: (Micros, i64, LeaseTerms),
+        expired: &[Offset],
+    ) -> Taken {
+        let (mut taken, mut one) = (Taken::Nothing, Delivered { hashes: Vec::new(), ..*delivered });
+        let is_whole = claim.from == ClaimFrom::Offset(delivered.first);
+        for (at, hash) in delivered.hashes.iter().enumerate().take_while(|_| is_whole) {
+            one.first = Offset(delivered.first.0 + at as u64);
+            one.hashes.splice(.., [*hash]);
+            let job = Claim { from: ClaimFrom::Offset(one.first), messages_max: 1, ..*claim };
+            let own = Vec::from_iter(expired.get(at).copied());
+            if own.is_empty() && !expired.is_empty() {
+                break;
+            }
+            match self.grant_part(state, (group, token), &job, &one, terms, own) {
+                Taken::Granted(grant) => {
+                    taken = Taken::Granted(Grant { messages: at + 1, ..grant });
+                }
+                _ if expired.is_empty() => break,
+                _ => {}
+            }
+        }
+        self.give_back(state, group, token, claim);
+        taken
+    }
+
+    fn grant_part(
         &mut self,
         state: &State,
         (group, token): (EngineGroup, u64),
@@ -39,10 +89,12 @@ impl Engine {
             ((claim.partition, group), self.log.created(claim.partition).cloned());
         let view = self.log.view(state, &self.groups, head(cursor), created.as_deref());
         let Some((mut view, parts)) = view.zip(self.cursors.of(cursor)) else { return Taken::Lost };
-        view.key.2 = parts.reserved_by(token).map_or(NO_END, |part| part.end);
+        let (end, has_spans) =
+            (reserved_for(parts, token, claim).map(|it| it.end), parts.has_spans());
+        view.key.2 = end.unwrap_or(NO_END);
         view.is_conflating_pop = matches!(claim.from, ClaimFrom::Newest { .. });
-        let (key, has_spans) = (view.key, parts.has_spans());
-        let Some((reservation, mut part)) = self.cursors.unreserve(key, Some(token)) else {
+        let key = view.key;
+        let Some((reservation, mut part)) = end.and_then(|_| self.cursors.unreserve(key)) else {
             self.offer_beside(state, cursor);
             return Taken::Lost;
         };
@@ -70,17 +122,23 @@ impl Engine {
                 reservation.window_end.inspect(|end| self.cursors.open_window(key, *end));
                 let is_span = (has_spans || view.is_unordered()) && !view.is_conflating_pop;
                 if is_span && terms != LeaseTerms::Commit {
-                    self.split_claim(&mut view, Offset(last.0 + 1), now);
+                    self.split_claim(&mut view, Offset(last.0 + 1));
                 }
                 if reservation.is_trial {
                     self.cursors.mark_trial(view.key);
-                    self.readiness.pause_trials(cursor, 0, now);
+                    if !view.row.is_line() {
+                        self.readiness.pause_trials(cursor, 0, now);
+                    }
                 }
                 let attempt = self.deliver(&view, delivered, last, now, terms);
-                return Taken::Granted(Grant { attempt, passed_over });
+                return Taken::Granted(Grant {
+                    attempt,
+                    passed_over,
+                    messages: delivered.hashes.len(),
+                });
             }
             Reading::Found(finding) => self.readiness.claim_again(key, finding),
-            Reading::Wait(until) => self.readiness.wait(key, until),
+            Reading::Wait(until) => self.readiness.wait(&mut self.cursors, key, until),
             Reading::Removed => {}
         }
         if is_changed {
@@ -115,7 +173,7 @@ impl Engine {
             if let Some(part) = self.cursors.get(key) {
                 self.events.committed(view, part, delivered.first..Offset(last.0 + 1), now);
             }
-            self.cursors.commit(view, last, now);
+            self.cursors.commit(view, last);
             self.throttles.release(key, Ended::WithoutLease);
             self.close_settled(view, [key.2]);
             1
@@ -127,11 +185,23 @@ impl Engine {
 
     /// Gives a reservation back as if it had never been made.
     pub fn give_back(&mut self, state: &State, group: EngineGroup, token: u64, claim: &Claim) {
-        let part = self.cursors.of((claim.partition, group)).and_then(|it| it.reserved_by(token));
-        let Some(key) = part.map(|part| (claim.partition, group, part.end)) else { return };
-        self.cursors.unreserve(key, None);
-        self.unload_if_idle(key);
-        self.offer_rest(state, key);
+        let Some(parts) = self.cursors.of((claim.partition, group)) else { return };
+        let ends: Ends = match claim.from {
+            ClaimFrom::Offset(first) if claim.is_separate => {
+                let end = Offset(first.0 + u64::from(claim.messages_max));
+                let next = |after| parts.reserved_by(token, after).filter(|it| it.wanted() < end);
+                let all = std::iter::successors(next(first), |it| {
+                    (it.end < end).then(|| next(it.end))?
+                });
+                all.map(|part| part.end).collect()
+            }
+            _ => reserved_for(parts, token, claim).iter().map(|part| part.end).collect(),
+        };
+        for key in ends.into_iter().map(|end| (claim.partition, group, end)) {
+            self.cursors.unreserve(key);
+            self.unload_if_idle(key);
+            self.offer_rest(state, key);
+        }
     }
 
     /// A probe for the offset at which a group starts in a partition, if only the log can tell. It reserves nothing.
@@ -150,7 +220,7 @@ impl Engine {
         if let Some(view) = self.view(state, head(key))
             && since.map(ClaimFrom::Time) == Some(probe.from)
         {
-            self.cursors.unreserve(view.key, None);
+            self.cursors.unreserve(view.key);
             self.cursors.skip(&view, Offset(0), first);
             self.mark_dirty(view.key);
             self.offer_rest(state, view.key);

@@ -1,6 +1,6 @@
 //! Extends and releases leases, and ends those that have expired.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use queen_model::Failure;
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant, TxHash, Uuid};
@@ -19,6 +19,17 @@ pub enum Hold {
     Cancelled,
     /// The lease has ended, or does not have the job.
     Lost,
+}
+
+/// What a release gives back of a lease.
+#[derive(Clone, Copy, Debug)]
+pub struct Release<'a> {
+    /// If set, the lease keeps all but these partitions, and these jobs of lines.
+    pub partitions: Option<&'a BTreeSet<PartitionId>>,
+    /// The jobs that are released besides `partitions`. One that shares its span stays.
+    pub jobs: &'a BTreeSet<(PartitionId, Offset)>,
+    /// The last message of each part whose handler was interrupted.
+    pub started: &'a BTreeSet<(PartitionId, Offset)>,
 }
 
 impl Engine {
@@ -42,28 +53,31 @@ impl Engine {
         (renewed, (renewed > 0).then_some(expires))
     }
 
-    /// Releases the parts of a lease that are in `partitions`, if that is given, and whose queue, partition and group names
+    /// Releases the parts of a lease that `release` selects, and whose queue, partition and group names
     /// `is_allowed` accepts. Their delivery is not counted. Returns how many there were.
     ///
     /// Partitions that are released by name keep their place before the others, because a worker
     /// returns its spare jobs in that way. A whole lease goes to the end, so that a consumer which
     /// releases what it cannot process does not get the same again.
     ///
-    /// `started` has the last message of a partition whose handler was interrupted. Its delivery
-    /// counts if `maxDeliveries` is 1, because that limit asks for no second run.
+    /// The delivery of a message that had started counts if `maxDeliveries` is 1, because that limit asks for no second run.
     pub fn release_partitions(
         &mut self,
         state: &State,
         (tenant, lease): (Tenant, Uuid),
-        partitions: Option<&BTreeSet<PartitionId>>,
-        started: &BTreeMap<PartitionId, Offset>,
+        Release { partitions, jobs, started }: Release<'_>,
         is_allowed: impl Fn(&str, &str, &str) -> bool,
     ) -> u32 {
         let mut keys = self.holders(state).leased_where(tenant, lease, is_allowed);
-        keys.retain(|key| partitions.is_none_or(|partitions| partitions.contains(&key.0)));
+        keys.retain(|key| {
+            let job = || self.cursors.get(*key)?.only_job();
+            partitions.is_none_or(|partitions| partitions.contains(&key.0))
+                || job().is_some_and(|job| jobs.contains(&(key.0, job)))
+        });
         let released = u32::try_from(keys.len()).unwrap_or(u32::MAX);
         keys.retain(|key| {
-            !started.get(&key.0).is_some_and(|last| self.end_only_delivery(state, *key, *last))
+            let last = started.range((key.0, Offset(0))..(key.0, key.2)).next_back();
+            !last.is_some_and(|(_, last)| self.end_only_delivery(state, *key, *last))
         });
         if partitions.is_some() {
             for key in keys.iter().rev() {
@@ -127,10 +141,11 @@ impl Engine {
 
     /// The stored row keeps an expired lease, so loading it again leads to the same part.
     pub(super) fn expire_lease(&mut self, key: PartKey) {
+        let is_line = self.cursors.of(cursor_key(key)).is_some_and(CursorParts::is_line);
         if let Some(part) = self.cursors.count_expiry(key) {
             self.events.lease_expired(key.0, &self.groups.get(key.1).name, part);
             self.throttles.release(key, ended_by_expiry(part));
-            if let Some(lease) = part.lease.filter(|_| part.retry.trial.is_some()) {
+            if let Some(lease) = part.lease.filter(|_| part.retry.trial.is_some() && !is_line) {
                 let took_us = lease.expires.0 - lease.acquired.0;
                 self.readiness.pause_trials((key.0, key.1), took_us, lease.expires);
             }
@@ -146,7 +161,7 @@ impl Engine {
 
     /// Whether a group has a live lease on a partition.
     pub fn is_leased(&self, key: (PartitionId, EngineGroup), now: Micros) -> bool {
-        self.cursors.of(key).and_then(|it| it.find(|part| part.live_lease(now).is_some())).is_some()
+        self.cursors.of(key).is_some_and(|it| it.taken().any(|part| part.live_lease(now).is_some()))
     }
 
     /// Whether a lease still holds the job at an offset.
@@ -178,7 +193,8 @@ impl Engine {
         lease: Uuid,
         is_selected: impl Fn(&Failure) -> bool,
     ) -> Vec<TxHash> {
-        let parts = self.cursors.of(key).into_iter().flat_map(CursorParts::iter);
+        let own = self.cursors.leased_by(lease).iter().filter(|it| cursor_key(**it) == key);
+        let parts = own.filter_map(|key| self.cursors.get(*key));
         let failed = parts.filter_map(|part| {
             let held = part.lease.filter(|it| it.worker == lease)?;
             let failure = part.last_failure().filter(|it| is_selected(it))?;
@@ -206,15 +222,21 @@ impl Engine {
     }
 
     /// The partitions on which a lease is live, among those whose queue, partition and group names `is_allowed` accepts.
+    /// A line is listed once for each job that has a span of its own, with the job's offset.
     pub fn held_under(
         &self,
         state: &State,
         (tenant, lease): (Tenant, Uuid),
         now: Micros,
         is_allowed: impl Fn(&str, &str, &str) -> bool,
-    ) -> Vec<PartitionId> {
+    ) -> Vec<(PartitionId, Option<Offset>)> {
         let keys = self.holders(state).leased_where(tenant, lease, is_allowed).into_iter();
-        keys.filter_map(|key| self.cursors.get(key)?.live_lease(now).map(|_| key.0)).collect()
+        let held = |key: PartKey| {
+            let parts = self.cursors.of(cursor_key(key))?;
+            let part = parts.get(key.2).filter(|part| part.live_lease(now).is_some())?;
+            Some((key.0, part.only_job().filter(|_| parts.is_line())))
+        };
+        keys.filter_map(held).collect()
     }
 
     /// The cancelled messages that the holder of a tenant's lease has not acknowledged.

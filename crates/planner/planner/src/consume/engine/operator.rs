@@ -76,7 +76,7 @@ impl Engine {
                 if self.cursors.retry_now(key) {
                     self.mark_dirty(key);
                 }
-                self.readiness.end_wait(key);
+                self.readiness.end_wait(&mut self.cursors, key);
             }
         }
         self.unload_if_idle(view.key);
@@ -126,7 +126,7 @@ impl Engine {
         }
         self.give_up(&view, draft, offset, Some(message), error);
         if let Some(until) = busy_until.filter(|until| self.cursors.wait_until(key, *until)) {
-            self.readiness.wait(key, until);
+            self.readiness.wait(&mut self.cursors, key, until);
         }
     }
 
@@ -172,7 +172,7 @@ impl Engine {
         self.cursors.keep_exhausted(key, rules.exhaustion(part, offset, now), retry_at);
         self.mark_dirty(key);
         match retry_at {
-            Some(until) => self.readiness.wait(key, until),
+            Some(until) => self.readiness.wait(&mut self.cursors, key, until),
             None => self.letters.note_held(key, offset),
         }
         retry_at.is_none()

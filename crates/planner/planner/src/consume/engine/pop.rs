@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use queen_model::RetryState;
 use queen_planner_ingest::consume::{Claim, ClaimFrom};
 use queen_planner_ingest::overlay::Overlay;
 use queen_record::hash::checksum;
@@ -9,10 +10,11 @@ use queen_record::ids::{Offset, PartitionId};
 use queen_state::{NO_END, Next, State, Stop};
 
 use super::Engine;
-use crate::consume::claiming::{Circumstances, FreeSpans, GroupStart, Pop, Readable};
+use crate::consume::claiming::{Circumstances, GroupStart, Pop, Readable, reserved_for};
 use crate::consume::readiness::Walk;
 use crate::consume::{
-    Claimant, CursorKey, CursorParts, EngineGroup, Isolation, Reservation, View, cursor_key, head,
+    Claimant, CursorKey, CursorParts, EngineGroup, Free, Isolation, View, cursor_key, head,
+    queue_of,
 };
 
 /// Partitions without a deliverable message that one claim visits.
@@ -42,10 +44,10 @@ impl Engine {
             return claims;
         }
         let start = GroupStart::of(state, overlay, known, request.pinned_start);
-        let (mut left, mut visited) = (request.messages_max, 0);
+        let (mut left, mut slots, mut visited) = (request.messages_max, request.partitions_max, 0);
         // 2. Take the next partition from the list, or from the scheduler of a limited group.
         while left > 0
-            && claims.len() < request.partitions_max as usize
+            && slots > 0
             && let Some(partition) = self.limiter(state).take_ready(group)
         {
             // 3. Ask the delivery rule and the limits, and reserve what they allow.
@@ -64,16 +66,59 @@ impl Engine {
                 continue;
             };
             // 4. A message that may crash its worker, or be given up, is alone in its pop (D1).
-            let is_isolated = self.is_claim_isolated(state, key, request.token);
+            let is_isolated = self.is_claim_isolated(state, group, request.token, &claim);
             if is_isolated && !claims.is_empty() {
                 self.limiter(state).put_back(key);
                 self.give_back(state, group, request.token, &claim);
                 break;
             }
             left = if is_isolated { 0 } else { left.saturating_sub(claim.messages_max) };
-            claims.push(claim);
+            slots -= 1;
+            if claim.is_separate {
+                // 5. A line can have the next turn too.
+                self.add_separate(state, (group, request.token), claim, &mut claims);
+            } else {
+                claims.push(claim);
+            }
         }
         claims
+    }
+
+    /// Adds the claim of one job of a line, and offers the line again. A job that follows the pop's
+    /// last one in its line joins that claim, so that they share a read, unless either has been
+    /// delivered before. All jobs of a claim then have the same attempt.
+    fn add_separate(
+        &mut self,
+        state: &State,
+        (group, token): (EngineGroup, u64),
+        claim: Claim,
+        claims: &mut Vec<Claim>,
+    ) {
+        let key = (claim.partition, group);
+        let (Some(parts), Some(row), ClaimFrom::Offset(job)) =
+            (self.cursors.of(key), state.partition(key.0), claim.from)
+        else {
+            return claims.push(claim);
+        };
+        let is_new = |job: Offset| {
+            let span = parts.at(job);
+            let has_history =
+                span.attempts > 0 || span.retry != RetryState::default() || span.failures.is_some();
+            (span.wanted(), span.end.0) == (job, job.0 + 1)
+                && span.reserved.is_some_and(|it| it.token == token)
+                && span.offsets.is_none()
+                && !has_history
+        };
+        let joins = job.0 > 0 && is_new(job) && is_new(Offset(job.0 - 1));
+        let ends_before = |it: &&mut Claim| {
+            let first = job.0.checked_sub(it.messages_max.into()).map(Offset);
+            it.partition == key.0 && Some(it.from) == first.map(ClaimFrom::Offset)
+        };
+        match joins.then(|| claims.iter_mut().rfind(ends_before)).flatten() {
+            Some(earlier) => earlier.messages_max += 1,
+            None => claims.push(claim),
+        }
+        self.readiness.offer_again(&self.cursors, key, row.next_offset());
     }
 
     /// Reserves one named partition for a pop.
@@ -94,51 +139,6 @@ impl Engine {
         self.claim_partition(state, overlay, (partition, group), &pop)
     }
 
-    /// Reserves messages that this same plan appends behind everything that is applied, for a pop that waits for them.
-    ///
-    /// The group must have passed all earlier messages, or start after them.
-    pub fn claim_appended<'r>(
-        &mut self,
-        state: &State,
-        overlay: &Overlay,
-        key: (PartitionId, EngineGroup),
-        (first, count): (Offset, u64),
-        request: impl Into<Claimant<'r>>,
-    ) -> Option<Claim> {
-        let request = request.into();
-        let created = self.log.created(key.0).cloned();
-        let view = self.log.view(state, &self.groups, head(key), created.as_deref())?;
-        self.limiter(state).load(key.1);
-        if view.row.next_offset() != first
-            || overlay.is_partition_gone(key.0)
-            || request.conflates
-            || view.row.traits.conflates
-            || self.log.is_withheld(key.0)
-            || !self.throttles.allows_overtaking(key.1)
-        {
-            return None;
-        }
-        let pop = self.pinned_pop(state, overlay, key, request);
-        let parts = self.cursors.load(state, key, &view.group, pop.start.at, created.as_deref())?;
-        let wanted = pop.appended(&view, parts, count, self.log.removing(key.0));
-        let Some(messages_max) = wanted.and_then(|it| self.limiter(state).admit(view.key, it))
-        else {
-            self.unload_if_idle(view.key);
-            return None;
-        };
-        let reservation =
-            Reservation { token: request.token, probe_us: None, window_end: None, is_trial: false };
-        self.cursors.reserve(view.key, reservation, None)?;
-        Some(Claim {
-            partition: key.0,
-            route: request.queue.route,
-            from: ClaimFrom::Offset(first),
-            start: view.row.log_start(),
-            messages_max,
-            deliver_until: None,
-        })
-    }
-
     /// Lets other pops take the rest of a claim's partition while the claim is being read.
     pub fn offer_beside(&mut self, state: &State, key: (PartitionId, EngineGroup)) {
         if self.cursors.of(key).is_some_and(CursorParts::has_spans) {
@@ -154,22 +154,29 @@ impl Engine {
     /// The offsets of a reserved claim, if they are not a plain run. They replace [`Claim::from`].
     pub fn offsets_claimed_by(
         &self,
-        key: (PartitionId, EngineGroup),
+        group: EngineGroup,
         token: u64,
+        claim: &Claim,
     ) -> Option<Arc<[Offset]>> {
-        self.cursors.of(key)?.reserved_by(token)?.offsets.clone()
+        reserved_for(self.cursors.of((claim.partition, group))?, token, claim)?.offsets.clone()
     }
 
-    /// Whether what a pop has reserved of a partition must be its only claim (D1).
+    /// Whether a claim must be the only one of its pop (D1). That also holds for a job of a line that
+    /// may be delivered only once, because a lease with other jobs is no final delivery (D2).
     pub fn is_claim_isolated(
         &self,
         state: &State,
-        key: (PartitionId, EngineGroup),
+        group: EngineGroup,
         token: u64,
+        claim: &Claim,
     ) -> bool {
-        let part = self.cursors.of(key).and_then(|parts| parts.reserved_by(token));
-        let group = &self.groups.get(key.1).name;
-        part.is_some_and(|part| part.isolation(state, key.0, group) == Isolation::InPop)
+        let (id, name) = (claim.partition, &self.groups.get(group).name);
+        let Some(parts) = self.cursors.of((id, group)) else { return false };
+        let runs_once =
+            || queue_of(state, id).is_some_and(|it| it.options.delivery_limit(name) == Some(1));
+        reserved_for(parts, token, claim).is_some_and(|part| {
+            part.isolation(state, id, name) == Isolation::InPop || parts.is_line() && runs_once()
+        })
     }
 
     /// Brings a group's ready list up to date. Filling it from the state may take several plans.
@@ -184,7 +191,7 @@ impl Engine {
     }
 
     /// A pop that asks for this partition.
-    fn pinned_pop<'r>(
+    pub(super) fn pinned_pop<'r>(
         &mut self,
         state: &State,
         overlay: &Overlay,
@@ -206,7 +213,7 @@ impl Engine {
         pop: &Pop<'_>,
     ) -> Option<Claim> {
         let mut view = self.view(state, head(key)).filter(|_| !overlay.is_partition_gone(key.0))?;
-        view.is_conflating_pop = pop.request.conflates || view.row.traits.conflates;
+        view.is_conflating_pop = pop.request.conflates || view.row.traits().conflates;
         let claim = if self.load_converted(&view, pop.start.at, pop.request.now)?.uses_spans(&view)
         {
             self.claim_among_parts(&mut view, pop)
@@ -221,44 +228,71 @@ impl Engine {
 
     /// Claims one part of an unordered partition, to which `view` then refers.
     fn claim_among_parts(&mut self, view: &mut View<'_>, pop: &Pop<'_>) -> Option<Claim> {
-        let (key @ (id, group), now) = (cursor_key(view.key), pop.request.now);
-        let parts = self.cursors.of(key).filter(|parts| pop.request.may_take(parts))?;
-        let free = FreeSpans::of(parts, view.start, now, |end| {
-            self.readiness.is_waiting((id, group, end), now)
-        });
-        self.close_settled(view, free.all());
+        let (key, now) = (cursor_key(view.key), pop.request.now);
+        let parts = self.cursors.of(key).filter(|parts| pop.request.may_take(view, parts))?;
+        self.close_settled(view, parts.unchecked());
         let parts = self.cursors.of(key)?;
-        let (intake, parked) = (parts.intake(view, now), parts.parked(view, now));
-        let has_new_jobs = parts.head.wanted() < view.row.next_offset() || free.has_returned();
+        let intake = parts.intake(view);
         let stop = intake.stop(view.is_unordered());
         let mut is_trial = false;
         if stop == Some(Stop::GroupFull) {
             self.readiness.wait_for_span(key, now);
         } else if stop == Some(Stop::Failing)
             && view.is_unordered()
-            && intake.has_room_for_trial()
+            && intake.room_for_trials() > 0
             && !self.readiness.awaits_recheck(key, now)
         {
+            let has_new_jobs = parts.head.wanted() < view.row.next_offset()
+                || parts.next_free(Free::Returned, Offset(0)).is_some();
             is_trial = view.queue().is_some_and(|it| intake.makes_trials(it));
             if !is_trial && has_new_jobs {
                 self.readiness.wait_for_trials(key, now);
             }
         }
-        let retry = Pop { messages_max: pop.jobs_max(&intake), ..*pop };
-        let start = Pop { is_trial, ..retry };
-        let fresh = free.fresh(stop.filter(|_| !is_trial)).map(|end| (end, &start));
+        let retry = Pop { messages_max: pop.jobs_max(view, &intake), ..*pop };
+        let (start, stop) = (Pop { is_trial, ..retry }, stop.filter(|_| !is_trial));
         // Jobs of unknown kinds go first in half of the pops, so that neither they nor new jobs starve.
         let goes_first = checksum(&pop.request.token.to_le_bytes()).is_multiple_of(2);
-        let unknown =
-            |is_due: bool| free.unknown(&parked).filter(move |_| is_due).map(|end| (end, &retry));
-        let retries = free.retries(&parked).map(|end| (end, &retry)).chain(unknown(goes_first));
-        for (end, pop) in retries.chain(fresh).chain(unknown(!goes_first)) {
-            view.key.2 = end;
-            if let Some(readable) = self.examine(view, pop) {
-                return self.reserve(view, pop, &readable);
+        // `None` stands for the head.
+        let order = [
+            (Some(Free::Retry), true, &retry),
+            (Some(Free::Unknown), goes_first, &retry),
+            (Some(Free::Returned), stop != Some(Stop::Failing), &start),
+            (None, stop.is_none(), &start),
+            (Some(Free::Unknown), !goes_first, &retry),
+        ];
+        for (free, _, pop) in order.into_iter().filter(|(_, is_allowed, _)| *is_allowed) {
+            let mut after = Offset(0);
+            while let Some(end) = self.next_candidate(view, free, after) {
+                (view.key.2, after) = (end, end);
+                if let Some(readable) = self.examine(view, pop) {
+                    return self.reserve(view, pop, &readable);
+                }
+                // One span waits for the resume in place of all.
+                if self.readiness.awaits_resume(view.key) {
+                    return None;
+                }
             }
         }
         None
+    }
+
+    /// The end of the first such span above an offset that has a job, or else that of the head.
+    fn next_candidate(
+        &mut self,
+        view: &View<'_>,
+        free: Option<Free>,
+        after: Offset,
+    ) -> Option<Offset> {
+        let key = cursor_key(view.key);
+        let Some(free) = free else { return (after != NO_END).then_some(NO_END) };
+        loop {
+            let end = self.cursors.of(key)?.next_free(free, after)?;
+            self.close_settled(view, [end]);
+            if self.cursors.get((key.0, key.1, end)).is_some() {
+                return Some(end);
+            }
+        }
     }
 
     /// Asks the delivery rule about a part. If nothing may be read, arranges for the partition to be
@@ -289,7 +323,7 @@ impl Engine {
             self.readiness.forget_finding(key);
         }
         if !known.is_waiting {
-            self.readiness.wait_for(view, verdict.next, now);
+            self.readiness.wait_for(&mut self.cursors, view, verdict.next, now);
         }
         readable
     }
@@ -313,7 +347,7 @@ impl Engine {
         let part = self.cursors.reserve(key, batch.reservation, batch.offsets(messages))?;
         if batch.is_span {
             let last = part.offset_at(part.wanted(), (messages as usize).saturating_sub(1));
-            self.split_claim(view, Offset(last.0 + 1), pop.request.now);
+            self.split_claim(view, Offset(last.0 + 1));
         }
         Some(pop.claim(view, readable, messages))
     }

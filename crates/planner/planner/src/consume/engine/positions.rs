@@ -157,7 +157,7 @@ impl Engine {
         self.load_or_create(state, key, route, Start::All);
         self.clear_spans(key, first, reason);
         let key = head(key);
-        self.readiness.end_wait(key);
+        self.readiness.end_wait(&mut self.cursors, key);
         self.readiness.forget_finding(key);
         self.cursors.move_to(key, first, reason);
         if let Some(note) = note {

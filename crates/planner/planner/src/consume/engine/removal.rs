@@ -94,7 +94,7 @@ impl Engine {
         let key = (partition, group);
         let Some(queue) = queue_of(state, partition) else { return };
         let name = self.groups.get(group).name.clone();
-        self.readiness.offer_spans(state, &self.cursors, key, &name);
+        self.readiness.offer_spans((state, &mut self.cursors), (key, &name), &(Offset(0)..NO_END));
         self.clear_cursor(key);
         let is_stored =
             queue.group(&name).is_some_and(|known| state.cursor(partition, known.number).is_some());
@@ -110,7 +110,7 @@ impl Engine {
     fn clear_cursor(&mut self, key: CursorKey) {
         self.clear_spans(key, Offset(0), Reason::Seek);
         self.cursors.end_lease(head(key));
-        self.readiness.end_wait(head(key));
+        self.readiness.end_wait(&mut self.cursors, head(key));
     }
 
     /// A queue is deleted by this plan: nothing of it is held any more.

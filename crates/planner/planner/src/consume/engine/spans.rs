@@ -29,10 +29,11 @@ impl Engine {
         now: Micros,
     ) -> Option<&CursorParts> {
         let key = cursor_key(view.key);
+        self.load_for((view.state, Some(view)), key, start)?;
         if !view.is_unordered() {
-            return self.load_current(view.state, key, start, now);
+            return self.end_expired(key, now);
         }
-        let cuts = self.load_current(view.state, key, start, now)?.head.cuts_after_deliveries();
+        let cuts = self.end_expired(key, now)?.head.cuts_after_deliveries();
         if !cuts.is_empty() {
             self.split(view, &cuts);
             self.close_settled(view, cuts);
@@ -52,8 +53,8 @@ impl Engine {
     }
 
     /// Makes the claimed messages below `cut` a span of their own, to which `view` then refers.
-    pub(super) fn split_claim(&mut self, view: &mut View<'_>, cut: Offset, now: Micros) {
-        if self.cursors.split_claim(view, cut, now) {
+    pub(super) fn split_claim(&mut self, view: &mut View<'_>, cut: Offset) {
+        if self.cursors.split_claim(view, cut) {
             self.throttles.move_claim(view.key, cut);
             let rest = std::mem::replace(&mut view.key.2, cut);
             self.close_settled(view, [rest]);
@@ -101,7 +102,7 @@ impl Engine {
 
     /// A part has lost its first job, for which it may have waited.
     fn span_changed(&mut self, key: PartKey) {
-        self.readiness.end_wait(key);
+        self.readiness.end_wait(&mut self.cursors, key);
         self.mark_dirty(key);
     }
 }

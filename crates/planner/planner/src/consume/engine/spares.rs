@@ -29,9 +29,11 @@ impl Engine {
         let Some((parts, row)) = self.cursors.of(key).zip(state.partition(key.0)) else {
             return false;
         };
-        let mut leases = parts.iter().filter_map(|part| part.lease);
+        let mut leases = parts.taken().filter_map(|part| part.lease);
         if parts.has_spans() {
-            return leases.all(|lease| lease.expires > until);
+            let are_all_later =
+                self.cursors.first_expiry().is_none_or(|(over, _)| over.0 - 1 > until.0);
+            return are_all_later || leases.all(|lease| lease.expires > until);
         }
         !overlay.is_appended(key.0)
             && leases.any(|it| it.expires > until && it.batch_end.0 + 1 >= row.next_offset().0)

@@ -13,6 +13,9 @@ use super::DiskLedger;
 use crate::ack::AckDecision;
 use crate::consume::{AckFacts, CursorKey, GroupName, Part, PartKey, PartitionAcks, cursor_key};
 
+/// The expired jobs of one cursor that are read, and become dead letters, together.
+const EXPIRED_RUN_MAX: usize = 512;
+
 /// A message that has reached `maxDeliveries` for a group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Exhausted {
@@ -68,8 +71,8 @@ pub(crate) struct Letters {
     metadata: BTreeMap<u64, BTreeMap<(PartitionId, Offset), MessageMetadata>>,
     /// Those at which a partition was stopped, for the log.
     newly_held: Vec<(CursorKey, Offset)>,
-    /// Those that have yet to be read.
-    pub(crate) expired: BTreeSet<Expired>,
+    /// Those that have yet to be read, by partition and group.
+    expired: BTreeMap<(PartitionId, Arc<str>), BTreeSet<Offset>>,
     /// Those that have yet to get their failure jobs.
     pub(crate) failed: Vec<FailedJob>,
 }
@@ -91,6 +94,30 @@ impl Letters {
         let partition = key.0;
         let exhausted = |offset| Exhausted { partition, group: group.name.clone(), offset };
         self.exhausted.extend(part.retry.final_delivery.map(exhausted));
+    }
+
+    /// Queues expired jobs. Returns whether their cursor has a whole run of them queued.
+    pub(crate) fn queue_expired(
+        &mut self,
+        id: PartitionId,
+        group: Arc<str>,
+        offsets: Vec<Offset>,
+    ) -> bool {
+        let queued = self.expired.entry((id, group)).or_default();
+        queued.extend(offsets);
+        queued.len() >= EXPIRED_RUN_MAX
+    }
+
+    /// The next run of expired jobs.
+    pub(crate) fn take_expired(&mut self) -> Option<Expired> {
+        let mut first = self.expired.first_entry()?;
+        let (partition, group) = first.key().clone();
+        let offsets =
+            std::iter::from_fn(|| first.get_mut().pop_first()).take(EXPIRED_RUN_MAX).collect();
+        if first.get().is_empty() {
+            first.remove();
+        }
+        Some(Expired { partition, group, offsets })
     }
 
     pub(crate) fn forget_exhausted(&mut self, message: &Exhausted) {

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use queen_planner_ingest::names::Name;
-use queen_record::ids::{Micros, PartitionId};
+use queen_record::ids::PartitionId;
 
 use super::Readiness;
 use crate::consume::engine::check::{Checked, same};
-use crate::consume::{EngineGroup, GroupName, PartKey};
+use crate::consume::{EngineGroup, GroupName};
 
 impl Readiness {
     pub(crate) fn check(&self) -> Checked {
@@ -36,9 +36,5 @@ impl Readiness {
         let arrivals = queue.into_iter().flat_map(|queue| &queue.arrivals.log);
         let unseen = arrivals.filter(|(at, _)| Some(*at) >= list.seen).map(|(_, id)| *id);
         list.ready.iter().chain(list.shared.iter().copied()).chain(unseen).collect()
-    }
-
-    pub(crate) fn wait_of(&self, key: PartKey) -> Option<Micros> {
-        self.waits.end_of(key)
     }
 }

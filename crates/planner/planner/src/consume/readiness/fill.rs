@@ -74,7 +74,7 @@ impl Readiness {
         let queue = self.queues.get_mut(&Name(name.tenant, &name.queue));
         let Some(queue) = queue.filter(|queue| from < queue.arrivals.end()) else { return };
         list.seen = Some(queue.arrivals.end());
-        let is_unordered = list.is_unordered;
+        let is_unordered = list.is_unordered || state.progress().has_spans();
         let is_free = |id: &PartitionId| {
             self.waits.is_free(cursors, head((*id, group)))
                 && !(is_unordered && is_handed_over(state, cursors, (*id, group)))
@@ -115,7 +115,7 @@ impl Readiness {
                 None => may_have_messages(row, name, subscription),
             };
             if is_behind {
-                self.offer_anew(cursors, (id, group), false);
+                self.offer_anew(cursors, (id, group), row.is_line());
             }
         }
     }
@@ -158,7 +158,7 @@ fn forget_seen(queue: &mut QueueEntry, groups: &[EngineGroup], lists: &PerGroup<
 /// spans, so the cursor itself is free. If the partition were listed, the group would seem to have a backlog: its
 /// acks would not wait for another entry, and its next jobs would not be handed over.
 fn is_handed_over(state: &State, cursors: &Cursors, key: CursorKey) -> bool {
-    let parts = cursors.of(key).filter(|parts| parts.has_spans());
+    let parts = cursors.of(key).filter(|parts| parts.has_spans() && !parts.has_free_span());
     parts.is_some_and(|parts| {
         state.partition(key.0).is_some_and(|row| parts.head.wanted() >= row.next_offset())
     })

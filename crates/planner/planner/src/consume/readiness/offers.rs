@@ -1,13 +1,14 @@
 //! The events that put a partition into a ready list, or keep it out until a time.
 
+use std::ops::Range;
+
 use queen_model::Partitions;
 use queen_record::ids::{Micros, Offset};
 use queen_state::{NO_END, Next, State};
 
 use super::{ANY, Readiness};
 use crate::consume::{
-    CursorKey, CursorParts, Cursors, EngineGroup, GroupSet, Part, PartKey, Table, View, cursor_key,
-    head,
+    CursorKey, CursorParts, Cursors, EngineGroup, GroupSet, PartKey, Table, View, cursor_key, head,
 };
 
 /// A paused or held partition waits like a delayed one. Whatever ends its stop also ends the wait.
@@ -15,7 +16,7 @@ const STOPPED_RECHECK_SECONDS: i64 = 3600;
 /// The wait if an exhausted message could not be dead-lettered, or the group has no room for
 /// another span. No event of this partition ends those.
 const RECHECK_SECONDS: i64 = 1;
-/// The time between two trials is this many times the duration of the first, so that the 64
+/// In a spread partition, the time between two trials is this many times the duration of the first, so that the 64
 /// partitions of a key that fails slowly keep about three slots busy.
 const TRIAL_PAUSE_FACTOR: i64 = 20;
 const TRIAL_PAUSE_US: (i64, i64) = (1_000_000, 300_000_000);
@@ -66,34 +67,45 @@ impl Readiness {
 
     /// Offers a partition if any of its parts may have a message below `end`.
     fn offer_other_parts(&mut self, parts: &CursorParts, key: CursorKey, end: Offset) {
-        let may_be_ready = |part: &Part| {
-            !part.is_taken()
-                && part.wanted() < end
-                && self.waits.end_of((key.0, key.1, part.end)).is_none()
-        };
+        let is_ready = self.may_be_ready(parts, key, end);
         let list = self.lists.get_mut(key.1);
         list.shared.remove(&key.0);
-        if parts.find(may_be_ready).is_none() {
+        if !is_ready {
             return;
         }
-        if !list.has_sharing_pops && parts.is_taken() {
+        if !list.has_sharing_pops && !parts.is_line() && parts.is_taken() {
             list.shared.insert(key.0);
         } else {
             self.list(key);
         }
     }
 
-    /// Ends the waits of a cursor's spans, because their jobs may be gone.
+    fn may_be_ready(&self, parts: &CursorParts, key: CursorKey, end: Offset) -> bool {
+        !parts.head.is_taken() && parts.head.wanted() < end && self.wait_of(head(key)).is_none()
+            || parts.has_free_span()
+    }
+
+    /// Lists a line again for the pop that has just had a turn of it. Its grant wakes other pops.
+    pub(crate) fn offer_again(&mut self, cursors: &Cursors, key: CursorKey, end: Offset) {
+        if cursors.of(key).is_some_and(|parts| self.may_be_ready(parts, key, end)) {
+            self.lists.get_mut(key.1).ready.push_back(key.0);
+        }
+    }
+
+    /// Ends the waits of a cursor's spans in a range of offsets, because their jobs may be gone.
     pub(crate) fn offer_spans(
         &mut self,
-        state: &State,
-        cursors: &Cursors,
-        key: CursorKey,
-        group: &str,
+        (state, cursors): (&State, &mut Cursors),
+        (key, group): (CursorKey, &str),
+        offsets: &Range<Offset>,
     ) {
-        let loaded = cursors.keys_of(key).filter(|it| *it != head(key));
-        let spans = cursors.stored_spans(state, key, group).chain(loaded);
-        if spans.map(|span| self.waits.remove(span)).count() > 0 {
+        let ends = cursors.spans_in(state, (key, group), offsets);
+        for span in ends.iter().map(|end| (key.0, key.1, *end)) {
+            self.waits.remove(cursors, span);
+            // The next pop then looks for its jobs, also if it had no wait.
+            cursors.set_waiting(span, false);
+        }
+        if !ends.is_empty() {
             self.list(key);
         }
     }
@@ -101,7 +113,9 @@ impl Readiness {
     /// Keeps a partition that a pop could not share for a pop that can.
     pub(crate) fn set_aside_if_shared(&mut self, cursors: &Cursors, key: CursorKey) {
         let list = self.lists.get_mut(key.1);
-        if cursors.of(key).is_some_and(|parts| parts.has_spans() && parts.is_taken())
+        if cursors
+            .of(key)
+            .is_some_and(|parts| parts.has_spans() && !parts.is_line() && parts.is_taken())
             && list.shared.insert(key.0)
             && list.has_sharing_pops
         {
@@ -126,20 +140,26 @@ impl Readiness {
 
 /// Waits.
 impl Readiness {
-    pub(crate) fn wait(&mut self, key: PartKey, until: Micros) {
-        self.waits.insert(key, until);
+    pub(crate) fn wait(&mut self, cursors: &mut Cursors, key: PartKey, until: Micros) {
+        self.waits.insert(cursors, key, until);
     }
 
     /// Keeps a part out of the list for as long as the rule's outcome lasts. Other outcomes end
     /// with an event: an append, the end of a lease or a transaction, or a filter's or compaction's step.
-    pub(crate) fn wait_for(&mut self, view: &View<'_>, next: Next, now: Micros) {
+    pub(crate) fn wait_for(
+        &mut self,
+        cursors: &mut Cursors,
+        view: &View<'_>,
+        next: Next,
+        now: Micros,
+    ) {
         let until = match next {
             Next::Backoff(until) | Next::Delayed(until) => until,
             Next::Held | Next::Paused => now.plus_seconds(STOPPED_RECHECK_SECONDS),
             Next::Exhausted => now.plus_seconds(RECHECK_SECONDS),
             _ => return,
         };
-        self.waits.insert(view.key, until);
+        self.waits.insert(cursors, view.key, until);
         if next == Next::Paused {
             self.waits.mark_paused(view.key, view.state.partition_name(view.row));
         }
@@ -163,15 +183,25 @@ impl Readiness {
     }
 
     fn recheck(&mut self, key: CursorKey, at: Micros) {
-        self.waits.insert((key.0, key.1, NO_PART), at);
+        self.waits.set_end((key.0, key.1, NO_PART), at);
     }
 
     pub(crate) fn awaits_recheck(&self, key: CursorKey, now: Micros) -> bool {
         self.is_waiting((key.0, key.1, NO_PART), now)
     }
 
+    /// Whether a part waits for the end of a pause.
+    pub(crate) fn awaits_resume(&self, key: PartKey) -> bool {
+        self.waits.paused_names.contains_key(&key)
+    }
+
     pub(crate) fn is_waiting(&self, key: PartKey, now: Micros) -> bool {
         self.waits.end_of(key).is_some_and(|until| until > now)
+    }
+
+    /// The end of a part's wait, which may have passed.
+    pub(crate) fn wait_of(&self, key: PartKey) -> Option<Micros> {
+        self.waits.end_of(key)
     }
 
     pub(crate) fn has_waits(&self) -> bool {
@@ -184,27 +214,30 @@ impl Readiness {
     }
 
     /// Returns whether the part had a wait.
-    pub(crate) fn end_wait(&mut self, key: PartKey) -> bool {
-        self.waits.remove(key)
+    pub(crate) fn end_wait(&mut self, cursors: &mut Cursors, key: PartKey) -> bool {
+        self.waits.remove(cursors, key)
     }
 
-    /// Ends the waits of these groups, and returns them in order.
+    /// Ends the waits of groups that have no loaded cursors, and returns them in order.
     pub(crate) fn drop_waits(&mut self, groups: &GroupSet) -> Vec<PartKey> {
         self.waits.remove_groups(groups)
     }
 
     /// Lets the rule decide again about all that these groups wait for.
-    pub(crate) fn review_waits(&mut self, cursors: &Cursors, groups: &GroupSet) {
+    pub(crate) fn review_waits(&mut self, cursors: &mut Cursors, groups: &GroupSet) {
         for group in groups {
             self.lists.get_mut(*group).findings = Table::default();
         }
-        self.drop_waits(groups).into_iter().for_each(|key| self.offer(cursors, key));
+        for key in self.waits.remove_groups(groups) {
+            cursors.set_waiting(key, false);
+            self.offer(cursors, key);
+        }
     }
 
     /// Offers the partitions of a resume's scope again, and wakes their pops.
     pub(crate) fn resume(
         &mut self,
-        cursors: &Cursors,
+        cursors: &mut Cursors,
         group: EngineGroup,
         partitions: &Partitions,
         is_limited: bool,
@@ -215,7 +248,7 @@ impl Readiness {
             self.woken.extend(listed.chain(is_limited.then_some(ANY)).map(|id| (group, id)));
         }
         for key in self.waits.paused_in(group, partitions) {
-            self.waits.remove(key);
+            self.waits.remove(cursors, key);
             self.offer(cursors, key);
         }
     }

@@ -38,7 +38,13 @@ impl Waits {
         self.due.first().copied()
     }
 
-    pub(super) fn insert(&mut self, key: PartKey, until: Micros) {
+    pub(super) fn insert(&mut self, cursors: &mut Cursors, key: PartKey, until: Micros) {
+        cursors.set_waiting(key, true);
+        self.set_end(key, until);
+    }
+
+    /// The same for a key that no part has.
+    pub(super) fn set_end(&mut self, key: PartKey, until: Micros) {
         if let Some(before) = self.ends.insert(key, until) {
             self.due.remove(&(before, key));
         }
@@ -69,13 +75,17 @@ impl Waits {
     }
 
     /// Returns whether there was one.
-    pub(super) fn remove(&mut self, key: PartKey) -> bool {
+    pub(super) fn remove(&mut self, cursors: &mut Cursors, key: PartKey) -> bool {
         self.unmark_paused(key);
-        !self.is_empty()
-            && self.ends.remove(&key).is_some_and(|until| self.due.remove(&(until, key)))
+        let had_wait = !self.is_empty()
+            && self.ends.remove(&key).is_some_and(|until| self.due.remove(&(until, key)));
+        if had_wait {
+            cursors.set_waiting(key, false);
+        }
+        had_wait
     }
 
-    /// Ends the waits of these groups, and returns them in order.
+    /// Ends the waits of these groups, and returns them in order. The caller tells their cursors.
     pub(super) fn remove_groups(&mut self, groups: &GroupSet) -> Vec<PartKey> {
         let mut ended = Vec::new();
         for (key, until) in self.ends.extract_if(|key, _| groups.contains(&key.1)) {

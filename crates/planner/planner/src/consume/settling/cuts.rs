@@ -46,7 +46,7 @@ impl Acks {
         let Some(part) = jobs.first().map(|(offset, _)| parts.at(*offset)) else { return Ok(()) };
         let mut cuts = cuts(cx, part, jobs);
         if !cuts.is_empty() {
-            let intake = parts.intake(cx.view, cx.now);
+            let intake = parts.intake(cx.view);
             let room = intake.room().saturating_sub(self.cuts.len());
             if cuts.len() > room && part.lease.is_none() {
                 return Err(Undecided::Refused(no_room_for_spans()));

@@ -12,7 +12,8 @@ use super::order::{Order, no_room};
 use super::places::last_named;
 use super::settlement::room_ahead;
 use super::{
-    AckContext, AckQuestion, AckResult, ItemResult, MessageAck, PartitionAcks, Settlement, signed,
+    AckContext, AckQuestion, AckResult, ItemResult, MessageAck, PartitionAcks, Settlement,
+    separate, signed,
 };
 use crate::ack::{
     AckCursor, AckDecision, Decided, ItemVerdict, Place, Step, Surroundings, Verdict, decide_among,
@@ -69,12 +70,18 @@ pub(crate) fn decide(cx: &AckContext<'_>, parts: &CursorParts) -> Result<Acks, U
     if cx.call.lease.is_some() && holder.is_none() {
         return Err(order.answer_late(cx, parts));
     }
-    let places = order.place(cx, parts, holder).map_err(Undecided::NeedLog)?;
-    let unmoved = |(place, item)| ItemResult::unmoved(place, item);
-    let results = match order {
-        // Its only piece sets every result.
-        Order::Ordered => vec![ItemResult::Unresolved; items.len()],
-        Order::Unordered => places.iter().zip(items).map(unmoved).collect(),
+    let separate = holder.filter(|span| parts.is_line() && span.only_job().is_some());
+    let (places, results) = if let Some(lease) = separate.and_then(|span| span.lease) {
+        separate::place(cx, parts, lease.worker).map_err(Undecided::NeedLog)?
+    } else {
+        let places = order.place(cx, parts, holder).map_err(Undecided::NeedLog)?;
+        let unmoved = |(place, item)| ItemResult::unmoved(place, item);
+        let results = match order {
+            // Its only piece sets every result.
+            Order::Ordered => vec![ItemResult::Unresolved; items.len()],
+            Order::Unordered => places.iter().zip(items).map(unmoved).collect(),
+        };
+        (places, results)
     };
     let (cuts, pieces, unread) = Default::default();
     let mut acks = Acks { order, cuts, pieces, results, letter_bytes: 0, unread };

@@ -109,15 +109,15 @@ pub(crate) fn operator_error(view: &View<'_>, part: &Part) -> String {
 }
 
 /// The message that an operator's action applies to. With `expected`, a leased message counts too.
-pub(crate) fn blocker(
+pub(crate) fn blocker<'p>(
     view: &View<'_>,
-    parts: &CursorParts,
+    parts: &'p CursorParts,
     (action, expected, failed_by): (UnblockAction, Option<Offset>, Option<Micros>),
     is_key_delayed: bool,
     now: Micros,
 ) -> Result<Offset, NotUnblocked> {
     let is_retry = action == UnblockAction::Retry;
-    let blocked = parts.iter().filter_map(|part| {
+    let blocked = |part: &'p Part| {
         let (log, progress) = (view.log(part), part.progress());
         let first = log.first(part.wanted());
         // A cursor that was written at cluster version 7 or below has only the count.
@@ -129,11 +129,11 @@ pub(crate) fn blocker(
         let is_blocked = has_failed || has_expired || is_running || is_waiting;
         let offset = log.blocker(&progress, view.conflates())?;
         (is_blocked && progress.since.is_none()).then_some((offset, part))
-    });
+    };
     // Among spans: the expected job, or else the oldest that is held, that waits, or that runs.
-    let chosen = blocked.min_by_key(|(offset, part)| {
-        (expected != Some(*offset), part.held(view).is_none(), part.lease.is_some())
-    });
+    let own = expected.and_then(|job| blocked(parts.at(job)).filter(|(offset, _)| *offset == job));
+    let rank = |(_, part): &(Offset, &Part)| (part.held(view).is_none(), part.lease.is_some());
+    let chosen = own.or_else(|| parts.iter().filter_map(blocked).min_by_key(rank));
     let (offset, part) = chosen.ok_or(NotUnblocked::NotBlocked)?;
     match part.lease {
         _ if expected.is_some_and(|it| it != offset) => Err(NotUnblocked::OtherOffset(offset)),

@@ -2,7 +2,7 @@
 //!
 //! Each method of [`Order`] is one. In addition, only an unordered part is cut into pieces
 //! (`cuts.rs`), a span cannot settle a message alone ([`no_room`]), and a transaction overtakes
-//! only the jobs of its own lease (`overtaken.rs`).
+//! only the jobs of its own lease (`overtaken.rs`). A lease with separate jobs has `separate.rs`.
 
 use queen_model::{PassReason, Refusal};
 use queen_record::ids::Offset;
@@ -93,7 +93,7 @@ impl Order {
 }
 
 /// Whether a verdict may be the one that has settled a job. A completed job has no reason.
-fn agrees(verdict: Verdict, reason: Option<PassReason>) -> bool {
+pub(super) fn agrees(verdict: Verdict, reason: Option<PassReason>) -> bool {
     use PassReason::{DeadLettered, Dropped, Purged, Replayed};
     match reason {
         None => verdict == Verdict::Completed,
@@ -125,7 +125,13 @@ fn repeated(cx: &AckContext<'_>, part: &Part) -> Result<Vec<ItemResult>, AckQues
     let hashes: Vec<_> = hashes.filter(|hash| !facts.offsets.contains_key(hash)).collect();
     let from = released.low.max(view.row.hashes_start());
     if !hashes.is_empty() && from <= released.high {
-        return Err(AckQuestion::Offsets { route: part.route, hashes, from, to: released.high });
+        return Err(AckQuestion::Offsets {
+            route: part.route,
+            hashes,
+            from,
+            to: released.high,
+            is_newest_enough: false,
+        });
     }
     let is_covered = |offset: &Offset| {
         (released.low..=released.high).contains(offset) && signed(*offset) <= part.committed()

@@ -53,12 +53,15 @@ pub(crate) fn unsettled_among<'w, T>(
         span.keys.as_ref().is_none_or(|keys| keys.iter().any(|it| named.contains(it)))
     };
     let mut all = Unsettled::before_first(step, None);
-    for span in parts.spans() {
-        let is_own =
-            |held: Lease| call.lease.map_or_else(|| has_named(span), |it| it == Some(held.worker));
-        if span.lease.is_some_and(is_own) {
-            all.messages.extend(unsettled_before(view, span, step, facts, wanted)?.messages);
-        }
+    let mut own: Vec<&Part> = match call.lease {
+        Some(lease) => lease.into_iter().flat_map(|it| parts.spans_leased_by(it)).collect(),
+        None => parts.taken_spans().filter(|it| it.lease.is_some() && has_named(it)).collect(),
+    };
+    // A separate job has none before it.
+    own.retain(|span| !parts.is_line() || span.only_job().is_none());
+    own.sort_unstable_by_key(|span| span.end);
+    for span in own {
+        all.messages.extend(unsettled_before(view, span, step, facts, wanted)?.messages);
     }
     Ok(all)
 }
@@ -110,7 +113,13 @@ fn unsettled_before<'w, T>(
                 // A seek may move the cursor back before the answer arrives.
                 let from = recognised_from(view, between.start);
                 let to = Offset(between.end.0 - 1);
-                return Err(AckQuestion::Offsets { route: part.route, hashes, from, to });
+                return Err(AckQuestion::Offsets {
+                    route: part.route,
+                    hashes,
+                    from,
+                    to,
+                    is_newest_enough: false,
+                });
             }
             let offsets = wanted.iter().flat_map(|(hash, value)| {
                 facts.offsets.get(hash).into_iter().flatten().map(move |offset| (*offset, value))

@@ -11,6 +11,9 @@ use super::{AckContext, AckFacts, AckQuestion, PartitionAcks, RECOGNISED_BELOW, 
 use crate::ack::Place;
 use crate::consume::{CursorParts, Part, Table, View};
 
+/// Bounds the search of a line for an ID that it does not have.
+const LINE_WIDTH_MAX: u32 = 64;
+
 /// One for each item of a call.
 pub(super) type Places = SmallVec<[Place; 4]>;
 
@@ -96,7 +99,13 @@ pub(super) fn place_in(
     if unknown.is_empty() || from > to {
         return Ok(places);
     }
-    Err(AckQuestion::Offsets { route: part.route, hashes: unknown, from, to })
+    Err(AckQuestion::Offsets {
+        route: part.route,
+        hashes: unknown,
+        from,
+        to,
+        is_newest_enough: false,
+    })
 }
 
 /// Returns a test of whether an ID names a job of an unordered partition that has been completed.
@@ -107,7 +116,7 @@ pub(crate) fn completed_ids(
     facts: &AckFacts,
 ) -> impl Fn(TxHash) -> bool {
     let mut leased = Table::<TxHash, Offset>::default();
-    for span in parts.spans() {
+    for span in parts.taken_spans() {
         for (at, id) in span.keys.as_deref().unwrap_or_default().iter().enumerate() {
             let offset = span.offset_at(span.lease_low, at);
             leased.entry(*id).and_modify(|newest| *newest = offset.max(*newest)).or_insert(offset);
@@ -131,7 +140,7 @@ pub(super) fn place_among(cx: &AckContext<'_>, parts: &CursorParts) -> Result<Pl
         if is_stale { parts.head.wanted() } else { Offset(u64::MAX) }.min(view.row.next_offset());
     let mut open: Table<TxHash, (Vec<Offset>, usize)> =
         call.items.iter().map(|item| (item.hash, Default::default())).collect();
-    for span in parts.spans() {
+    for span in parts.taken_spans() {
         let batch = (0..).map(|at| span.offset_at(span.lease_low, at));
         for (offset, hash) in batch.zip(span.keys.as_deref().unwrap_or_default()) {
             if let Some((offsets, _)) =
@@ -141,6 +150,7 @@ pub(super) fn place_among(cx: &AckContext<'_>, parts: &CursorParts) -> Result<Pl
             }
         }
     }
+    open.values_mut().for_each(|(offsets, _)| offsets.sort_unstable());
     let skip =
         |offset: Offset| view.log_from(Offset(0), parts.at(offset)).skip(offset).map(|it| it.1);
     let is_leased = |offset: Offset| parts.at(offset).lease.is_some();
@@ -168,7 +178,12 @@ pub(super) fn place_among(cx: &AckContext<'_>, parts: &CursorParts) -> Result<Pl
         });
         *times += 1;
     }
-    let from = recognised_from(view, parts.oldest().wanted());
+    // A line passes offsets as fast as all the partitions that it stands for. A stale call usually
+    // names a recent job, and settles none.
+    let is_newest_enough = is_stale && parts.is_line();
+    let width = if is_newest_enough { view.row.traits().width().min(LINE_WIDTH_MAX) } else { 1 };
+    let oldest = parts.oldest().wanted().0.saturating_sub(u64::from(width - 1) * RECOGNISED_BELOW);
+    let from = recognised_from(view, Offset(oldest));
     if unknown.is_empty() || from >= end {
         return Ok(places);
     }
@@ -177,5 +192,6 @@ pub(super) fn place_among(cx: &AckContext<'_>, parts: &CursorParts) -> Result<Pl
         hashes: unknown,
         from,
         to: Offset(end.0 - 1),
+        is_newest_enough,
     })
 }

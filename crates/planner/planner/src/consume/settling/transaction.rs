@@ -109,6 +109,8 @@ fn settles_nothing(result: &AckResult) -> bool {
 pub(crate) struct Bundle {
     /// The index of the last call on each cursor.
     last: Table<CursorKey, usize>,
+    /// The cursors on which two calls may name the same part, because they have no different leases.
+    overlapping: Table<CursorKey, ()>,
     /// The cursors that have a later call, as the earlier ones leave them.
     copies: Table<CursorKey, CursorParts>,
     /// The cursors whose next call waits for the log.
@@ -122,8 +124,16 @@ pub(crate) struct Bundle {
 
 impl Bundle {
     pub(crate) fn new(acks: &[(GroupAcks, AckFacts)]) -> Self {
-        let last = acks.iter().enumerate().map(|(at, (ack, _))| (ack.key(), at)).collect();
-        Self { last, steps: Vec::with_capacity(acks.len()), ..Self::default() }
+        let last: Table<_, _> =
+            acks.iter().enumerate().map(|(at, (ack, _))| (ack.key(), at)).collect();
+        let (mut overlapping, mut leases) = (Table::default(), Table::default());
+        for (ack, _) in acks.iter().take_while(|_| last.len() < acks.len()) {
+            if ack.call.lease.is_none() || leases.insert((ack.key(), ack.call.lease), ()).is_some()
+            {
+                overlapping.insert(ack.key(), ());
+            }
+        }
+        Self { last, overlapping, steps: Vec::with_capacity(acks.len()), ..Self::default() }
     }
 
     pub(crate) fn is_open(&self, key: CursorKey) -> bool {
@@ -168,11 +178,13 @@ impl Bundle {
         if settles_nothing(&acks.results) && !self.copies.contains_key(&key) {
             acks.results.fill(ItemResult::Unresolved);
         }
-        if acks.results.contains(&ItemResult::Unresolved) {
+        if acks.results.iter().any(|result| !matches!(result, ItemResult::Done { .. })) {
             return ControlFlow::Break(BundleVerdict::Refused { at, result: acks.results });
         }
         if self.last.get(&key).is_some_and(|last| *last > at)
             && let Some((view, parts)) = loaded()
+            // A copy of a line is large, and different leases have different spans of it.
+            && (!parts.is_line() || self.overlapping.contains_key(&key))
         {
             self.copies.entry(key).or_insert_with(|| parts.clone()).preview(&view, &acks);
         }

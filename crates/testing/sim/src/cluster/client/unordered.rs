@@ -126,11 +126,10 @@ impl Client {
             let group = state.queue(Tenant::DEFAULT, QUEUE).and_then(|queue| queue.group(GROUP));
             let spans =
                 group.and_then(|group| state.progress().spans(held.partition, group.number));
-            if spans.is_some_and(|spans| spans.open().len() > 1) {
+            if spans.is_some_and(|spans| spans.count() > 1) {
                 self.judge().count("jobs beside open ones");
             }
-            if spans.is_some_and(|it| it.open().iter().any(|it| it.1.retry_state().trial.is_some()))
-            {
+            if spans.is_some_and(|it| it.open().any(|it| it.1.retry_state().trial.is_some())) {
                 self.judge().count("jobs beside trials");
             }
             ledger.held.push(held);

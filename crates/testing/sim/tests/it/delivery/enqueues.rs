@@ -87,6 +87,6 @@ fn a_unique_name_has_the_level_of_its_newest_job_while_commits_are_late() {
     node.settle().unwrap();
     let state = node.state();
     let rows: Vec<_> =
-        state.partitions().map(|(_, row)| (row.last_offset, row.traits.priority)).collect();
+        state.partitions().map(|(_, row)| (row.last_offset, row.traits().priority)).collect();
     assert_eq!(rows, [(2, Priority::High)]);
 }

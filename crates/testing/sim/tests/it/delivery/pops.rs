@@ -364,7 +364,7 @@ impl World {
         started.truncate(if is_batch { usize::MAX } else { 1 });
         let Some(&last) = started.last() else { return self.release(key, false) };
         let mut request = LeaseRelease::new(self.tenant, id);
-        request.started.insert(self.id_of(key.1).unwrap(), Offset(last as u64));
+        request.started.insert((self.id_of(key.1).unwrap(), Offset(last as u64)));
         self.node.ask(|reply| Command::ReleaseLease(request, reply))?;
         let counts = self.model.options.max_deliveries == 1
             && self.model.reader(key).slots[last].checkpoint.is_none();

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use queen_model::{Lease, Span, Trial};
-use queen_record::ids::{Micros, Offset, PartitionId, QueueId};
+use queen_record::ids::{Offset, PartitionId, QueueId};
+use queen_state::NO_END;
 
 use super::{Cursor, Part, View};
 use crate::consume::Ends;
@@ -35,14 +36,14 @@ impl Part {
     }
 
     #[inline]
-    pub(in super::super) fn is_failing(&self, view: &View<'_>, now: Micros) -> bool {
-        (self.failures.is_some() || self.retry.expired_leases > 0)
-            && self.progress().is_failing(view.start, now)
-    }
-
-    #[inline]
     pub(in super::super) fn is_trial(&self) -> bool {
         self.retry.trial.is_some() || self.reserved.is_some_and(|it| it.is_trial)
+    }
+
+    /// The job of a span whose lease has no other.
+    pub(crate) fn only_job(&self) -> Option<Offset> {
+        let job = self.lease.filter(|lease| self.end != NO_END && !lease.conflated)?.batch_end;
+        (self.lease_low == job && self.wanted() <= job).then_some(job)
     }
 
     /// Lets a trial be delivered once more. Returns whether its row changes.

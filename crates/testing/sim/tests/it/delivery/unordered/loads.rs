@@ -115,10 +115,7 @@ fn batches_that_fail_at_the_bound_lose_no_job() {
         let group = state.queue(TENANT, QUEUE).unwrap().group(GROUP).unwrap();
         // Completed jobs may separate the failed ones of each of 256 batches.
         assert!(
-            state
-                .progress()
-                .spans(id, group.number)
-                .is_none_or(|spans| spans.open().len() <= 4 * 256)
+            state.progress().spans(id, group.number).is_none_or(|spans| spans.count() <= 4 * 256)
         );
     }
     assert_eq!((workers.completed.len(), workers.dead.len()), (1500, 0));

@@ -218,7 +218,9 @@ impl World {
             return self.release(pick, false);
         };
         let mut request = LeaseRelease::new(TENANT, id);
-        request.started.insert(self.id_of(key.1).unwrap(), queen_record::ids::Offset(first as u64));
+        request
+            .started
+            .insert((self.id_of(key.1).unwrap(), queen_record::ids::Offset(first as u64)));
         self.node.ask(|reply| Command::ReleaseLease(request, reply))?;
         if self.model.options.max_deliveries == 1 {
             for lease in self.model.leases.iter_mut().filter(|it| it.id == id && it.key == key) {

@@ -35,7 +35,7 @@ fn stopped() -> Workers {
 fn failures(workers: &Workers) -> Vec<u32> {
     let (id, state) = (workers.id_of("key/spread-0"), workers.node.state());
     let group = state.queue(TENANT, QUEUE).unwrap().group(GROUP).unwrap().number;
-    let spans = state.progress().spans(id, group).unwrap().open().iter();
+    let spans = state.progress().spans(id, group).unwrap().open();
     spans.map(|(_, span)| span.failures().map_or(0, |it| it.counts.of(span.wanted()))).collect()
 }
 
@@ -260,7 +260,7 @@ fn a_healthy_key_keeps_its_share_and_its_spans_beside_ten_keys_in_an_outage() {
         let state = workers.node.state();
         let queue = state.queue(TENANT, QUEUE).unwrap();
         let group = queue.group(GROUP).map(|group| group.number);
-        let of = |id| state.progress().spans(id, group?).map(|spans| spans.open().len());
+        let of = |id| state.progress().spans(id, group?).map(|spans| spans.count());
         state.partitions().filter_map(|(id, _)| of(id)).sum::<usize>()
     };
     while spans(&workers) < 50_000 {

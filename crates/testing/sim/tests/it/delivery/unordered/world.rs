@@ -203,8 +203,7 @@ impl World {
             let id = self.id_of(key.1).unwrap();
             let state = self.node.state();
             let group = state.queue(TENANT, QUEUE).unwrap().group(GROUPS[key.0]).unwrap();
-            let spans =
-                state.progress().spans(id, group.number).filter(|spans| !spans.open().is_empty());
+            let spans = state.progress().spans(id, group.number).filter(|spans| spans.count() > 0);
             let known = &mut self.model.reader_mut(key).frontier;
             *known = merge(*known, spans.map_or(0, |it| index(it.frontier().0)));
         }
