@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use crate::codec::{DecodeError, Put, Take, length};
+use crate::{Line, PartitionTraits};
 
 const VERSION: u8 = 1;
 /// Of limits with a `maxBacklog`, which need cluster version 9.
@@ -154,8 +155,39 @@ pub struct DeliveryLimits {
     pub share: Share,
 }
 
+/// The key under which a partition takes its turns, and is counted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PartitionKey<'a> {
+    /// The customer key, or else the whole name of the partition.
+    pub name: &'a str,
+    /// Whether the partition is a line whose name has no customer key. Its jobs are not those of
+    /// one customer, so neither [`DeliveryLimits::per_key`] nor a delay of the key applies.
+    pub is_keyless: bool,
+}
+
 impl DeliveryLimits {
-    /// The key of a partition.
+    /// The key of a partition with these traits.
+    #[inline]
+    pub fn partition_key<'a>(
+        &self,
+        partition: &'a str,
+        traits: PartitionTraits,
+    ) -> PartitionKey<'a> {
+        // The name that the broker has chosen can contain the separator.
+        let name =
+            if traits.line == Some(Line::Keyless) { partition } else { self.key_of(partition) };
+        PartitionKey { name, is_keyless: traits.is_line() && name.len() == partition.len() }
+    }
+
+    /// What applies to the key of a partition. A keyless line has limits only if `keys` names it.
+    pub fn of_partition(&self, key: PartitionKey<'_>) -> KeyLimits {
+        if key.is_keyless && !self.keys.contains_key(key.name) {
+            return KeyLimits::default();
+        }
+        self.of_key(key.name)
+    }
+
+    /// The key of a partition that is not a [`Line::Keyless`].
     pub fn key_of<'a>(&self, partition: &'a str) -> &'a str {
         let end = match self.separator.as_deref() {
             None => None,

@@ -46,7 +46,7 @@ pub use cleanup::{CleanupOptions, Compaction, CompactionMarks};
 pub use clock_reading::ClockReading;
 pub use codec::DecodeError;
 pub use delivery::DeliveryEffect;
-pub use delivery_limits::{DeliveryLimits, KeyLimits, Limit, Share};
+pub use delivery_limits::{DeliveryLimits, KeyLimits, Limit, PartitionKey, Share};
 pub use effect::{
     Append, AppendPayload, CursorSet, DlqInsert, Effect, GroupUpsert, KvPut, Lease,
     PartitionCreate, QuerySet, QueryStatePut, Released, SubscriptionMode, TimerSet, Watermark,

@@ -26,7 +26,8 @@ pub const QUEUE_MODE: &str = "__QUEUE_MODE__";
 /// What one group has left in one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GroupBacklog {
-    /// Retained messages that the group has not consumed, including leased ones.
+    /// Retained messages that the group has not consumed, including leased ones. Replaced jobs do
+    /// not count, so a conflating partition has at most one that is taken and one that waits.
     pub pending: u64,
     /// Of these, the ones under a live lease.
     pub processing: u64,
@@ -140,8 +141,17 @@ impl State {
         let (log, end) = (self.group_log(group, (id, row)), row.next_offset());
         let first = log.first_known(wanted);
         let pending = log.count(first..end);
-        let leased = lease.map_or(0, |lease| log.count(first..Offset(lease.batch_end.0 + 1)));
-        GroupBacklog { pending, processing: leased.min(pending), first }
+        let under = |lease: Option<&Lease>| {
+            lease.map_or(0, |it| log.count(first..Offset(it.batch_end.0 + 1)).min(pending))
+        };
+        if row.traits().conflates && pending > 1 {
+            // The stored lease decides, so that callers which pass none get the same backlog.
+            let cursor = self.group_in(id, group).and_then(|it| self.cursor(id, it.number));
+            let taken = under(cursor.and_then(crate::Cursor::lease));
+            let pending = taken.min(1) + (pending - taken).min(1);
+            return GroupBacklog { pending, processing: under(lease).min(1), first };
+        }
+        GroupBacklog { pending, processing: under(lease), first }
     }
 
     /// The same with the leases that the group has at `now`.
@@ -303,6 +313,17 @@ mod tests {
         check(vec![cursor("h", 9, None)], 0, (10, 0, 0));
         check(vec![cursor("busy", 2, Some(4)), cursor("idle", 2, None)], 0, (10, 7, 0));
         check(vec![cursor("busy", 5, Some(8)), cursor("idle", 2, None)], 0, (10, 7, 0));
+    }
+
+    #[test]
+    fn replaced_jobs_are_not_pending() {
+        let traits = queen_model::PartitionTraits { conflates: true, ..Default::default() };
+        let unique = || Effect::from(queen_model::ExtensionEffect::Traits { id: ID, traits });
+        check(vec![unique()], 0, (10, 1, 0));
+        check(vec![unique(), cursor("g", 2, None)], 0, (10, 1, 0));
+        check(vec![unique(), cursor("g", 2, Some(9))], 0, (10, 1, 1));
+        check(vec![unique(), cursor("g", 2, Some(5))], 0, (10, 2, 1));
+        check(vec![unique(), cursor("g", 9, None)], 0, (10, 0, 0));
     }
 
     #[test]

@@ -194,6 +194,30 @@ impl State {
         self.removals.cancellations_in(id, offsets).filter(is_retained)
     }
 
+    /// Whether a message has left without a status: it is below the log start, or is a gap that no
+    /// cancel explains.
+    pub fn is_removed(&self, id: PartitionId, offset: Offset) -> bool {
+        self.partition(id).is_none_or(|row| offset < row.log_start())
+            || self.removals.is_gap(id, offset) && self.removals.settled_by(id, offset).is_none()
+    }
+
+    /// The gaps in a range whose bytes are not needed, ascending. A cancelled job of a line keeps
+    /// its bytes, and they count as retained, until retention removes it like a finished one.
+    pub fn dead_gaps_in(
+        &self,
+        id: PartitionId,
+        offsets: Range<Offset>,
+    ) -> impl Iterator<Item = Range<Offset>> {
+        let is_line = self.partition(id).is_some_and(Partition::is_line);
+        self.removals.gaps_in(id, offsets).flat_map(move |gap| {
+            let kept = is_line.then(|| self.removals.cancellations_in(id, gap.clone()));
+            let mut from = gap.start;
+            let ends = kept.into_iter().flatten().chain([gap.end]);
+            let runs = ends.map(move |end| std::mem::replace(&mut from, Offset(end.0 + 1))..end);
+            runs.filter(|run| !run.is_empty())
+        })
+    }
+
     /// Whether a node may have reclaimed a message after compaction, so that its absence from the log is not damage.
     pub fn is_released(&self, id: PartitionId, offset: Offset) -> bool {
         // Gaps below the log start are forgotten.

@@ -34,7 +34,7 @@ pub struct Removals {
 impl Removals {
     pub(crate) fn drop_partition(&mut self, changes: &mut Changes, id: PartitionId) {
         self.drop_gaps_below(changes, id, END);
-        self.drop_cancelled_below(changes, id, END);
+        self.drop_cancelled(changes, id, Offset(0)..END);
         self.drop_compaction(changes, id);
         self.drop_purged(changes, id);
     }

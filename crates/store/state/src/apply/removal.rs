@@ -16,7 +16,7 @@ impl State {
     pub(super) fn move_marks(&mut self, moved: &Watermark) -> Result<(), String> {
         let (id, start, changes) = (moved.id, moved.log_start, &mut self.changes);
         let freed = self.partitions.move_marks(changes, moved)?;
-        self.progress.drop_addresses_below(changes, id, start);
+        self.progress.drop_addresses(changes, id, Offset(0)..start);
         if let Some(freed) = freed {
             self.catalog.count_messages(self.partitions.require(id)?.queue, 0, -freed);
             self.removals.drop_gaps_below(changes, id, start);
@@ -26,7 +26,7 @@ impl State {
         }
         let row = self.partitions.require(id)?;
         let first_kept = self.cancellations_start(row);
-        self.removals.drop_cancelled_below(&mut self.changes, id, first_kept);
+        self.removals.drop_cancelled(&mut self.changes, id, Offset(0)..first_kept);
         self.progress.release_removed(id, row);
         Ok(())
     }
@@ -52,7 +52,9 @@ impl State {
     ) -> Result<(), String> {
         let row = self.partitions.with_offset(id, offset)?;
         // Retention may have removed it while the entry was in flight.
-        if offset < self.cancellations_start(row) {
+        let has_left_line =
+            row.is_line() && offset >= row.log_start() && self.is_removed(id, offset);
+        if offset < self.cancellations_start(row) || has_left_line {
             return Ok(());
         }
         // A group's first cursor may follow in the same entry.
@@ -81,8 +83,17 @@ impl State {
         if counted > next || effect.removed.iter().any(|run| run.end > counted) {
             return Err(format!("compaction passes offset {}", counted.min(next)));
         }
+        let is_line = row.is_line();
         self.catalog.count_messages(row.queue, 0, -row.free(effect.freed));
-        effect.removed.iter().for_each(|run| self.add_gap(id, run.clone()));
+        for run in effect.removed.iter().filter(|run| !run.is_empty()) {
+            self.add_gap(id, run.clone());
+            // One open job can keep the log start of a line from passing these rows for days.
+            if is_line {
+                self.progress.drop_addresses(&mut self.changes, id, run.clone());
+                self.removals.drop_cancelled(&mut self.changes, id, run.clone());
+                self.prune_copies(id, run.clone());
+            }
+        }
         self.removals.set_compaction(&mut self.changes, id, effect.marks);
         Ok(())
     }
@@ -128,6 +139,7 @@ impl State {
             |group| self.done_by(queue, group, (id, row)).is_some_and(|done| done < position);
         queue.letters().at(id, position..=position).next().is_some()
             || (original >= row.log_start()
+                && !(row.is_line() && self.is_removed(id, original))
                 && self.progress.has_room_for_copies()
                 && queue.groups().any(is_behind))
     }
@@ -143,7 +155,7 @@ impl State {
         letters.into_iter().try_for_each(|letter| self.take_letter(number, letter).map(drop))?;
         self.drop_query_state(id);
         self.drop_uncommitted(id);
-        self.progress.drop_addresses_below(&mut self.changes, id, NO_END);
+        self.progress.drop_addresses(&mut self.changes, id, Offset(0)..NO_END);
         self.progress.drop_below(&mut self.changes, id, NO_END);
         self.removals.drop_partition(&mut self.changes, id);
         let row = self.partitions.remove(&mut self.changes, id).ok_or(NO_PARTITION)?;

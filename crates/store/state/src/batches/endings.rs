@@ -69,6 +69,11 @@ impl State {
                 };
                 self.end_parts((*id, lane_of(group)), range.first..only(range.last).end, ending);
             }
+            (_, Some(ExtensionEffect::Compaction(step))) if self.is_line(step.id) => {
+                let starts: Vec<_> = step.removed.iter().map(|run| run.start).collect();
+                self.count_passed_near(step.id, Some(&starts));
+                step.removed.iter().for_each(|run| self.cancel_parts(step.id, run));
+            }
             (_, Some(ExtensionEffect::Cancelled { id, offset, settled_by })) => {
                 let mut lane = self.next_lane(*id, None);
                 while let Some(own) = lane {
@@ -105,7 +110,9 @@ impl State {
                     }
                 }
                 (_, Some(ExtensionEffect::Evaluated(result))) => self.count_passed(result.id),
-                (_, Some(ExtensionEffect::Compaction(step))) => self.count_passed(step.id),
+                (_, Some(ExtensionEffect::Compaction(step))) if !self.is_line(step.id) => {
+                    self.count_passed(step.id);
+                }
                 (_, Some(ExtensionEffect::Batch(change))) => {
                     if let BatchEffect::Parts { id, is_imported: true, .. } = **change {
                         self.count_passed(id);
@@ -141,9 +148,14 @@ impl State {
     /// The messages below `end` are about to be removed, with all that is known of them.
     fn remove_parts(&mut self, id: PartitionId, end: Offset) {
         self.count_passed(id);
+        self.cancel_parts(id, &(Offset(0)..end));
+    }
+
+    /// Ends the parts in a range that have not been counted, in every lane.
+    fn cancel_parts(&mut self, id: PartitionId, offsets: &Range<Offset>) {
         let mut lane = self.next_lane(id, None);
         while let Some(own) = lane {
-            self.end_parts((id, own), Offset(0)..end, CANCELLED);
+            self.end_parts((id, own), offsets.clone(), CANCELLED);
             lane = self.next_lane(id, lane);
         }
     }

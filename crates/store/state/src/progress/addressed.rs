@@ -3,6 +3,7 @@
 //! Each has a row in the `cursors` table under `partition u64 | 0 u32 | offset u64`; no group has the number 0. The value is the
 //! group's name. The row is removed with its message.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use queen_record::ids::{Offset, PartitionId};
@@ -95,13 +96,13 @@ impl GroupProgress {
         self.addressed.insert((id, offset), group);
     }
 
-    pub(crate) fn drop_addresses_below(
+    pub(crate) fn drop_addresses(
         &mut self,
         changes: &mut Changes,
         id: PartitionId,
-        end: Offset,
+        Range { start, end }: Range<Offset>,
     ) {
-        while let Some((&key, _)) = self.addressed.range((id, Offset(0))..(id, end)).next() {
+        while let Some((&key, _)) = self.addressed.range((id, start)..(id, end)).next() {
             changes.touch(&RowKey::Addressed(id, key.1), self);
             self.addressed.remove(&key);
         }

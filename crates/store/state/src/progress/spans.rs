@@ -216,6 +216,12 @@ impl GroupProgress {
         !self.spans.is_empty()
     }
 
+    /// The first partition from this number on in which a cursor may have spans.
+    pub fn next_with_spans(&self, from: PartitionId) -> Option<PartitionId> {
+        let first = (from, GroupNumber(std::num::NonZeroU32::MIN));
+        self.spans.range(first..).next().map(|((id, _), _)| *id)
+    }
+
     /// The spans of a group's cursor.
     #[inline]
     pub fn spans(&self, id: PartitionId, group: GroupNumber) -> Option<&Spans> {

@@ -87,13 +87,13 @@ impl Removals {
         }
     }
 
-    pub(crate) fn drop_cancelled_below(
+    pub(crate) fn drop_cancelled(
         &mut self,
         changes: &mut Changes,
         id: PartitionId,
-        end: Offset,
+        offsets: Range<Offset>,
     ) {
-        for offset in self.cancellations_in(id, Offset(0)..end).collect::<Vec<_>>() {
+        for offset in self.cancellations_in(id, offsets).collect::<Vec<_>>() {
             changes.touch(&RowKey::Cancelled(id, offset), self);
             self.cancelled.remove(&(id, offset));
         }
