@@ -28,6 +28,8 @@ pub struct JobQuery {
     pub queue: Option<String>,
     /// Only these partitions.
     pub scope: Partitions,
+    /// Leaves out the lines of other kinds. A match elsewhere can still have any kind.
+    pub kind: Option<String>,
     /// Only this consumer group.
     pub group: Option<String>,
     /// Where the previous step stopped.
@@ -78,6 +80,8 @@ pub struct JobMatch {
     pub queue: String,
     /// Partition name.
     pub partition: String,
+    /// Whether that partition is a line.
+    pub is_in_line: bool,
     /// `None` if a timer's partition does not exist yet.
     pub partition_uuid: Option<Uuid>,
     /// Set if the match is a timer.

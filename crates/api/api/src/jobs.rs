@@ -1,7 +1,7 @@
 //! What applications ask about one job: where it is, and what its handler has stored.
 
 use bytes::Bytes;
-use queen_model::Partitions;
+use queen_model::{Features, Partitions};
 use queen_record::ids::{Micros, Offset, Tenant, Uuid};
 
 use crate::Cancelled;
@@ -76,6 +76,8 @@ pub enum Resolution<T> {
 pub struct ResolvedJob {
     /// Partition name.
     pub partition: String,
+    /// The other partitions with unordered jobs of the same customer and ID.
+    pub other_partitions: Vec<String>,
     /// `None` for a timer, and for a dead letter that was imported without it.
     pub offset: Option<Offset>,
     /// Its message ID and its kind.
@@ -99,11 +101,20 @@ pub struct CancelledJob {
 
 /// What an enqueue needs to know about a queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum JobQueue {
-    /// It does not exist or is unused, so it must first get the preset `jobs`.
-    Unprepared,
-    /// It takes jobs as it is, and has this separator.
-    Ready(Option<String>),
+pub struct JobQueue {
+    /// Whether it does not exist or is unused, so that it must first get the preset `jobs`.
+    pub awaits_preset: bool,
+    /// The separator of its customer keys.
+    pub separator: Option<String>,
+    /// The features by which its jobs are placed.
+    pub features: Features,
+}
+
+impl JobQueue {
+    /// Whether it must be [prepared](crate::QueueChange::for_jobs) before it takes a job.
+    pub fn needs_preparing(&self, has_key: bool) -> bool {
+        self.awaits_preset || has_key && self.separator.is_none()
+    }
 }
 
 /// A question about one job, as one group runs it.

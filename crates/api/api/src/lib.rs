@@ -130,8 +130,8 @@ pub use queen_model::{FilterConflict, INTERNAL_TENANT, RefusalKind};
 pub use queen_ops::consume::Throttle;
 pub use queen_ops::consume::{BatchSettled, BatchStep, NotUnblocked, UnblockAction};
 pub use queen_ops::enqueue::{
-    BatchRole, JobCall, JobStart, JobTerms, NewBatch, NewJob, NewPart, PartIdentity, PlacedJob,
-    TimerVerdict, batch_id,
+    BatchRole, Home, JobCall, JobStart, JobTerms, NewBatch, NewJob, NewPart, PartIdentity,
+    PlacedJob, TimerVerdict, batch_id, former_beside,
 };
 pub use queen_ops::job::{JobNote, JobPlace, NoteKind, RESULTS_NAMESPACE};
 pub use queen_ops::kafka;

@@ -1,8 +1,10 @@
 //! Pushes and their results.
 
+use std::borrow::Cow;
+
 use bytes::Bytes;
-use queen_model::{Priority, Refusal};
-use queen_ops::enqueue::{JobTerms, TimerVerdict};
+use queen_model::Refusal;
+use queen_ops::enqueue::{Home, JobTerms, TimerVerdict};
 use queen_record::frame::any_has_headers;
 use queen_record::headers::{HeaderBlock, HeaderLimits};
 use queen_record::ids::{Offset, Uuid};
@@ -63,7 +65,15 @@ impl Link {
     }
 }
 
-impl NewMessage<'_> {
+impl<'a> NewMessage<'a> {
+    /// The partition that its status is about.
+    pub fn partition_of(&self, status: &PushStatus) -> Cow<'a, str> {
+        match (status, self.job.and_then(|job| job.homes.as_deref())) {
+            (PushStatus::Elsewhere(home, _), Some(homes)) => homes.name(*home),
+            _ => self.partition.into(),
+        }
+    }
+
     /// The bytes of its payload and its headers.
     #[must_use]
     pub fn bytes(&self) -> usize {
@@ -154,11 +164,18 @@ pub enum PushStatus {
     Duplicate(Offset),
     /// A job that is a timer, or that repeats one.
     Timer(TimerVerdict),
-    /// A job that repeats one which was enqueued with this other priority.
-    OtherLevel(Priority, Box<PushStatus>),
+    /// The status of a job that is, or repeats one, in another partition than it was placed in.
+    Elsewhere(Home, Box<PushStatus>),
     /// A part that its batch has had before, or no longer takes. It has no original, because a
     /// batch knows only the identities of its parts.
     LeftOut,
     /// Refused, nothing stored.
     Refused(Refusal),
+}
+
+impl PushStatus {
+    /// The status within [`NewMessage::partition_of`]. It is never [`PushStatus::Elsewhere`].
+    pub fn there(&self) -> &Self {
+        if let Self::Elsewhere(_, status) = self { status.there() } else { self }
+    }
 }

@@ -176,12 +176,27 @@ pub struct QueueChange {
     pub replace: bool,
     /// Whether it applies only to a queue that is missing, or that only a pop has used.
     pub only_if_unused: bool,
+    /// With `only_if_unused`, whether a queue in use gets a separator if it has none.
+    pub needs_separator: bool,
 }
 
 impl QueueChange {
     /// A change that keeps the other options.
     pub fn new(tenant: Tenant, queue: String, changes: OptionChanges) -> Self {
-        Self { tenant, queue, changes, replace: false, only_if_unused: false }
+        Self {
+            tenant,
+            queue,
+            changes,
+            replace: false,
+            only_if_unused: false,
+            needs_separator: false,
+        }
+    }
+
+    /// What a queue needs before it takes a job, which has a customer key or none.
+    pub fn for_jobs(tenant: Tenant, queue: String, has_key: bool) -> Self {
+        let change = Self::new(tenant, queue, OptionChanges::jobs());
+        Self { only_if_unused: true, needs_separator: has_key, ..change }
     }
 }
 

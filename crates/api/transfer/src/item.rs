@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use queen_model::MessageMetadata;
-use queen_model::{OWN_TIMER_PREFIX, PartitionTraits, Priority};
+use queen_model::{Line, OWN_TIMER_PREFIX, PartitionName, PartitionTraits, Priority};
 use queen_record::ids::{Micros, Uuid};
 use queen_record::job::JobHeaders;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -14,6 +14,7 @@ use crate::{BatchPart, ExportedBatch, Kind, bounds};
 /// A message, a dead letter or a timer.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[expect(clippy::struct_excessive_bools, reason = "they are the fields of the file")]
 pub struct Item {
     /// [`Kind::Message`], [`Kind::DeadLetter`] or [`Kind::Timer`].
     #[serde(rename = "type")]
@@ -62,6 +63,9 @@ pub struct Item {
     /// Whether the partition of this message or timer is that of a unique or debounced job's name.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub conflates: bool,
+    /// Whether its partition is a line. The header `kind` has the name of that line's kind.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub line: bool,
     /// The priority of that partition, unless it is `normal`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub priority: Option<String>,
@@ -145,7 +149,10 @@ impl Item {
 
     /// The traits of its partition.
     pub fn traits(&self) -> PartitionTraits {
+        let prefix =
+            self.line.then(|| PartitionName::new(&self.partition).prefix_of_line()).flatten();
         PartitionTraits {
+            line: prefix.map(|it| if it.is_empty() { Line::Keyless } else { Line::OfCustomer }),
             conflates: self.conflates,
             expires: self.job().has_expiry(),
             priority: self.priority.as_deref().and_then(Priority::named).unwrap_or_default(),
@@ -157,7 +164,7 @@ impl Item {
     pub fn with_traits(traits: PartitionTraits) -> Self {
         let priority =
             (traits.priority != Priority::Normal).then(|| traits.priority.name().to_owned());
-        Self { conflates: traits.conflates, priority, ..Self::default() }
+        Self { conflates: traits.conflates, line: traits.is_line(), priority, ..Self::default() }
     }
 
     /// Reads its headers as those of a job.
@@ -246,6 +253,10 @@ impl Item {
             (
                 !self.has_valid_job_fields(),
                 "priority, batch or batchPart is invalid, or does not fit the headers",
+            ),
+            (
+                self.line && (self.conflates || !self.traits().is_line()),
+                "line is set, but the partition is not a line",
             ),
             (
                 of_letter && !is_letter

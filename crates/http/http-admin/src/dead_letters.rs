@@ -289,7 +289,7 @@ fn render_replay(replay: &Replay) -> Handled {
             offset: match &answer.status {
                 PushStatus::Queued(offset) | PushStatus::Duplicate(offset) => Some(offset.0),
                 PushStatus::Timer(_)
-                | PushStatus::OtherLevel(..)
+                | PushStatus::Elsewhere(..)
                 | PushStatus::LeftOut
                 | PushStatus::Refused(_) => None,
             },

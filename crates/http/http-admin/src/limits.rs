@@ -60,10 +60,14 @@ fn no_queue() -> ApiError {
     ),
 )]
 async fn put(call: &Call<'_>, queue: String, body: &[u8]) -> Handled {
-    let (scope, limits) = (scope(call, queue)?, document::read(body)?);
+    let (scope, mut limits) = (scope(call, queue)?, document::read(body)?);
     warn_of_own_limits(call, &scope, |_| Some(limits.clone()))?;
     let found =
         call.api()?.set_limits(scope.clone(), Some(limits.clone()), call.deadline()).await?;
+    if scope.group.is_none() && limits.separator.is_none() {
+        // The queue may have kept its own. A token that may change limits may lack the grant to read them.
+        limits.separator = call.api()?.limits(&scope).ok().flatten().and_then(|it| it.separator);
+    }
     warn_of_missing_effect(call, &scope, found, &limits, limits.keys.keys().next())?;
     wire::ok(&LimitsDocument::of(&limits))
 }

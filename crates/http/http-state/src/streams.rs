@@ -301,7 +301,7 @@ fn pushed<'a>(item: &NewMessage<'a>, push: &PushAnswer) -> CyclePush<'a> {
             .transaction_id
             .map_or_else(|| push.message_id.to_string().into(), Cow::Borrowed),
         status: match &push.status {
-            PushStatus::Queued(_) | PushStatus::Timer(_) | PushStatus::OtherLevel(..) => {
+            PushStatus::Queued(_) | PushStatus::Timer(_) | PushStatus::Elsewhere(..) => {
                 CyclePushStatus::Created
             }
             PushStatus::Duplicate(_) | PushStatus::LeftOut => CyclePushStatus::Duplicate,

@@ -6,7 +6,7 @@
 )]
 
 use bytes::{Buf, BufMut, Bytes, TryGetError};
-use queen_ops::enqueue::TimerVerdict;
+use queen_ops::enqueue::{Home, TimerVerdict};
 use queen_planner_ingest::overlay::Original;
 use queen_planner_ingest::push::PushVerdict;
 use queen_record::ids::{Micros, Offset, Uuid};
@@ -27,7 +27,7 @@ pub type Read<T> = Result<T, Unread>;
 /// The fields of [`PushVerdict::LeftOut`]. It has the tag of a duplicate, and no original has these.
 const NO_ORIGINAL: [u8; 32] = [0; 32];
 
-/// Writes the verdict on a pushed item.
+/// Writes the verdict on a pushed item. That on a job must be relative to its former partition.
 pub fn put_verdict(out: &mut Vec<u8>, verdict: &PushVerdict) {
     match verdict {
         PushVerdict::Queued { offset, id } => {
@@ -45,9 +45,13 @@ pub fn put_verdict(out: &mut Vec<u8>, verdict: &PushVerdict) {
             out.put_u8(1);
             out.put_slice(&NO_ORIGINAL);
         }
-        PushVerdict::OtherLevel(level, original) => {
-            out.put_u8(3);
-            out.put_u8(*level as u8);
+        PushVerdict::Elsewhere(home, original) => {
+            match *home {
+                Home::Former => {}
+                Home::FormerAt(level) => out.put_slice(&[3, level as u8]),
+                // No job is in a line below cluster version 16.
+                Home::Line(level) => out.put_slice(&[4, level as u8]),
+            }
             put_verdict(out, original);
         }
         PushVerdict::Timer(timer) => {
@@ -79,9 +83,10 @@ pub fn verdict(from: &mut Bytes) -> Read<PushVerdict> {
             is_duplicate: flag(from)?,
             has_second_key: flag(from)?,
         }),
-        3 if from.get(1) != Some(&3) => {
+        tag @ (3 | 4) if !matches!(from.get(1), Some(3 | 4)) => {
             let level = queen_model::Priority::numbered(from.try_get_u8()?).ok_or(Unread)?;
-            PushVerdict::OtherLevel(level, Box::new(verdict(from)?))
+            let home = if tag == 3 { Home::FormerAt(level) } else { Home::Line(level) };
+            PushVerdict::Elsewhere(home, Box::new(verdict(from)?))
         }
         _ => return Err(Unread),
     })

@@ -2,7 +2,7 @@
 //!
 //! - J1: a job is a duplicate of a pending one-time timer, or of the newest message in the window,
 //!   that has its partition, kind and ID. Unique, debounced and recurring jobs are never duplicates.
-//!   For an unordered job, the partitions of all three priorities count as one.
+//!   For an unordered job, its lines and its former partitions at all levels count as one.
 //! - J2: a job that was cancelled does not count, and neither does the one whose commit or
 //!   checkpoint enqueues the new one.
 //! - J3: a repeated call gets the result of its first attempt, whatever has become of its job
@@ -18,8 +18,7 @@ use std::collections::BTreeMap;
 use queen_api::CallError;
 use queen_cycle_core::{Round, Table};
 use queen_model::{Flag, Refusal};
-use queen_ops::enqueue::JobStart;
-use queen_ops::enqueue::{JobTerms, TimerVerdict};
+use queen_ops::enqueue::{Home, JobStart, JobTerms, TimerVerdict};
 use queen_planner::consume::Passes;
 use queen_planner_ingest::overlay::Original;
 use queen_planner_ingest::push::{HashQuestion, PushFacts, PushJudged, PushPart, PushVerdict};
@@ -115,7 +114,7 @@ impl JudgedPart {
             place,
             facts,
         );
-        let judge = duplicates::Judge { round, timers, part, namesakes, own };
+        let judge = duplicates::Judge { round, timers, part, queue: place.0, namesakes, own };
         let (mut asked, mut questions, mut earlier) = (None, Vec::new(), Table::default());
         for (at, (item, job)) in part.items.iter().zip(&part.jobs).enumerate() {
             let Some(job) = job else { continue };
@@ -214,7 +213,7 @@ impl Decision {
                 timers::remove_replaced(round, timers, part, job);
                 verdict
             }
-            Fate::Timer => PushVerdict::Timer(timers::set(round, timers, part, self.item)),
+            Fate::Timer => timers::set(round, timers, part, self.item),
             Fate::SameAs(first) => match verdict_of(*first)? {
                 PushVerdict::Queued { offset, id } => {
                     PushVerdict::Duplicate(Original { offset, created: round.now, id })
@@ -223,14 +222,14 @@ impl Decision {
                     PushVerdict::Timer(TimerVerdict { is_duplicate: true, ..timer })
                 }
                 duplicate @ (PushVerdict::Duplicate(_)
-                | PushVerdict::OtherLevel(..)
+                | PushVerdict::Elsewhere(..)
                 | PushVerdict::LeftOut) => duplicate,
             },
             Fate::Duplicate(verdict) | Fate::Repeated(verdict) => verdict.clone(),
             Fate::LeftOut => PushVerdict::LeftOut,
         };
         if let Some((call, seconds)) = job.call.zip(self.remembered_s) {
-            calls::remember(round, call, &verdict, seconds);
+            calls::remember(round, call, &verdict.clone().moved(job.home(), Home::Former), seconds);
         }
         Some(verdict)
     }

@@ -2,6 +2,7 @@
 
 use queen_cycle_core::Round;
 use queen_model::{DlqInsert, PartitionName, PartitionTraits, TimerOptions};
+use queen_ops::enqueue::{NewJob, place_beside};
 use queen_ops::timer::TimerAction;
 use queen_planner::consume::FailedJob;
 use queen_record::headers::{HeaderError, Headers};
@@ -13,7 +14,6 @@ use crate::timers::Timers;
 pub fn enqueue(round: &mut Round<'_>, timers: &mut Timers) {
     for job in round.engine.take_failed_jobs() {
         let letter = &job.letter;
-        let Some((partition, traits)) = place(round, letter) else { continue };
         let headers = match headers(&job) {
             Ok(headers) => headers,
             Err(error) => {
@@ -21,6 +21,8 @@ pub fn enqueue(round: &mut Round<'_>, timers: &mut Timers) {
                 continue;
             }
         };
+        let kind = headers.block().job().kind().unwrap_or_default();
+        let Some((partition, traits)) = place(round, letter, kind) else { continue };
         let FailedJob { letter, metadata, .. } = job;
         let action = TimerAction::Set {
             delay_us: 0,
@@ -36,9 +38,9 @@ pub fn enqueue(round: &mut Round<'_>, timers: &mut Timers) {
     }
 }
 
-/// The partition of the failure job. `None` if the job's own is being deleted, because the timer
+/// The partition of a failure job of this kind. `None` if the job's own is being deleted, because the timer
 /// would create it again.
-fn place(round: &Round<'_>, letter: &DlqInsert) -> Option<(String, PartitionTraits)> {
+fn place(round: &Round<'_>, letter: &DlqInsert, kind: &str) -> Option<(String, PartitionTraits)> {
     let state = round.state;
     round.queue_of_partition(letter.tenant, letter.partition)?;
     let row = state.partition(letter.partition)?;
@@ -51,7 +53,10 @@ fn place(round: &Round<'_>, letter: &DlqInsert) -> Option<(String, PartitionTrai
         return None;
     }
     if !queue.group(&letter.group).map_or(row.traits().conflates, |it| it.conflates_in(row)) {
-        return Some((name.to_owned(), row.traits()));
+        let (id, priority) = (&letter.transaction_id, row.traits().priority);
+        let job = NewJob { queue: &letter.queue, kind, id, priority, ..NewJob::default() };
+        let line = row.is_line().then(|| place_beside(name, &job)).flatten();
+        return Some(line.unwrap_or_else(|| (name.to_owned(), row.traits())));
     }
     // There, it would replace a newer job, or be replaced by one.
     let separator = state.key_rule(queue).separator;

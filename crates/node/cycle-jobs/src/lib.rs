@@ -1,7 +1,8 @@
 //! Plans jobs: enqueues and their duplicates, timers and schedules, batches, failure jobs and expiry.
 //!
-//! Every rule that tells a job from a plain message is here. The planners of pushes, transactions
-//! and pops call these modules, and know nothing else about jobs.
+//! The planners of pushes, transactions and pops call these modules. Some rules for jobs are elsewhere:
+//! `state/src/batches/` counts the endings of parts, `planner/src/consume/outcomes/letters.rs` notes
+//! which dead letters get a failure job, and `lookup/src/overdue.rs` finds expired jobs in the logs.
 //!
 //! | when | module |
 //! | --- | --- |

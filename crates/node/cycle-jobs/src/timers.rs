@@ -25,7 +25,7 @@ use queen_model::PartitionTraits;
 use queen_model::{Entry, Flag};
 use queen_ops::timer::{TimerAction, TimerChange, TimerResult};
 use queen_planner_ingest::origin::Origin;
-use queen_planner_ingest::push::{IdsOf, PushPart, PushPartItem, PushVerdict};
+use queen_planner_ingest::push::{IdsOf, PushPart, PushPartItem, PushVerdict, refusal_of_line};
 use queen_planner_ingest::timer::Pending;
 use queen_planner_ingest::timer::{self, TimerOverlay};
 use queen_record::frame::Frame;
@@ -114,15 +114,20 @@ impl Timers {
         self.first_due = state.first_timer();
     }
 
-    /// Refuses the schedules that a client may not set. An import is not checked, because its
-    /// timers have been stored before.
-    pub fn check_schedules(
+    /// Refuses the schedules and the partitions that a client may not set. An import is not
+    /// checked, because its timers have been stored before.
+    pub fn check_changes(
         &self,
         round: &Round<'_>,
         tenant: Tenant,
         changes: &[TimerChange],
     ) -> Result<(), CallError> {
         for TimerChange { op, options, .. } in changes {
+            if let TimerAction::Set { partition, .. } = &op.action
+                && round.overlay.names_line(round.state, tenant, &op.queue, partition)
+            {
+                return Err(refusal_of_line(partition).into());
+            }
             if let Some(schedule) = &options.schedule {
                 let replaced = self.pending(round.state, tenant, &op.queue, &op.key);
                 check_schedule(round, schedule, replaced)?;

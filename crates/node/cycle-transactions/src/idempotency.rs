@@ -23,17 +23,18 @@ use queen_state::internal::{
     OutcomeKey, StoredOutcome,
 };
 
-use super::{Identity, TransactionOutcome, outcome};
+use super::{Identity, PreparedTransaction, TransactionOutcome, outcome};
+use crate::transactions::FormerParts;
 
 /// The response to a transaction whose key was used before or has no room; `None` if the
 /// transaction may proceed.
 pub(super) fn check_key(
     round: &Round<'_>,
-    identity: Identity,
+    prepared: &PreparedTransaction,
 ) -> Option<Result<TransactionOutcome, CallError>> {
-    let Identity::Key { key, bytes_max } = identity else { return None };
+    let Identity::Key { key, bytes_max } = prepared.identity else { return None };
     if let Some(row) = round.row::<IdempotencyTable>(outcome_key(key)) {
-        return Some(repeat(round, key, row.value()));
+        return Some(repeat(round, key, row.value(), &prepared.former_parts));
     }
     (bytes_of_outcomes(round.state, outcome_key(key).owner) >= bytes_max).then(|| {
         let error = format!("transaction rolled back: {}", Refusal::NoRoomForKeys(bytes_max));
@@ -46,10 +47,12 @@ fn repeat(
     round: &Round<'_>,
     key: IdempotencyKey,
     stored: Option<StoredOutcome<'_>>,
+    parts: &FormerParts,
 ) -> Result<TransactionOutcome, CallError> {
     let stored =
         stored.filter(|it| it.request == key.request).ok_or_else(IdempotencyKey::reused)?;
-    let Some(mut first) = outcome::transaction_body(Bytes::copy_from_slice(stored.outcome)) else {
+    let first = outcome::transaction_body(Bytes::copy_from_slice(stored.outcome));
+    let Some(mut first) = first.and_then(|it| it.repeated(parts)) else {
         let text = "the stored outcome of this idempotencyKey cannot be read";
         return Err(CallError::Internal(text.to_owned()));
     };

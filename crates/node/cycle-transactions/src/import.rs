@@ -14,13 +14,15 @@ use queen_cycle_jobs::batches::ImportedBatches;
 use queen_cycle_jobs::timers;
 use queen_cycle_pops::filters;
 use queen_model::{
-    DlqInsert, Effect, Evaluated, ExtensionEffect, MessageMetadata, PassReason, Refusal,
+    DlqInsert, Effect, Evaluated, ExtensionEffect, MessageMetadata, PartitionTraits, PassReason,
+    Refusal,
 };
+use queen_ops::enqueue::line_of_kind;
 use queen_planner_ingest::caps::Earlier;
 use queen_planner_ingest::draft::Route;
 use queen_planner_ingest::limits::check_names;
 use queen_planner_ingest::overlay::QueueView;
-use queen_planner_ingest::push::{Omissions, PushPart, PushVerdict};
+use queen_planner_ingest::push::{Omissions, PushPart, PushVerdict, refusal_of_line};
 use queen_record::hash::tx_hash;
 use queen_record::ids::{Offset, PartitionId, Tenant, Uuid};
 use queen_state::internal::{
@@ -71,6 +73,8 @@ pub struct ImportStep {
     pub superseded: Vec<Item>,
     /// Each dead letter with the name of its partition and its message. The cycle sets its ID, place and time.
     pub letters: Vec<(DlqInsert, MessageMetadata, (String, Option<Item>))>,
+    /// The traits of those partitions of `letters` that are lines.
+    pub lines: BTreeMap<String, PartitionTraits>,
     /// The IDs of the dead letters that the queue has already, by their index in `letters`.
     pub known_letters: BTreeMap<usize, Uuid>,
     /// The timers to set.
@@ -147,6 +151,7 @@ fn plan(
     let (kept, replaced) = select_letters(round, &mut step);
     report.known_letters = kept + replaced.len() as u64;
     check(round, &step)?;
+    check_lines(round, &step)?;
     settled::check(state, &step)?;
     let is_busy = |((part, _), group): &(Item, String)| {
         let part = step.parts.get(*part as usize);
@@ -242,6 +247,22 @@ fn check(round: &mut Round<'_>, step: &ImportStep) -> Result<(), Refusal> {
     })
 }
 
+/// Refuses the messages that do not belong in their line. One without a kind must come from a line:
+/// a plain timer can have pushed it there, if it was set before the line existed.
+fn check_lines(round: &Round<'_>, step: &ImportStep) -> Result<(), Refusal> {
+    for part in &step.parts {
+        let (name, is_from_line) = (&part.partition, part.traits.is_line());
+        let fits =
+            |kind: Option<&str>| kind.map_or(is_from_line, |it| line_of_kind(name, it).is_some());
+        if (is_from_line || round.overlay.names_line(round.state, step.tenant, &step.queue, name))
+            && !part.kinds().all(fits)
+        {
+            return Err(refusal_of_line(name));
+        }
+    }
+    Ok(())
+}
+
 fn bytes_of(letter: &DlqInsert, metadata: &MessageMetadata) -> usize {
     let texts = [&letter.queue, &letter.group, &letter.transaction_id, &letter.error]
         .into_iter()
@@ -289,6 +310,7 @@ fn carry_out(
         addressed,
         superseded,
         letters,
+        mut lines,
         batches,
         ..
     } = step;
@@ -346,23 +368,18 @@ fn carry_out(
             round.engine.settle_imported(state, (id, group), route, first..Offset(last.0 + 1));
         }
     }
-    let partition = |round: &mut Round<'_>, name: &str| {
-        let id = round.overlay.partition(state, tenant, &queue, &view, name);
-        #[expect(clippy::disallowed_methods, reason = "the step has passed the quota")]
-        let id = id.unwrap_or_else(|| {
-            let (mut context, draft) = round.ingest();
-            context.make_partition(draft, tenant, (&queue, &view), name)
-        });
-        // The partition must not be removed as unused before this plan is applied.
-        round.overlay.note_retention(plan, id);
-        id
-    };
     for (name, group) in readers {
-        let key = (partition(round, &name), round.engine.group(tenant, &queue, &group));
-        round.engine.ensure_cursor(state, key, route);
+        let id = partition_named(round, (tenant, &queue, &view), &name);
+        let group = round.engine.group(tenant, &queue, &group);
+        round.engine.ensure_cursor(state, (id, group), route);
     }
     for (mut letter, metadata, (name, message)) in letters {
-        let id = partition(round, &name);
+        let id = partition_named(round, (tenant, &queue, &view), &name);
+        if let Some(traits) = lines.remove(&name) {
+            let (mut context, draft) = round.ingest();
+            let kind = metadata.headers.block().job().kind();
+            context.add_traits(draft, (&view, id), &name, traits, kind.into_iter());
+        }
         let (letter_id, bytes) = (round.draft.mint(), bytes_of(&letter, &metadata));
         letter.offset = message.and_then(place).map_or(-1, |(_, offset)| offset.0.cast_signed());
         (letter.id, letter.partition, letter.failed) = (letter_id, id, now);
@@ -376,4 +393,21 @@ fn carry_out(
             );
         }
     }
+}
+
+/// The partition of a position or a dead letter, which is created if necessary.
+fn partition_named(
+    round: &mut Round<'_>,
+    (tenant, queue, view): (Tenant, &str, &QueueView),
+    name: &str,
+) -> PartitionId {
+    let id = round.overlay.partition(round.state, tenant, queue, view, name);
+    #[expect(clippy::disallowed_methods, reason = "the step has passed the quota")]
+    let id = id.unwrap_or_else(|| {
+        let (mut context, draft) = round.ingest();
+        context.make_partition(draft, tenant, (queue, view), name)
+    });
+    // The partition must not be removed as unused before this plan is applied.
+    round.overlay.note_retention(round.plan, id);
+    id
 }

@@ -125,7 +125,7 @@ impl OpenTransactions {
             PushVerdict::Queued { offset, .. } => Some(*offset),
             PushVerdict::Duplicate(_)
             | PushVerdict::Timer(_)
-            | PushVerdict::OtherLevel(..)
+            | PushVerdict::Elsewhere(..)
             | PushVerdict::LeftOut => None,
         });
         let Some(first) = queued.next() else { return };

@@ -5,7 +5,8 @@
 //!             | parts u32, each: verdicts u32, each: u8 0, offset u64, id 16 | u8 1, offset u64, created i64, id 16
 //!               | u8 1, 32 zeros (left out by its batch)
 //!               | u8 2 (version 15), id 16, due i64, duplicate u8, second key u8
-//!                 | u8 3 (version 15), level u8, one of the others
+//!                 | u8 3 (version 15), level u8, one of the others (in the former partition)
+//!                 | u8 4 (version 16), level u8, one of the others (in the line)
 //!             | keys | timers | opt cycle
 //! acks        = runs u32, each: count u32 | u8 0, flags u8 as above | u8 1, blob error
 //! cycle       = blob queue, opt settled: count u64, lease released u8
@@ -37,6 +38,7 @@ use queen_record::ids::Micros;
 
 use crate::TransactionOutcome;
 use crate::acks::AckDoneItem;
+use crate::transactions::FormerParts;
 
 /// Tags of the outcomes that are remembered.
 const KEYS: u16 = 6;
@@ -62,6 +64,13 @@ pub(super) struct Committed {
     pub(super) kv: Vec<KvResult>,
     pub(super) timers: Vec<TimerResult>,
     pub(super) cycle: Option<Box<CycleDone>>,
+}
+
+impl Committed {
+    /// This stored outcome, for a repetition with these parts. `None` if it lacks a verdict.
+    pub(super) fn repeated(self, parts: &FormerParts) -> Option<Self> {
+        Some(Self { parts: parts.load(self.parts)?, ..self })
+    }
 }
 
 impl From<Committed> for TransactionOutcome {
@@ -398,6 +407,20 @@ mod tests {
         let mut from = Bytes::from(out);
         assert_eq!(verdict(&mut from).unwrap(), PushVerdict::LeftOut);
         assert!(from.is_empty());
+    }
+
+    #[test]
+    fn a_verdict_in_another_partition_has_a_tag_and_a_level() {
+        use queen_model::Priority::{High, Low};
+        use queen_ops::enqueue::Home;
+
+        for (home, start) in [(Home::FormerAt(High), [3, 1, 1]), (Home::Line(Low), [4, 2, 1])] {
+            let (mut out, there) = (Vec::new(), PushVerdict::LeftOut.moved(home, Home::Former));
+            put_verdict(&mut out, &there);
+            assert_eq!(out, [&start[..], &[0; 32]].concat());
+            assert!(verdict(&mut [&start[..2], &out].concat().into()).is_err());
+            assert_eq!(verdict(&mut out.into()).unwrap(), there);
+        }
     }
 
     #[test]

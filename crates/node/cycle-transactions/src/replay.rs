@@ -8,6 +8,7 @@
 //! - R5: for a conflating group, a copy never replaces a message that is newer than its original.
 //!   If it is not known whether the failing group has such a message, its dead letter stays.
 //! - R6: the copy continues from the checkpoint of its dead letter, unless the replay starts afresh.
+//! - R7: a line takes only copies of its own kind. A copy from a line makes its partition a line, if that has such a name.
 
 mod successor;
 
@@ -17,10 +18,13 @@ use queen_api::{RefusalKind, Rollback};
 use queen_cycle_core::{Round, Table};
 use queen_cycle_jobs::notes;
 use queen_cycle_pops::filters;
-use queen_model::{Effect, Evaluated, ExtensionEffect, PassReason, SharedCopy};
+use queen_model::{Effect, Evaluated, ExtensionEffect, PartitionTraits, PassReason, SharedCopy};
+use queen_ops::enqueue::line_of_kind;
 use queen_planner_ingest::draft::Route;
 use queen_planner_ingest::overlay::Original;
-use queen_planner_ingest::push::{Omission, Omissions, PushFacts, PushPart, PushVerdict};
+use queen_planner_ingest::push::{
+    Omission, Omissions, PushFacts, PushPart, PushVerdict, refusal_of_line,
+};
 use queen_record::ids::{Micros, Offset, PartitionId, QueueId, Tenant, Uuid};
 use queen_state::internal::{NoteKey, NoteKind};
 use queen_state::{DeliveryStatus, Group, LetterEntry, Queue, State, Successor};
@@ -176,6 +180,14 @@ pub(super) fn judge_letters(
     }
     for letter in letters {
         if let Some((part, _)) = parts.get(letter.copy.0 as usize)
+            && round.overlay.names_line(round.state, tenant, &part.queue, &part.partition)
+            && line_for(part, letter).is_none()
+            && live_letter(round, tenant, &letter.queue, letter.id)
+                .is_some_and(|(queue, entry)| Source::of(round.state, queue, entry, part).is_none())
+        {
+            return refuse(refusal_of_line(&part.partition).to_string());
+        }
+        if let Some((part, _)) = parts.get(letter.copy.0 as usize)
             && let Some(reason) = reason_to_stay(round, in_flight, tenant, letter, part)
         {
             return refuse(format!("the group conflates, and {reason}"));
@@ -192,6 +204,15 @@ pub(super) fn judge_letters(
         ));
     }
     Ok(())
+}
+
+/// The traits of a line, if the copy of a dead letter goes to one of its own kind (R7).
+fn line_for(part: &PushPart, letter: &ReplayedLetter) -> Option<PartitionTraits> {
+    let job = part.frame(letter.copy.1 as usize)?.headers.job();
+    Some(PartitionTraits {
+        expires: job.has_expiry(),
+        ..line_of_kind(&part.partition, job.kind()?)?
+    })
 }
 
 /// Why a conflating group can neither be given the copy of its dead letter, nor do without it (R5).
@@ -255,6 +276,9 @@ pub(super) fn plan_copies(
         };
         let Some((part, _)) = parts.get_mut(part_at as usize) else { continue };
         let source = Source::of(round.state, queue, entry, part);
+        if round.overlay.is_line(round.state, entry.header().partition) {
+            part.traits = part.traits.with(line_for(part, letter).unwrap_or_default());
+        }
         let Some(item) = part.items.get_mut(item_at as usize) else { continue };
         // An equal transactionId does not make it a duplicate.
         item.leader = None;
@@ -441,7 +465,7 @@ fn offset_of(verdicts: &[Vec<PushVerdict>], (part, item): Place) -> Option<Offse
         PushVerdict::Queued { offset, .. } | PushVerdict::Duplicate(Original { offset, .. }) => {
             Some(*offset)
         }
-        PushVerdict::Timer(_) | PushVerdict::OtherLevel(..) | PushVerdict::LeftOut => None,
+        PushVerdict::Timer(_) | PushVerdict::Elsewhere(..) | PushVerdict::LeftOut => None,
     }
 }
 

@@ -40,7 +40,7 @@ pub(super) fn set(
     let fits = if bytes > max { Err(Refusal::TooLarge { bytes, max }.into()) } else { Ok(()) };
     let allowed = flags::check_timers(round, &ops)
         .and(fits)
-        .and_then(|()| timers.check_schedules(round, tenant, &ops))
+        .and_then(|()| timers.check_changes(round, tenant, &ops))
         .and_then(|()| timers.resolve(round, tenant, &mut ops));
     let results = match (requests.arrives(request), allowed) {
         (Arrival::New, Err(refused)) => {

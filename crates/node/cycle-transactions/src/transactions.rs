@@ -4,6 +4,7 @@
 //! have arrived, it is validated again from the start, because other commands were planned meanwhile.
 
 mod commit;
+mod former;
 mod judge;
 mod order;
 mod prepared;
@@ -27,6 +28,7 @@ use crate::requests::Arrival;
 use crate::transaction_outcome::TransactionOutcome;
 use crate::{flags, idempotency, outcome};
 use commit::carry_out_transaction;
+pub(super) use former::FormerParts;
 use judge::judge_transaction;
 pub use prepared::{Identity, KafkaCommit, Links, PreparedTransaction, Purpose};
 use room::Admission;
@@ -118,8 +120,9 @@ impl Transactions {
             Arrival::New => {}
             Arrival::Unsure(error) => return answer_transaction(round, reply, Err(error)),
             Arrival::Done(done) => {
-                let answer =
-                    outcome::transaction(&done).map(Into::into).ok_or(CallError::Forgotten);
+                let first = outcome::transaction(&done);
+                let first = first.and_then(|it| it.repeated(&prepared.former_parts));
+                let answer = first.map(Into::into).ok_or(CallError::Forgotten);
                 return answer_transaction(round, reply, answer);
             }
         }
@@ -139,7 +142,7 @@ impl Transactions {
             .or_else(|| (!strays.is_empty()).then(stray))
         {
             // What a committed transaction names may have been deleted since.
-            if let Some(answer) = idempotency::check_key(round, prepared.identity) {
+            if let Some(answer) = idempotency::check_key(round, &prepared) {
                 return answer_transaction(round, reply, answer);
             }
             participants.requests.ended(prepared.identity.request());
@@ -170,7 +173,7 @@ impl Transactions {
         mut pending: PendingTransaction,
     ) {
         // Checked again after each lookup, because a duplicate may have committed meanwhile.
-        if let Some(answer) = idempotency::check_key(round, pending.prepared.identity) {
+        if let Some(answer) = idempotency::check_key(round, &pending.prepared) {
             round.hashes.decided(pending.asked_at);
             return answer_transaction(round, pending.reply, answer);
         }
@@ -180,7 +183,7 @@ impl Transactions {
             .and(enqueues::check(round, participants.timers, pending.parts.iter().map(|it| &it.0)))
             .and_then(|()| {
                 let PreparedTransaction { tenant, timers, .. } = &pending.prepared;
-                participants.timers.check_schedules(round, *tenant, timers)
+                participants.timers.check_changes(round, *tenant, timers)
             })
             .and_then(|()| {
                 participants.timers.resolve(
@@ -229,7 +232,8 @@ impl Transactions {
         };
         if let TransactionOutcome::Committed { acks, parts, kv, timers, cycle } = &outcome {
             let encode = |kv: &[KvResult], timers: &[_]| {
-                outcome::of_transaction(acks, parts, kv, timers, cycle.as_deref())
+                let parts = pending.prepared.former_parts.store(parts);
+                outcome::of_transaction(acks, &parts, kv, timers, cycle.as_deref())
             };
             if let Identity::Key { key, .. } = pending.prepared.identity {
                 let timers = idempotency::store_timer_ids(round, key, timers, timer_scopes);

@@ -8,8 +8,7 @@ use queen_cycle_jobs::notes::JobNotes;
 use queen_cycle_pops::filters::{self, GroupName};
 use queen_cycle_pops::{Scans, consumption};
 use queen_cycle_transactions::{delete_kafka_rows, remove_letter};
-use queen_model::OptionChanges;
-use queen_model::{PassReason, Refusal};
+use queen_model::{OptionChanges, PassReason, Patch, Refusal};
 use queen_planner::consume::Place;
 use queen_planner::retention::RetentionContext;
 use queen_planner_ingest::catalog::Catalog;
@@ -175,7 +174,8 @@ pub(super) fn configure(round: &mut Round<'_>, request: QueueChange, reply: Repl
 
 fn plan_configure(round: &mut Round<'_>, request: QueueChange) -> Result<Configured, Refusal> {
     let state = round.state;
-    let QueueChange { tenant, queue, mut changes, replace, only_if_unused } = request;
+    let QueueChange { tenant, queue, mut changes, replace, only_if_unused, needs_separator } =
+        request;
     let preset_limits = changes.preset_limits();
     let name = (tenant, queue.as_str());
     if only_if_unused {
@@ -184,14 +184,25 @@ fn plan_configure(round: &mut Round<'_>, request: QueueChange) -> Result<Configu
         // Created as by a push, so that it still inherits the encryption of a job that writes to it.
         let queue_id = catalog.queue_or_new(&mut round.draft, name).id;
         let options = round.overlay.options(state, tenant, &queue).cloned().unwrap_or_default();
-        let is_unused = job_queues::awaits_jobs_preset(state, tenant, &queue, &options);
-        if !(is_unused && throttle::lacks_limits(round, tenant, &queue)?) {
+        let limits = throttle::queue_limits(round, tenant, &queue);
+        let is_unused = job_queues::awaits_jobs_preset(state, name, &options, limits.as_ref());
+        if is_unused || needs_separator && limits.is_none_or(|it| it.separator.is_none()) {
+            throttle::add_keys(round, tenant, &queue)?;
+        }
+        if !is_unused {
             return Ok(Configured { queue_id, options });
         }
         // Somebody has chosen its options. It gets only what unordered jobs need.
         if !options.are_first_of(&queue) {
             changes = OptionChanges::default().unordered_spread(true);
         }
+    }
+    if changes.get("compaction") == Patch::Set(true.into())
+        && state.queue(tenant, &queue).is_some_and(job_queues::has_lines)
+    {
+        let text =
+            "the queue has unordered jobs, so it cannot have compaction, which relies on order";
+        return Err(Refusal::BadRequest(text.to_owned()));
     }
     // Checked before the options are planned, so that the entry has both them and the limits, or
     // neither.

@@ -14,6 +14,7 @@ use queen_state::internal::{
     InternalTable, KeyDelayKey, KeyDelayTable, LimitChunkTable, LimitKey, LimitTable,
 };
 
+use crate::job_queues;
 use rows::{INLINE_KEYS_MAX, Rows};
 
 /// Groups of one queue that have limits of their own.
@@ -52,10 +53,51 @@ pub(super) fn set_limits(
     let group = scope.group.as_deref().unwrap_or_default();
 
     let before = &planned_rows(round, scope, group);
+    let kept = with_kept_separator(round, scope, before, limits);
+    let limits = kept.as_ref().or(limits);
     let after = &limits.map(|limits| encode(before, limits, group)).unwrap_or_default();
     let result =
         plan_limits(round, scope, Change { before, after, limits }).map_err(CallError::from);
     round.respond(reply, result);
+}
+
+/// What replaces the limits `before` in place of `limits`, if the queue keeps a separator that these
+/// lack. A deletion also keeps what the keys share.
+fn with_kept_separator(
+    round: &Round<'_>,
+    scope: &LimitScope,
+    before: &Rows,
+    limits: Option<&DeliveryLimits>,
+) -> Option<DeliveryLimits> {
+    if scope.group.is_some() || limits.is_some_and(|it| it.separator.is_some()) {
+        return None;
+    }
+    let DeliveryLimits { separator, share, .. } = before.decode_keys(&[])?;
+    let queue = round.state.queue(scope.tenant, &scope.queue)?;
+    let separator = Some(separator.filter(|it| job_queues::keeps_separator(queue, it))?);
+    let rest = limits.cloned().unwrap_or_else(|| DeliveryLimits { share, ..Default::default() });
+    Some(DeliveryLimits { separator, ..rest })
+}
+
+/// The limits of a queue for all its groups. Named keys may be missing.
+pub(super) fn queue_limits(
+    round: &Round<'_>,
+    tenant: Tenant,
+    queue: &str,
+) -> Option<DeliveryLimits> {
+    planned_rows(round, &LimitScope::new(tenant, queue.to_owned(), None), "").decode_keys(&[])
+}
+
+/// Gives a queue what [`job_queues::with_keys`] adds to its limits, if anything.
+pub(super) fn add_keys(round: &mut Round<'_>, tenant: Tenant, queue: &str) -> Result<(), Refusal> {
+    let (state, scope) = (round.state, &LimitScope::new(tenant, queue.to_owned(), None));
+    let before = &planned_rows(round, scope, "");
+    let stored = before.decode().unwrap_or_default();
+    if let Some(limits) = &job_queues::with_keys(state, state.queue(tenant, queue), stored) {
+        let after = &encode(before, limits, "");
+        plan_limits(round, scope, Change { before, after, limits: Some(limits) })?;
+    }
+    Ok(())
 }
 
 pub(super) fn patch_limits(

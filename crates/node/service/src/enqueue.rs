@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use queen_api::{CallError, JobQueue, NewMessage, PushAnswer, Pushes, RequestId};
 use queen_cycle::{BatchCommand, Command, awaits_jobs_preset};
-use queen_model::{Batch, OWN_TIMER_PREFIX, Refusal};
+use queen_model::{Batch, Features, OWN_TIMER_PREFIX, Refusal};
 use queen_planner_ingest::push::PushPart;
 use queen_record::ids::{Tenant, UUID_TEXT_LEN};
 use queen_state::internal::{LimitKey, LimitTable};
@@ -22,13 +22,22 @@ impl<N: Node> Service<N> {
     /// What an enqueue needs to know about a queue.
     pub fn job_queue(&self, tenant: Tenant, name: &str) -> JobQueue {
         let state = self.data.state.read();
-        let Some(queue) = state.queue(tenant, name) else { return JobQueue::Unprepared };
-        if state.row::<LimitTable>(LimitKey::new(queue.id, "")).is_some() {
-            JobQueue::Ready(state.key_rule(queue).separator)
-        } else if awaits_jobs_preset(&state, tenant, name, &queue.options) {
-            JobQueue::Unprepared
-        } else {
-            JobQueue::Ready(None)
+        let features = state.features();
+        let Some(queue) = state.queue(tenant, name) else {
+            return JobQueue { awaits_preset: true, separator: None, features };
+        };
+        let row = state.value::<LimitTable>(LimitKey::new(queue.id, ""));
+        let limits = row.map(|row| LimitTable::limits_in(row, [].into_iter()).1);
+        JobQueue {
+            awaits_preset: awaits_jobs_preset(
+                &state,
+                (tenant, name),
+                &queue.options,
+                limits.as_ref(),
+            ),
+            separator: limits.and_then(|limits| limits.separator),
+            // Compaction relies on order, so such a queue has no lines.
+            features: if queue.options.cleanup.compaction { Features::default() } else { features },
         }
     }
 

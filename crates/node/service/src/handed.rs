@@ -75,9 +75,9 @@ fn answer_of(verdict: &PushVerdict, place: (u32, u32), minted: &[Minted]) -> Pus
         PushVerdict::Duplicate(original) => (original.id, PushStatus::Duplicate(original.offset)),
         PushVerdict::Timer(timer) => (timer.id, PushStatus::Timer(timer)),
         PushVerdict::LeftOut => (minted_id(place, minted), PushStatus::LeftOut),
-        PushVerdict::OtherLevel(level, ref original) => {
+        PushVerdict::Elsewhere(home, ref original) => {
             let PushAnswer { message_id, status } = answer_of(original, place, minted);
-            (message_id, PushStatus::OtherLevel(level, Box::new(status)))
+            (message_id, PushStatus::Elsewhere(home, Box::new(status)))
         }
     };
     PushAnswer { message_id, status }

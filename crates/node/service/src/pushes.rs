@@ -100,7 +100,7 @@ impl<N: Node> Service<N> {
         let base_offset = |verdicts: Vec<PushVerdict>| match verdicts.first()? {
             PushVerdict::Queued { offset, .. } => Some(*offset),
             PushVerdict::Duplicate(original) => Some(original.offset),
-            PushVerdict::Timer(_) | PushVerdict::OtherLevel(..) | PushVerdict::LeftOut => None,
+            PushVerdict::Timer(_) | PushVerdict::Elsewhere(..) | PushVerdict::LeftOut => None,
         };
         let answers = self.call(deadline, command).await?;
         Ok(answers.into_iter().map(|answer| answer.map(base_offset)).collect())

@@ -90,10 +90,11 @@ impl<N: Node> Service<N> {
         self.complete_jobs(&mut transaction.parts)?;
         (transaction.acks, transaction.positions) = (acks, positions);
         (transaction.kv, transaction.timers, transaction.member) = (kv, timers, member);
-        transaction.identity = match idempotency_key {
+        let identity = match idempotency_key {
             Some(key) => Identity::Key { key, bytes_max: self.settings.idempotency_bytes_max },
             None => request.into(),
         };
+        transaction.identify(identity, &handed.places);
         let is_kafka = step.is_some() || positions_may_pass_end;
         transaction.purpose = match (job, is_kafka) {
             (None, false) => Purpose::Plain,

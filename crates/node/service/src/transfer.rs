@@ -13,10 +13,11 @@ use queen_api::{
 };
 use queen_cycle::{Command, ImportStep};
 use queen_model::{
-    DlqInsert, MessageMetadata, Partitions, Patch, QUEUE_OPTIONS, Refusal, TimerOptions,
-    TimerSchedule,
+    DlqInsert, Feature, MessageMetadata, PartitionTraits, Partitions, Patch, QUEUE_OPTIONS,
+    Refusal, TimerOptions, TimerSchedule,
 };
 use queen_planner_ingest::limits::cut_reason;
+use queen_planner_ingest::push::PushPart;
 use queen_record::ids::{Micros, PartitionId, Tenant, Uuid};
 use queen_record::job::JobHeaders;
 use queen_state::internal::{ImportKey, ImportPositionTable};
@@ -162,6 +163,14 @@ impl<N: Node> Service<N> {
         })
     }
 
+    fn check_features(&self, items: &[Item]) -> Result<(), Refusal> {
+        if !items.iter().any(|item| item.line) {
+            return Ok(());
+        }
+        let features = self.data.state.read().features();
+        features.require(Feature::Lines, "an export with the lines of unordered jobs")
+    }
+
     /// Stores the next lines of an import.
     pub async fn import(
         &self,
@@ -177,6 +186,7 @@ impl<N: Node> Service<N> {
         let checked: Result<Vec<_>, _> =
             items.iter().map(|item| Ok((item, item.check()?))).collect();
         let checked = checked.map_err(Refusal::BadRequest)?;
+        self.check_features(&items)?;
         let messages = checked.iter().filter(|(item, _)| item.kind == Kind::Message).map(
             |(item, (id, metadata))| NewMessage {
                 queue: &queue,
@@ -193,12 +203,7 @@ impl<N: Node> Service<N> {
         let Prepared { mut parts, places } =
             self.prepare(tenant, Pushes::Items(&messages.collect::<Vec<_>>()))?;
         parts.iter_mut().flat_map(|part| &mut part.items).for_each(|item| item.leader = None);
-        let messages = items.iter().filter(|item| item.kind == Kind::Message);
-        for (item, (part, _)) in messages.zip(&places) {
-            if let Some(part) = parts.get_mut(*part as usize) {
-                part.traits = part.traits.with(item.traits());
-            }
-        }
+        add_traits(&mut parts, &places, &items);
         let mut step = ImportStep {
             tenant,
             export,
@@ -207,6 +212,7 @@ impl<N: Node> Service<N> {
             parts,
             redelivers: batch.redelivers,
             reports: batch.reports,
+            lines: lines_of_letters(&items),
             known_letters: letters::known(&self.data.state, (tenant, &queue), export, &items),
             ..ImportStep::default()
         };
@@ -268,6 +274,26 @@ impl<N: Node> Service<N> {
     }
 }
 
+/// Gives each part the traits of its messages.
+fn add_traits(parts: &mut [PushPart], places: &[(u32, u32)], items: &[Item]) {
+    let messages = items.iter().filter(|item| item.kind == Kind::Message);
+    for (item, (part, _)) in messages.zip(places) {
+        if let Some(part) = parts.get_mut(*part as usize) {
+            part.traits = part.traits.with(item.traits());
+        }
+    }
+}
+
+/// The traits of the lines that have dead letters among these items.
+fn lines_of_letters(items: &[Item]) -> BTreeMap<String, PartitionTraits> {
+    let mut lines = BTreeMap::<_, PartitionTraits>::new();
+    for item in items.iter().filter(|item| item.line && item.kind == Kind::DeadLetter) {
+        let traits = lines.entry(item.partition.clone()).or_default();
+        *traits = traits.with(item.traits());
+    }
+    lines
+}
+
 fn timer_of(queue: &str, item: &Item, metadata: MessageMetadata) -> Result<TimerChange, Refusal> {
     // A recurring timer adds the time of each occurrence.
     if item.transaction_id.len() + OCCURRENCE_BYTES > queen_model::TRANSACTION_ID_BYTES_MAX {
@@ -293,7 +319,7 @@ fn timer_of(queue: &str, item: &Item, metadata: MessageMetadata) -> Result<Timer
         options: TimerOptions {
             schedule,
             headers: metadata.headers,
-            job: (item.enqueued || item.conflates).then(|| item.traits()),
+            job: (item.enqueued || item.conflates || item.line).then(|| item.traits()),
         },
     })
 }

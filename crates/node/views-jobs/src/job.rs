@@ -16,6 +16,7 @@ use std::ops::{Bound, ControlFlow, Range};
 
 use queen_api::{CallError, JobCursor, JobEvent, JobMatch, JobPage, JobQuery, JobStamp};
 use queen_lookup::frames_of;
+use queen_model::Partitions;
 use queen_qlog::{FoundHash, SeqRange};
 use queen_record::frame::FrameReader;
 use queen_record::hash::tx_hash;
@@ -23,7 +24,7 @@ use queen_record::headers::HeaderBlock;
 use queen_record::ids::{EntryIndex, LogId, Micros, Offset, PartitionId, TxHash, Uuid};
 use queen_views::backlog::only_name;
 use queen_views::walk::{self, At, Target, Walked};
-use queen_views::{Views, record_at, timeline};
+use queen_views::{Views, record_at, timeline, walk_key};
 
 use history::History;
 
@@ -123,6 +124,12 @@ impl<'a> Step<'a> {
         self.query.scope.covers(partition) && self.may_read(queue, partition, None)
     }
 
+    /// False for the line of another kind. A line has no kind if its queue had too many.
+    fn may_have_kind(&self, at: At<'_>) -> bool {
+        let own = at.row.kind().and_then(|number| at.queue.kinds().name_of(number));
+        self.query.kind.as_deref().zip(own).is_none_or(|(wanted, own)| wanted == own)
+    }
+
     fn selects_group(&self, queue: &str, partition: &str, group: &str) -> bool {
         self.query.group.as_deref().is_none_or(|wanted| wanted == group)
             && self.may_read(queue, partition, Some(group))
@@ -147,7 +154,7 @@ impl<'a> Step<'a> {
         mut visit: impl FnMut(At<'_>) -> ControlFlow<()>,
     ) {
         let mut visit = |at: At<'_>| {
-            if self.selects(&target.name, at.name()) {
+            if self.selects(&target.name, at.name()) && self.may_have_kind(at) {
                 visit(at)
             } else {
                 ControlFlow::Continue(())
@@ -160,6 +167,12 @@ impl<'a> Step<'a> {
             if let Some(id) = id.filter(|id| *id >= from) {
                 walk::hold(self.views, target, id, 1, &mut visit);
             }
+            return;
+        }
+        if let Partitions::Key { name, prefix } = &self.query.scope
+            && let Some(separator) = prefix.strip_prefix(name)
+        {
+            walk_key::visit(self.views, target, (name, separator), from, &mut visit);
             return;
         }
         while let Walked::Paused(next) =
@@ -208,6 +221,7 @@ impl<'a> Step<'a> {
             blank: JobMatch {
                 queue: target.name.to_string(),
                 partition: at.name().to_owned(),
+                is_in_line: at.row.is_line(),
                 partition_uuid: Some(at.row.uuid),
                 records_events: at.queue.options.timeline,
                 retry_limit: u32::try_from(at.queue.options.retry_limit).unwrap_or(0),

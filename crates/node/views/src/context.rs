@@ -33,6 +33,7 @@ pub struct Views {
     pub(crate) storage: Box<dyn Storage>,
     pub(crate) sampled: Sampled,
     pub(crate) keys: crate::keys::KeyCache,
+    pub(crate) key_indexes: crate::walk_key::KeyIndexes,
     pub(crate) reached: crate::reached::ReachedByGroup,
     pub(crate) recent: Recent,
     pub(crate) polls: Polls,
@@ -64,6 +65,7 @@ impl Views {
             storage,
             sampled: Sampled::default(),
             keys: crate::keys::KeyCache::default(),
+            key_indexes: crate::walk_key::KeyIndexes::default(),
             reached: crate::reached::ReachedByGroup::default(),
             recent: Recent::new(pages),
         }

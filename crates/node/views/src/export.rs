@@ -354,6 +354,9 @@ impl Page<'_> {
             };
             (source.at.letter, self.counts.1) =
                 (Some(key_of(&letter)), self.counts.1.saturating_add(1));
+            // A line whose messages have been removed must still be imported as one.
+            let traits =
+                self.views.state.read().partition(source.id).map(queen_state::Partition::traits);
             let item = Item {
                 kind: Kind::DeadLetter,
                 partition,
@@ -364,7 +367,7 @@ impl Page<'_> {
                 consumer_group: Some(letter.group),
                 error: Some(letter.error),
                 retries: Some(letter.retries),
-                ..Item::default()
+                ..Item::with_traits(traits.filter(|it| it.is_line()).unwrap_or_default())
             };
             self.write_item(
                 item,

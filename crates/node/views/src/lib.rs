@@ -59,6 +59,7 @@ mod traces;
 mod usage;
 mod waits;
 pub mod walk;
+pub mod walk_key;
 mod work;
 mod workers;
 

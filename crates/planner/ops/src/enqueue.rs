@@ -3,16 +3,20 @@
 //! [`NewJob::place`] turns the first into the second. It is the only code that names the partition
 //! and the timer of a job.
 
+mod homes;
 mod names;
 #[cfg(test)]
 mod tests;
 
 use std::sync::Arc;
 
-use queen_model::{PartitionName, PartitionTraits, Priority, Refusal, Sealer, TimerSchedule};
+use queen_model::{
+    Feature, Features, PartitionName, PartitionTraits, Priority, Refusal, Sealer, TimerSchedule,
+};
 use queen_record::hash::KindHash;
 use queen_record::ids::{Micros, Tenant, Uuid};
 
+pub use homes::{Home, Homes, former_beside, line_of_kind, place_beside};
 pub use names::{PartIdentity, batch_id, key_of_delayed};
 
 /// A debounced job waits at most this many of its delays, unless its producer says otherwise.
@@ -69,11 +73,15 @@ pub struct PlacedJob {
 }
 
 impl PlacedJob {
-    /// The partitions in which the same job is at the other priorities. Only a job in a spread
-    /// partition has any.
+    /// The partition that cluster version 15 chooses. Whatever identifies the job must use this.
+    pub fn former_partition(&self) -> &str {
+        self.terms.former_partition(&self.partition)
+    }
+
+    /// The partitions in which the same job is at other priorities and cluster versions.
     pub fn other_partitions(&self) -> impl Iterator<Item = String> {
-        let name = self.terms.is_spread.then(|| PartitionName::new(&self.partition));
-        name.into_iter().flat_map(PartitionName::other_levels).map(|(_, name)| name)
+        let others = self.terms.homes.iter().flat_map(|homes| homes.others(true));
+        others.map(|(_, name)| name.into_owned())
     }
 }
 
@@ -84,8 +92,8 @@ pub struct JobTerms {
     pub kind: KindHash,
     /// Whether an earlier job with its partition, kind and ID makes it a duplicate.
     pub is_deduplicated: bool,
-    /// Whether it is in a spread partition, so that the same job can be in that of another priority.
-    pub is_spread: bool,
+    /// Set if the same job can be in another partition.
+    pub homes: Option<Arc<Homes>>,
     /// What it makes of its partition.
     pub traits: PartitionTraits,
     /// Set if it is stored as a timer.
@@ -115,7 +123,7 @@ pub struct NewBatch {
     /// The customer key of its finishing job.
     pub key: Option<String>,
     /// The partitions in which the batch may be, besides that of this call's finishing job. They are
-    /// those of the same job at other priorities, if the caller may produce there.
+    /// the [`PlacedJob::other_partitions`] in which the caller may produce.
     pub other_partitions: Vec<String>,
     /// The time from now to its deadline.
     pub deadline_us: i64,
@@ -139,6 +147,16 @@ pub struct NewPart {
 }
 
 impl JobTerms {
+    /// The partition in which it was placed.
+    pub fn home(&self) -> Home {
+        self.homes.as_ref().map_or(Home::Former, |homes| homes.own())
+    }
+
+    /// See [`PlacedJob::former_partition`]. `placed` is the name of its own.
+    pub fn former_partition<'a>(&'a self, placed: &'a str) -> &'a str {
+        self.homes.as_ref().map_or(placed, |homes| homes.former())
+    }
+
     /// Makes the job belong to a batch, which then finds its duplicates.
     pub fn join(&mut self, role: BatchRole) {
         if let BatchRole::Part(_) = role {
@@ -205,21 +223,22 @@ impl JobCall {
 }
 
 impl NewJob<'_> {
-    /// Names its partition and its timer, for a queue with this separator.
+    /// Names its partition and its timer, for a queue with this separator in a cluster with these
+    /// features.
     ///
     /// # Errors
     /// Its fields contradict each other, its customer key does not suit the separator, or its
     /// partition is one that the broker keeps for a name.
-    pub fn place(&self, separator: Option<&str>) -> Result<PlacedJob, Refusal> {
+    pub fn place(&self, separator: Option<&str>, features: Features) -> Result<PlacedJob, Refusal> {
         self.check()?;
         let names = names::Names::new(self, separator)?;
         let is_schedule = matches!(self.start, JobStart::Recurring(_));
-        let partition = names.partition();
+        let former = names.former_partition();
         if self.partition.is_some() {
-            PartitionName::new(&partition).check_not_kept()?;
+            PartitionName::new(&former).check_not_kept()?;
         }
         let timer = (self.start != JobStart::Now).then(|| {
-            let (key, replaces) = names.timer_key(&partition);
+            let (key, replaces) = names.timer_key(&former);
             let second_key = replaces.then(|| names.second_key(&key));
             Box::new(JobTimer {
                 start: self.start.clone(),
@@ -229,11 +248,10 @@ impl NewJob<'_> {
             })
         });
         let has_name = self.unique.is_some() || self.debounce.is_some();
-        let terms = JobTerms {
+        let mut terms = JobTerms {
             kind: KindHash::of(self.kind),
             is_deduplicated: !(has_name || is_schedule),
-            is_spread: self.partition.is_none() && !(has_name || is_schedule)
-                || PartitionName::new(&partition).is_spread(),
+            homes: None,
             traits: PartitionTraits {
                 conflates: has_name && self.partition.is_none(),
                 expires: self.expires,
@@ -242,9 +260,27 @@ impl NewJob<'_> {
             },
             batch: None,
             timer,
-            replaced_keys: names.replaced_keys(&partition),
+            replaced_keys: names.replaced_keys(&former),
             call: None,
         };
+        let has_lines = features.has(Feature::Lines);
+        let homes = if let Some(prefix) = names.unordered_prefix(&former) {
+            let line = PartitionName::line(prefix, self.kind, self.priority);
+            // The name of a line is longer, and no job is refused for that.
+            let uses_line = has_lines && homes::fits(self.queue, &line);
+            if uses_line {
+                terms.traits = terms.traits.with(homes::traits_of_line(prefix, self.priority));
+            }
+            Homes::of_unordered(former, line, self.priority, uses_line)
+        } else if has_lines && is_schedule && !has_name && self.partition.is_none() {
+            terms.traits.sets_level = true;
+            let partitions = Priority::ALL.map(|level| names.of_schedule(level));
+            Homes::of_schedule(former, partitions, self.priority)
+        } else {
+            return Ok(PlacedJob { partition: former, terms });
+        };
+        let partition = homes.name(homes.own()).into_owned();
+        terms.homes = Some(Arc::new(homes));
         Ok(PlacedJob { partition, terms })
     }
 

@@ -135,6 +135,8 @@ pub struct Overlay {
     partitions: Table<(QueueKey, Arc<str>), Tagged<Option<PartitionId>>>,
     /// Applied partitions that are removed in flight.
     partitions_gone: Table<PartitionId, u64>,
+    /// Partitions that become lines in flight.
+    new_lines: Table<PartitionId, u64>,
     /// Partitions that an effect of retention is in flight for.
     retained: Table<PartitionId, u64>,
     tips: Table<PartitionId, Tagged<Tip>>,
@@ -334,6 +336,25 @@ impl Overlay {
     /// Whether an applied partition is removed in flight.
     pub fn is_partition_gone(&self, id: PartitionId) -> bool {
         !self.partitions_gone.is_empty() && self.partitions_gone.contains_key(&id)
+    }
+
+    /// Notes that this plan makes a partition a line.
+    pub(crate) fn put_line(&mut self, plan: u64, id: PartitionId) {
+        self.new_lines.insert(id, plan);
+    }
+
+    /// Whether a partition is a line.
+    #[inline]
+    pub fn is_line(&self, state: &State, id: PartitionId) -> bool {
+        state.partition(id).is_some_and(queen_state::Partition::is_line)
+            || !self.new_lines.is_empty() && self.new_lines.contains_key(&id)
+    }
+
+    /// Whether the partition of this name exists and is a line.
+    pub fn names_line(&self, state: &State, tenant: Tenant, queue: &str, partition: &str) -> bool {
+        let view = self.queue(state, tenant, queue);
+        let id = view.and_then(|view| self.partition(state, tenant, queue, &view, partition));
+        id.is_some_and(|id| self.is_line(state, id))
     }
 
     /// Whether messages are appended to a partition in flight.
@@ -537,6 +558,7 @@ impl Overlay {
         self.letters_gone.retain(|_, removed| *removed > plan);
         self.copies.retain(|_, tagged| tagged.plan > plan);
         self.partitions_gone.retain(|_, removed| *removed > plan);
+        self.new_lines.retain(|_, made| *made > plan);
         self.retained.retain(|_, moved| *moved > plan);
         if self.partitions.capacity() > 16_384 {
             self.partitions.shrink_to_fit();

@@ -13,10 +13,8 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
-use queen_model::{Append, AppendPayload, Effect, PartitionCreate, Refusal};
-use queen_model::{PartitionTraits, Priority};
-use queen_ops::enqueue::JobTerms;
-use queen_ops::enqueue::TimerVerdict;
+use queen_model::{Append, AppendPayload, Effect, PartitionCreate, PartitionTraits, Refusal};
+use queen_ops::enqueue::{Home, JobTerms, TimerVerdict};
 use queen_record::frame;
 use queen_record::hash::KindHash;
 use queen_record::hash::tx_hash;
@@ -35,7 +33,7 @@ use crate::overlay::{Original, Overlay, QueueView, Tip};
 
 pub use ids::{IdOrder, is_stored_as, tick_max, tick_of};
 use ids::{created_min, reissued, tick_at};
-pub use jobs::Namesakes;
+pub use jobs::{Namesakes, refusal_of_line};
 pub use omissions::{Omission, Omissions};
 
 /// Bytes that a message costs in the logs beside its frame: two copies of its hash and a share of heads.
@@ -154,8 +152,8 @@ pub enum PushVerdict {
     Duplicate(Original),
     /// A job that is a timer, or that repeats one.
     Timer(TimerVerdict),
-    /// A job that repeats one which was enqueued with another priority.
-    OtherLevel(Priority, Box<PushVerdict>),
+    /// The verdict on a job that is, or repeats one, in another partition than that of its part.
+    Elsewhere(Home, Box<PushVerdict>),
     /// A job that is not appended, and has no original. As a final verdict, it is a part that its
     /// batch has had before or no longer takes: a batch knows only the identities of its parts.
     LeftOut,
@@ -298,7 +296,7 @@ impl PushContext<'_> {
         part: &PushPart,
         facts: &PushFacts,
     ) -> PushJudged {
-        if let Err(refusal) = self.check(part) {
+        if let Err(refusal) = self.check(part).and_then(|()| self.check_line(partition, part)) {
             return PushJudged::Refused(refusal);
         }
         let window_us = queue.map_or(0, |queue| queue.dedup_window_us);
@@ -346,7 +344,13 @@ impl PushContext<'_> {
         } else {
             let (queue, id) = self.place(draft, part, queue, partition);
             if part.traits != PartitionTraits::default() {
-                self.add_traits(draft, &queue, id, part);
+                self.add_traits(
+                    draft,
+                    (&queue, id),
+                    &part.partition,
+                    part.traits,
+                    part.kinds().flatten(),
+                );
             }
             self.append(draft, part, &queue, id, &survivors)
         };

@@ -389,9 +389,7 @@ impl Client {
                         payload: item.payload.clone(),
                     });
                 }
-                Some(
-                    PushVerdict::Timer(_) | PushVerdict::OtherLevel(..) | PushVerdict::LeftOut,
-                ) => {
+                Some(PushVerdict::Timer(_) | PushVerdict::Elsewhere(..) | PushVerdict::LeftOut) => {
                     return Err("a push has set a timer".to_owned());
                 }
                 Some(PushVerdict::Duplicate(original)) => {

@@ -3,7 +3,8 @@
 use queen_broker::api::{
     BatchRole, NewBatch, NewJob, NewMessage, NewPart, PartIdentity, PlacedJob,
 };
-use queen_record::headers::{HeaderBlock, HeaderError, HeaderLimits, Headers};
+use queen_model::Features;
+use queen_record::headers::{HeaderError, HeaderLimits, Headers, HeadersBuilder};
 use queen_record::ids::Uuid;
 use queen_record::job::JobHeadersBuilder;
 
@@ -23,12 +24,18 @@ pub struct HeaderTerms {
     pub part_of: Option<(Uuid, bool)>,
     /// The call on the batch whose finishing job it is.
     pub finishes: Option<NewBatch>,
+    /// The names and values of the application's own headers.
+    pub own: Vec<(String, String)>,
 }
 
 impl HeaderTerms {
     fn headers(&self, kind: &str) -> Result<Headers, HeaderError> {
-        let mut all =
-            JobHeadersBuilder::new(kind, HeaderBlock::default(), HeaderLimits::default())?;
+        let mut own = HeadersBuilder::new(HeaderLimits::default());
+        for (name, value) in &self.own {
+            own.add(name, value)?;
+        }
+        let own = own.finish();
+        let mut all = JobHeadersBuilder::new(kind, own.block(), HeaderLimits::default())?;
         all.group(GROUP)?;
         if self.has_failure_job {
             all.on_failure(FAILURE)?;
@@ -57,21 +64,32 @@ pub struct BuiltJob {
 }
 
 impl BuiltJob {
-    /// A job for a queue whose separator is a slash.
+    /// A job for a queue whose separator is a slash. `features` are those of the node that gets it.
     ///
     /// # Errors
     /// The fields are invalid.
-    pub fn new(mut job: NewJob<'_>, terms: &HeaderTerms, payload: String) -> Result<Self, String> {
+    pub fn new(
+        mut job: NewJob<'_>,
+        terms: &HeaderTerms,
+        payload: String,
+        features: Features,
+    ) -> Result<Self, String> {
         job.expires = terms.expiry_ms.is_some();
-        let mut placed = job.place(Some("/")).map_err(|refusal| refusal.to_string())?;
+        let mut placed = job.place(Some("/"), features).map_err(|refusal| refusal.to_string())?;
         if let Some((batch, is_from_part)) = terms.part_of {
-            let identity =
-                PartIdentity::new(job.queue, &placed.partition, job.priority, job.kind, job.id);
+            let identity = PartIdentity::new(
+                job.queue,
+                placed.former_partition(),
+                job.priority,
+                job.kind,
+                job.id,
+            );
             let group = GROUP.to_owned();
             placed.terms.join(BatchRole::Part(NewPart { batch, identity, group, is_from_part }));
         }
         if let Some(batch) = &terms.finishes {
-            placed.terms.join(BatchRole::Finishes(batch.clone()));
+            let other_partitions = placed.other_partitions().collect();
+            placed.terms.join(BatchRole::Finishes(NewBatch { other_partitions, ..batch.clone() }));
         }
         let headers = terms.headers(job.kind).map_err(|error| error.to_string())?;
         let (queue, id) = (job.queue.to_owned(), job.id.to_owned());

@@ -213,7 +213,7 @@ fn verdicts(verdicts: &[PushVerdict]) -> String {
         PushVerdict::Queued { offset, .. } => format!("offset {offset}"),
         PushVerdict::Duplicate(original) => format!("duplicate of offset {}", original.offset),
         PushVerdict::LeftOut => "left out".to_owned(),
-        PushVerdict::Timer(_) | PushVerdict::OtherLevel(..) => "timer".to_owned(),
+        PushVerdict::Timer(_) | PushVerdict::Elsewhere(..) => "timer".to_owned(),
     };
     verdicts.iter().map(show).collect::<Vec<_>>().join(", ")
 }

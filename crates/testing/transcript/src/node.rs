@@ -50,6 +50,8 @@ pub(crate) struct Node {
     host: Arc<Host>,
     client: Rc<Client>,
 
+    /// The cluster version to which a line about jobs lets the node rise.
+    version: u32,
     now: Micros,
     monotonic_us: i64,
     /// How far a doubted clock is ahead.
@@ -96,6 +98,7 @@ impl Node {
             host,
             disk,
             names: Names::default(),
+            version: KINDS_VERSION,
             now: Micros(START.0 - PLAN_US),
             monotonic_us: 0,
             doubted_us: 0,
@@ -119,6 +122,7 @@ impl Node {
             "new-node" => *self = Self::empty(),
             "cluster" => self.cycle.set_confirms_leadership(true),
             "restored" => self.cycle.skip_key_versions(),
+            "version" => self.version = words.next().parse().unwrap(),
             "quiet" => self.is_quiet = true,
             "verbose" => self.is_quiet = false,
             "hold" => self.holds_entries = true,
@@ -145,7 +149,7 @@ impl Node {
     /// Runs the task of a line until it has ended, or has sent its first command.
     fn start_task(&mut self, line: &str) {
         // A node starts at the floor, but the rules for jobs are those of the newest version.
-        self.cycle.others_read(KINDS_VERSION);
+        self.cycle.others_read(self.version);
         self.host.set_time(self.now);
         self.callers.push((line.to_owned(), self.client.start(line)));
         self.poll_callers();

@@ -10,6 +10,7 @@ use queen_model::Partitions;
 use queen_record::ids::{Offset, Tenant, Uuid};
 
 use super::Scoped;
+use super::jobs::line_instead;
 use crate::Action::{Produce, Read};
 use crate::grants::{Keys, Resource};
 use crate::{Error, Forbidden, JobCaller};
@@ -49,6 +50,11 @@ impl Scoped<'_> {
             grants.require_keys(Read, RESULTS_NAMESPACE, Keys::Prefix(&format!("{group}/")))?;
         }
         let scope = match &name.partition {
+            // A message ID comes from an enqueue, which has also returned the real partition.
+            Some(partition) if message_id.is_none() && line_instead(&name).is_some() => {
+                let newest = Box::pin(self.jobs_with_id(&name)).await?.into_iter().next();
+                Some(Partitions::One(newest.map_or_else(|| partition.clone(), |it| it.partition)))
+            }
             Some(partition) => Some(Partitions::One(partition.clone())),
             None => match Box::pin(self.resolve_job(&name, caller)).await? {
                 Resolution::One(job) => Some(Partitions::One(job.partition)),

@@ -1,14 +1,16 @@
-//! Jobs as applications use them: their queues, one job by its ID, and those that a worker runs.
+//! Jobs as applications use them: one job by its ID, and those that a worker runs.
 
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use queen_api::{
     CallError, CancelRequest, CancelledJob, DeliveryStatus, JobMatch, JobName, JobPlace, JobQuery,
-    LimitScope, QueueChange, ReadFilter, RequestId, Resolution, ResolvedJob, RunningState,
-    TimerChange, TimerResult,
+    LimitScope, ReadFilter, RequestId, Resolution, ResolvedJob, RunningState, TimerChange,
+    TimerResult, former_beside,
 };
-use queen_model::{DeliveryLimits, OptionChanges, Partitions, Refusal};
+use queen_model::{DeliveryLimits, PartitionName, Partitions, Priority, Refusal};
 use queen_record::ids::Tenant;
 
 use super::Scoped;
@@ -73,22 +75,25 @@ fn of_instance(mut jobs: Vec<JobMatch>, name: &JobName) -> Vec<JobMatch> {
     jobs
 }
 
-impl Scoped<'_> {
-    /// Gives a queue that is new or unused the preset `jobs`, and returns its separator. Needs
-    /// `produce` on the partition, with which a push would create the queue too.
-    pub async fn prepare_jobs(
-        self,
-        tenant: Tenant,
-        (queue, partition): (&str, &str),
-        deadline: Duration,
-    ) -> Result<Option<String>, Error> {
-        self.require(Produce, Resource::partition(queue, partition))?;
-        let mut change = QueueChange::new(tenant, queue.to_owned(), OptionChanges::jobs());
-        change.only_if_unused = true;
-        self.api.queues.configure_queue(change, deadline).await?;
-        Ok(self.limits_of(tenant, queue).and_then(|limits| limits.separator))
-    }
+/// Whether these are unordered jobs of one customer, of which some are in lines. Their partitions
+/// count as one, because the caller has chosen none of them.
+fn are_of_one_customer(jobs: &[JobMatch], id: &str) -> bool {
+    let Some(line) = jobs.iter().find(|job| job.is_in_line) else { return false };
+    let formers = Priority::ALL.map(|level| former_beside(&line.partition, id, level));
+    let prefix = PartitionName::new(&line.partition).prefix_of_line();
+    jobs.iter().all(|job| {
+        job.is_in_line && PartitionName::new(&job.partition).prefix_of_line() == prefix
+            || formers.iter().flatten().any(|former| *former == job.partition)
+    })
+}
 
+/// The line into which an enqueue has put the job, if the name has a kind and a spread partition.
+pub(super) fn line_instead(name: &JobName) -> Option<String> {
+    let prefix = PartitionName::new(name.partition.as_deref()?).prefix_of_spread()?;
+    Some(PartitionName::line(prefix, name.kind.as_deref()?, Priority::Normal))
+}
+
+impl Scoped<'_> {
     /// `None` if the queue does not exist.
     fn limits_of(self, tenant: Tenant, queue: &str) -> Option<DeliveryLimits> {
         self.api.delivery.limits(&LimitScope::new(tenant, queue.to_owned(), None))
@@ -126,12 +131,16 @@ impl Scoped<'_> {
             let results = self.api.state.change_timers(tenant, ops, request, deadline).await?;
             timers = results.iter().filter(|result| **result != TimerResult::Absent).count();
         }
-        let request = CancelRequest {
-            kind,
-            message_ids,
-            ..CancelRequest::new(tenant, queue, job.partition.clone(), id)
-        };
-        let messages = self.api.tenants.cancel(request, deadline).await?;
+        let mut messages = None;
+        for partition in [job.partition.clone()].into_iter().chain(job.other_partitions) {
+            let request = CancelRequest {
+                kind: kind.clone(),
+                message_ids: message_ids.clone(),
+                ..CancelRequest::new(tenant, queue.clone(), partition, id.clone())
+            };
+            // The result describes the partition of the newest job.
+            messages = messages.or(self.api.tenants.cancel(request, deadline).await?);
+        }
         if timers == 0 && messages.is_none() {
             return Ok(Resolution::Missing);
         }
@@ -158,7 +167,7 @@ impl Scoped<'_> {
             !caller.is_producer_only && self.allows(action, needed)
                 || is_own && self.allows(Produce, partition)
         };
-        let (allowed, others): (Vec<_>, Vec<_>) =
+        let (mut allowed, others): (Vec<_>, Vec<_>) =
             of_instance(self.jobs_with_id(name).await?, name).into_iter().partition(is_allowed);
         let not_own = || {
             let text =
@@ -166,18 +175,27 @@ impl Scoped<'_> {
             Err(Forbidden(text).into())
         };
         // The timers come first, and then the newest message.
+        let is_one_place = are_of_one_customer(&allowed, &name.id);
+        if is_one_place {
+            allowed.sort_by_key(|job| (job.timer.is_none(), Reverse(job.stamp.message_id)));
+        }
         let Some(first) = allowed.first() else {
             return if others.is_empty() { Ok(Resolution::Missing) } else { not_own() };
         };
-        if let Some(second) = allowed.iter().find(|job| job.partition != first.partition) {
+        let mut partitions: BTreeSet<_> = allowed.iter().map(|job| &job.partition).collect();
+        if let Some(second) = allowed.iter().find(|job| job.partition != first.partition)
+            && !is_one_place
+        {
             return Ok(Resolution::Ambiguous([first, second].map(|job| job.partition.clone())));
         }
-        if action == Manage && others.iter().any(|job| job.partition == first.partition) {
+        if action == Manage && others.iter().any(|job| partitions.contains(&job.partition)) {
             return not_own();
         }
+        partitions.remove(&first.partition);
         let timer_keys = allowed.iter().filter_map(|job| job.timer.as_ref()?.key.clone());
         Ok(Resolution::One(ResolvedJob {
             partition: first.partition.clone(),
+            other_partitions: partitions.into_iter().cloned().collect(),
             offset: first.offset,
             stamp: first.stamp.clone(),
             timer_keys: timer_keys.collect(),
@@ -201,13 +219,24 @@ impl Scoped<'_> {
         Ok(Some(scope))
     }
 
-    async fn jobs_with_id(self, name: &JobName) -> Result<Vec<JobMatch>, Error> {
+    pub(super) async fn jobs_with_id(self, name: &JobName) -> Result<Vec<JobMatch>, Error> {
         let Some(scope) = self.scope_of(name)? else { return Ok(Vec::new()) };
+        if let Some(line) = line_instead(name) {
+            let found = self.jobs_in(Partitions::One(line), name).await?;
+            if !of_instance(found.clone(), name).is_empty() {
+                return Ok(found);
+            }
+        }
+        self.jobs_in(scope, name).await
+    }
+
+    async fn jobs_in(self, scope: Partitions, name: &JobName) -> Result<Vec<JobMatch>, Error> {
         let mut query = JobQuery {
             tenant: name.tenant,
             transaction_id: name.id.clone(),
             queue: Some(name.queue.clone()),
             scope,
+            kind: name.kind.clone(),
             group: name.group.clone(),
             ignores_limits: true,
             filter: self.grants.map(|it| Arc::new(Reachable(it.clone())) as Arc<dyn ReadFilter>),

@@ -15,16 +15,16 @@ use queen_http_core::read::{self, List};
 use queen_http_core::routes;
 use queen_http_core::shared::ITEMS_MAX;
 use queen_http_core::wire::Id;
-use queen_model::PartitionName;
 use serde::Deserialize;
 use utoipa::ToSchema;
 
 use super::push::{cap_for_status, write_refusal};
 pub(super) use job::{EnqueuedJob, Origin, Placed, place};
 
-/// Bytes of a result with names of a usual length, and the most besides its names.
+/// Bytes of a result with names of a usual length, and the most besides its names. The latter allows
+/// for the longer name of a duplicate's line.
 const RESULT_BYTES: usize = 180;
-const RESULT_JSON_MAX: u64 = 480;
+const RESULT_JSON_MAX: u64 = 600;
 
 routes! {
     enqueue(body).await {
@@ -83,7 +83,7 @@ async fn enqueue(call: &Call<'_>, body: &[u8]) -> Handled {
     json.field("jobs").raw("[");
     offload(bytes, || {
         for (message, answer) in messages.iter().zip(&answers) {
-            write_result(json.next().raw("{"), message, answer);
+            write_result(json.next().raw("{"), message, answer, None);
             json.raw("}");
         }
     });
@@ -102,22 +102,23 @@ pub(super) fn result_json_max(job: &NewMessage<'_>) -> u64 {
     RESULT_JSON_MAX + names.map(escaped_len).sum::<u64>()
 }
 
-/// Writes the fields of an [`EnqueueResult`].
-pub(super) fn write_result(json: &mut Json, job: &NewMessage<'_>, answer: &PushAnswer) {
+/// Writes the fields of an [`EnqueueResult`]. `of_batch` is the partition of the batch that the job
+/// finishes, if that is known.
+pub(super) fn write_result(
+    json: &mut Json,
+    job: &NewMessage<'_>,
+    answer: &PushAnswer,
+    of_batch: Option<&str>,
+) {
     json.field("transactionId").string(job.transaction_id.unwrap_or_default());
-    let (mut status, mut partition) = (&answer.status, None);
-    if let PushStatus::OtherLevel(level, original) = status {
-        (status, partition) = (original, PartitionName::new(job.partition).at_level(*level));
-    }
-    json.raw(r#","partition":"#)
-        .string(partition.as_deref().unwrap_or(job.partition))
-        .raw(r#","status":"#);
-    match status {
+    let partition = job.partition_of(&answer.status);
+    json.raw(r#","partition":"#).string(of_batch.unwrap_or(&partition)).raw(r#","status":"#);
+    match answer.status.there() {
         PushStatus::LeftOut => {
             json.string("duplicate");
             return;
         }
-        PushStatus::OtherLevel(..) => unreachable!("an original has one level"),
+        PushStatus::Elsewhere(..) => unreachable!("a job is in one partition"),
         PushStatus::Queued(offset) => json.raw(r#""stored","offset":"#).u64(offset.0),
         PushStatus::Duplicate(offset) => json.raw(r#""duplicate","offset":"#).u64(offset.0),
         PushStatus::Timer(verdict) => {

@@ -65,12 +65,11 @@ async fn add_to_batch(call: &Call<'_>, body: &[u8]) -> Handled {
         TransactionAnswer::RolledBack(rollback) => return Err(refused(&rollback)),
         TransactionAnswer::KeyRefused(_) => unreachable!("the call changes no key"),
     };
-    let (Some(first), Some(PushAnswer { status: PushStatus::Timer(own), .. })) =
-        (messages.first(), answers.first())
-    else {
+    let mut statuses = answers.iter().map(|it| it.status.there());
+    let (Some(first), Some(PushStatus::Timer(own))) = (messages.first(), statuses.next()) else {
         unreachable!("the first job finishes the batch, and so is a timer")
     };
-    let added = answers.iter().filter(|it| matches!(it.status, PushStatus::Queued(_))).count();
+    let added = statuses.filter(|it| matches!(it, PushStatus::Queued(_))).count();
     call.count(|stats| &stats.push_messages, added);
     call.options.stats.queues.pushed(
         call.tenant,
@@ -89,7 +88,7 @@ async fn add_to_batch(call: &Call<'_>, body: &[u8]) -> Handled {
 }
 
 /// The batch that a call in a transaction has reached, if it can be in another partition than the
-/// call's own. That is so if an earlier call has opened it with another priority.
+/// call's own. That is so if an earlier call has opened it with another priority, or below cluster version 16.
 pub(super) fn reached_batch(
     call: &Call<'_>,
     job: &NewMessage<'_>,

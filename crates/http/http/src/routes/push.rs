@@ -217,7 +217,7 @@ fn render<'a>(
         match &answer.status {
             PushStatus::Queued(offset) => json.raw(r#""queued","offset":"#).u64(offset.0),
             PushStatus::Duplicate(offset) => json.raw(r#""duplicate","offset":"#).u64(offset.0),
-            PushStatus::Timer(_) | PushStatus::OtherLevel(..) | PushStatus::LeftOut => {
+            PushStatus::Timer(_) | PushStatus::Elsewhere(..) | PushStatus::LeftOut => {
                 unreachable!("only a job becomes a timer")
             }
             PushStatus::Refused(refusal) => write_refusal(json, refusal),

@@ -173,9 +173,8 @@ impl Results {
         let (Some(item), Some(answer)) = (item, answer) else { return };
         if item.job.is_some() {
             let batch = super::job_batches::reached_batch(call, item, answer);
-            let partition = batch.as_ref().map_or(item.partition, |it| &it.partition);
-            let placed = NewMessage { partition, ..*item };
-            super::enqueue::write_result(self.element("enqueue"), &placed, answer);
+            let partition = batch.as_ref().map(|it| it.partition.as_str());
+            super::enqueue::write_result(self.element("enqueue"), item, answer, partition);
             self.json.raw("}");
             return;
         }

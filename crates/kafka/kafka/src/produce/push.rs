@@ -87,7 +87,7 @@ async fn push(call: &Call<'_>, accepted: &[Accepted]) -> Vec<Outcome> {
             }
             PushStatus::Refused(refusal) => Err(CallError::from(refusal.clone()).into()),
             // Only a job becomes a timer.
-            PushStatus::Timer(_) | PushStatus::OtherLevel(..) | PushStatus::LeftOut => {
+            PushStatus::Timer(_) | PushStatus::Elsewhere(..) | PushStatus::LeftOut => {
                 Err(Code::UnknownServerError.into())
             }
         }

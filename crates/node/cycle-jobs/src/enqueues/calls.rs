@@ -1,13 +1,14 @@
 //! The rows by which a repeated enqueue gets its first result (J3).
 //!
 //! Most jobs need none, because deduplication finds their messages, whose IDs name their calls. The
-//! rows are those of the idempotency keys of transactions, and share their memory.
+//! rows are those of the idempotency keys of transactions, and share their memory. A row has the result
+//! relative to the job's former partition, which is the same in every cluster version.
 
 use bytes::Bytes;
 use queen_api::IdempotencyKey;
 use queen_cycle_core::{Round, bytes_of_outcomes, codec};
 use queen_model::Refusal;
-use queen_ops::enqueue::{JobCall, JobTerms};
+use queen_ops::enqueue::{Home, JobCall, JobTerms};
 use queen_planner_ingest::push::PushVerdict;
 use queen_state::internal::{IdempotencyTable, InternalTable, OutcomeKey, StoredOutcome};
 
@@ -37,7 +38,8 @@ pub(super) fn first_result(
 ) -> Option<PushVerdict> {
     let call = job.call?;
     let decode = |stored: StoredOutcome<'_>| {
-        codec::verdict(&mut Bytes::copy_from_slice(stored.outcome)).ok()
+        let verdict = codec::verdict(&mut Bytes::copy_from_slice(stored.outcome)).ok()?;
+        Some(verdict.moved(Home::Former, job.home()))
     };
     if needs_row {
         return decode(round.row::<IdempotencyTable>(key_of(call))?.value()?);

@@ -1,10 +1,12 @@
 //! Finds the stored job that a new one repeats (J1 to J3).
 
+use std::borrow::Cow;
+
 use queen_cycle_core::Round;
-use queen_model::{PartitionName, Priority};
-use queen_ops::enqueue::{JobTerms, TimerVerdict, key_of_delayed};
+use queen_model::Priority;
+use queen_ops::enqueue::{Home, JobTerms, TimerVerdict, key_of_delayed};
 use queen_planner::consume::Passes;
-use queen_planner_ingest::overlay::{Namesake, Original};
+use queen_planner_ingest::overlay::{Namesake, Original, QueueView};
 use queen_planner_ingest::push::{HashQuestion, Namesakes, PushPart, PushVerdict};
 use queen_record::hash::KindHash;
 use queen_record::ids::{PartitionId, TxHash};
@@ -22,11 +24,17 @@ fn asking(namesakes: &Namesakes<'_>) -> impl FnOnce(HashQuestion) -> Question {
     move |question| (id, question)
 }
 
+fn others(job: &JobTerms, at_all_levels: bool) -> impl Iterator<Item = (Home, Cow<'_, str>)> {
+    job.homes.iter().flat_map(move |homes| homes.others(at_all_levels))
+}
+
 /// Judges the jobs of one part.
 pub(super) struct Judge<'a, 'r> {
     pub(super) round: &'a Round<'r>,
     pub(super) timers: &'a Timers,
     pub(super) part: &'a PushPart,
+    /// `None` if the part's queue does not exist.
+    pub(super) queue: Option<QueueView>,
     pub(super) namesakes: Namesakes<'a>,
     /// The messages that the same transaction finishes.
     pub(super) own: &'a Passes,
@@ -47,11 +55,15 @@ impl Judge<'_, '_> {
         let Some(hash) = self.part.items.get(at).map(|it| it.hash) else { return Ok(None) };
         if let Some(call) = job.call.filter(|_| !has_row && self.namesakes.since.is_some()) {
             let is_own = |it: &Namesake| call.mark(it.original.id) == it.original.id;
-            if let Some(own) =
-                self.namesakes.newest(hash, None, is_own).map_err(asking(&self.namesakes))?
-            {
-                let Original { offset, id, .. } = own.original;
-                return Ok(Some(Fate::Repeated(PushVerdict::Queued { offset, id })));
+            // The first attempt had the same level, but perhaps another cluster version.
+            for (home, namesakes) in self.partitions(job, false) {
+                if let Some(own) =
+                    namesakes.newest(hash, None, is_own).map_err(asking(&namesakes))?
+                {
+                    let Original { offset, id, .. } = own.original;
+                    let verdict = PushVerdict::Queued { offset, id }.moved(home, job.home());
+                    return Ok(Some(Fate::Repeated(verdict)));
+                }
             }
         }
         if !job.is_deduplicated {
@@ -60,53 +72,51 @@ impl Judge<'_, '_> {
         if let Some(timer) = self.pending_timer(at, job) {
             return Ok(Some(Fate::Duplicate(timer)));
         }
-        let mut original = self.message(&self.namesakes, (at, hash), job)?;
-        if original.is_none()
-            && job.is_spread
-            && (job.traits.priority != Priority::Normal || self.round.state.catalog().has_levels())
-        {
-            original = self.message_at_other_level((at, hash), job)?;
-        }
-        Ok(original.map(Fate::Duplicate))
+        Ok(self.message((at, hash), job)?.map(Fate::Duplicate))
     }
 
-    /// The message of one partition that makes a job a duplicate.
+    /// The job's own partition, and those of its others that exist.
+    fn partitions<'s>(
+        &'s self,
+        job: &'s JobTerms,
+        at_all_levels: bool,
+    ) -> impl Iterator<Item = (Home, Namesakes<'s>)> {
+        let (Round { state, overlay, .. }, PushPart { tenant, queue, .. }) =
+            (self.round, self.part);
+        let existing = move |(home, name): (Home, Cow<'_, str>)| {
+            let id = overlay.partition(state, *tenant, queue, self.queue.as_ref()?, &name)?;
+            Some((home, id))
+        };
+        let own = self.namesakes.partition.map(|id| (job.home(), id));
+        let all = own.into_iter().chain(others(job, at_all_levels).filter_map(existing));
+        all.map(|(home, id)| (home, self.namesakes.of_partition(id)))
+    }
+
+    /// The message that makes a job a duplicate. Only the newest in all its partitions can.
     fn message(
         &self,
-        namesakes: &Namesakes<'_>,
         (at, hash): (usize, TxHash),
         job: &JobTerms,
     ) -> Result<Option<PushVerdict>, Question> {
-        let Some((id, since)) = namesakes.partition.zip(namesakes.since) else { return Ok(None) };
-        let has_kind = |it: &Namesake| it.kind == job.kind || it.kind == KindHash::UNKNOWN;
-        let newest = namesakes.newest(hash, Some(job.kind), has_kind).map_err(asking(namesakes))?;
-        let original = newest
-            .map(|it| it.original)
-            .filter(|it| it.created >= since && self.counts(at, id, it));
-        Ok(original.map(PushVerdict::Duplicate))
-    }
-
-    #[cold]
-    fn message_at_other_level(
-        &self,
-        item: (usize, TxHash),
-        job: &JobTerms,
-    ) -> Result<Option<PushVerdict>, Question> {
-        let (Round { state, overlay, .. }, PushPart { tenant, queue, partition, .. }) =
-            (self.round, self.part);
+        let Some(since) = self.namesakes.since else { return Ok(None) };
+        let (state, PushPart { tenant, queue, .. }) = (self.round.state, self.part);
         let has_levels = job.traits.priority != Priority::Normal
-            || state.queue(*tenant, queue).is_some_and(queen_state::Queue::has_levels);
-        let Some(view) = overlay.queue(state, *tenant, queue).filter(|_| has_levels) else {
-            return Ok(None);
-        };
-        for (level, name) in PartitionName::new(partition).other_levels() {
-            if let Some(id) = overlay.partition(state, *tenant, queue, &view, &name)
-                && let Some(original) = self.message(&self.namesakes.of_partition(id), item, job)?
+            || state.catalog().has_levels()
+                && state.queue(*tenant, queue).is_some_and(queen_state::Queue::has_levels);
+        let has_kind = |it: &Namesake| it.kind == job.kind || it.kind == KindHash::UNKNOWN;
+        let mut newest: Option<(Original, Home, PartitionId)> = None;
+        for (home, namesakes) in self.partitions(job, has_levels) {
+            let found =
+                namesakes.newest(hash, Some(job.kind), has_kind).map_err(asking(&namesakes))?;
+            if let Some((Namesake { original, .. }, id)) = found.zip(namesakes.partition)
+                && newest.is_none_or(|(other, ..)| other.created < original.created)
             {
-                return Ok(Some(PushVerdict::OtherLevel(level, Box::new(original))));
+                newest = Some((original, home, id));
             }
         }
-        Ok(None)
+        let newest =
+            newest.filter(|(it, _, id)| it.created >= since && self.counts((at, job), *id, it));
+        Ok(newest.map(|(it, home, _)| PushVerdict::Duplicate(it).moved(home, job.home())))
     }
 
     /// The ID and the kind of an item.
@@ -122,8 +132,15 @@ impl Judge<'_, '_> {
             return None;
         }
         let (id, kind) = self.names(at)?;
-        let find = |partition: &str| {
-            let own_key = may_be_in_flight.then(|| key_of_delayed(partition, kind, id));
+        let has_applied = state.timers_named(*tenant, queue, id, None).next().is_some();
+        if !may_be_in_flight && !has_applied {
+            return None;
+        }
+        // The index has no timer that is in flight. At the job's own level, its key finds it.
+        let own_key =
+            may_be_in_flight.then(|| key_of_delayed(job.former_partition(partition), kind, id));
+        let find = |(home, partition): (Home, Cow<'_, str>)| {
+            let partition = &*partition;
             let applied =
                 state.timers_named(*tenant, queue, id, Some(partition)).map(|it| it.view.key);
             let mut timers = applied
@@ -136,27 +153,22 @@ impl Judge<'_, '_> {
                     .is_some_and(|it| it.kind == kind && it.partition == partition);
                 is_same && timer.schedule.is_none() && timer.transaction_id == id
             })?;
-            Some(PushVerdict::Timer(TimerVerdict {
+            let verdict = TimerVerdict {
                 id: timer.id,
                 due: timer.due,
                 is_duplicate: true,
                 has_second_key: false,
-            }))
+            };
+            Some(PushVerdict::Timer(verdict).moved(home, job.home()))
         };
-        let at_level = |(level, name): (Priority, String)| {
-            Some(PushVerdict::OtherLevel(level, Box::new(find(&name)?)))
-        };
-        find(partition).or_else(|| {
-            state.timers_named(*tenant, queue, id, None).next().filter(|_| job.is_spread)?;
-            PartitionName::new(partition).other_levels().find_map(at_level)
-        })
+        [(job.home(), partition.into())].into_iter().chain(others(job, has_applied)).find_map(find)
     }
 
     /// Whether the newest message of a job makes a new one a duplicate (J2).
-    fn counts(&self, at: usize, id: PartitionId, original: &Original) -> bool {
+    fn counts(&self, item: (usize, &JobTerms), id: PartitionId, original: &Original) -> bool {
         let mut own = self.own.iter().filter(|((partition, _), _)| *partition == id);
         let is_own = own.any(|(_, ranges)| ranges.iter().any(|it| it.contains(&original.offset)));
-        !(is_own || self.is_cancelled(id, original) || self.was_next_run_cancelled(at, original))
+        !(is_own || self.is_cancelled(id, original) || self.was_next_run_cancelled(item, original))
     }
 
     /// A cancel has no effect on a job that all groups had finished.
@@ -172,11 +184,15 @@ impl Judge<'_, '_> {
     }
 
     /// Whether the job was enqueued again after this message, and cancelled while it was a timer.
-    fn was_next_run_cancelled(&self, at: usize, original: &Original) -> bool {
+    fn was_next_run_cancelled(&self, (at, job): (usize, &JobTerms), original: &Original) -> bool {
         let Some((id, kind)) = self.names(at) else { return false };
-        let key =
-            EndedTimerKey::new(self.part.tenant, &self.part.queue, id, &self.part.partition, kind);
-        let Some(row) = self.round.state.row::<EndedTimerTable>(key) else { return false };
-        row.updated() > original.created && row.value().is_some_and(|it| !it.is_replaced)
+        let PushPart { tenant, queue, partition, .. } = self.part;
+        let mut names = [partition.into()].into_iter().chain(others(job, false).map(|it| it.1));
+        names.any(|name: Cow<'_, str>| {
+            let key = EndedTimerKey::new(*tenant, queue, id, &name, kind);
+            self.round.state.row::<EndedTimerTable>(key).is_some_and(|row| {
+                row.updated() > original.created && row.value().is_some_and(|it| !it.is_replaced)
+            })
+        })
     }
 }

@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use queen_cycle_core::Round;
 use queen_model::TimerOptions;
-use queen_ops::enqueue::{JobStart, JobTerms, JobTimer, TimerVerdict};
+use queen_ops::enqueue::{Home, JobStart, JobTerms, JobTimer, TimerVerdict};
 use queen_ops::timer::{TimerAction, TimerChange, TimerOp, TimerResult};
-use queen_planner_ingest::push::PushPart;
+use queen_planner_ingest::push::{PushPart, PushVerdict};
 use queen_planner_ingest::timer::Pending;
 use queen_record::hash::KindHash;
 
@@ -70,19 +70,35 @@ fn choose_key(
     }
 }
 
+/// The partition of the timer that a schedule replaces, if that is one of its others. It stays
+/// there, because a run in another partition would not wait for the one before.
+fn kept_partition(
+    round: &Round<'_>,
+    timers: &Timers,
+    (part, job): (&PushPart, &JobTerms),
+    timer: &JobTimer,
+) -> Option<(Home, String)> {
+    let homes = job.homes.as_ref().filter(|_| job.traits.sets_level)?;
+    let stored = replaced_by(round, timers, (part, job), timer)?.job?.partition;
+    let (home, _) = homes.others(true).find(|(_, name)| *name == stored)?;
+    Some((home, stored))
+}
+
 /// Stores an item of a part as a timer.
 pub(super) fn set(
     round: &mut Round<'_>,
     timers: &mut Timers,
     part: &PushPart,
     at: usize,
-) -> TimerVerdict {
+) -> PushVerdict {
     let (Some(job @ JobTerms { timer: Some(timer), .. }), Some(frame)) =
         (part.job(at), part.frame(at))
     else {
         unreachable!("the item is a job with a timer, and has a frame")
     };
     let (key, has_second_key) = choose_key(round, timers, (part, job), timer);
+    let (home, partition) = kept_partition(round, timers, (part, job), timer)
+        .unwrap_or_else(|| (job.home(), part.partition.clone()));
     let (mut delay_us, mut due, mut schedule) = (0, None, None);
     match &timer.start {
         JobStart::Now => {}
@@ -92,7 +108,7 @@ pub(super) fn set(
     }
     let action = TimerAction::Set {
         delay_us,
-        partition: part.partition.clone(),
+        partition,
         payload: Bytes::copy_from_slice(frame.data),
         encrypted: frame.encrypted,
         is_raw: false,
@@ -132,7 +148,8 @@ pub(super) fn set(
     else {
         unreachable!("setting a timer is never refused")
     };
-    TimerVerdict { id, due, is_duplicate: false, has_second_key }
+    let verdict = TimerVerdict { id, due, is_duplicate: false, has_second_key };
+    PushVerdict::Timer(verdict).moved(home, job.home())
 }
 
 /// Removes the timers that an appended job replaces.

@@ -7,7 +7,7 @@ use queen_state::State;
 
 use super::ImportStep;
 
-/// The spans that an import may leave in one partition. Only an edited file needs more.
+/// The spans that an import may leave in a partition that is no line. Only an edited file needs more.
 const SPANS_MAX: usize = 2048;
 
 /// The first and the last item of each run of settled jobs, ascending, by part and group.
@@ -25,16 +25,18 @@ pub(super) fn runs(step: &ImportStep) -> BTreeMap<(u32, String), Vec<(u32, u32)>
 
 pub(super) fn check(state: &State, step: &ImportStep) -> Result<(), Refusal> {
     for ((part, group), runs) in runs(step) {
-        let name = step.parts.get(part as usize).map_or("", |part| &part.partition);
-        let stored = state.queue(step.tenant, &step.queue).and_then(|queue| {
-            state.progress().spans(state.partition_named(queue, name)?, queue.group(&group)?.number)
-        });
-        let problem = if !PartitionName::new(name).is_spread() {
+        let Some(part) = step.parts.get(part as usize) else { continue };
+        let (name, queue) = (&part.partition, state.queue(step.tenant, &step.queue));
+        let id = queue.and_then(|queue| state.partition_named(queue, name));
+        let stored = id.and_then(|id| state.progress().spans(id, queue?.group(&group)?.number));
+        // A partition that has had messages does not become a line.
+        let row = id.and_then(|id| state.partition(id)).filter(|row| row.last_offset >= 0);
+        let traits = row.map_or(part.traits, queen_state::Partition::traits);
+        let most = SPANS_MAX * traits.width() as usize;
+        let problem = if !(traits.is_line() || PartitionName::new(name).is_spread()) {
             "is ordered, so its messages cannot have settledBy".to_owned()
-        } else if stored.map_or(0, queen_state::Spans::count) + runs.len() > SPANS_MAX {
-            format!(
-                "would have more than {SPANS_MAX} runs of open jobs between those with settledBy"
-            )
+        } else if stored.map_or(0, queen_state::Spans::count) + runs.len() > most {
+            format!("would have more than {most} runs of open jobs between those with settledBy")
         } else {
             continue;
         };

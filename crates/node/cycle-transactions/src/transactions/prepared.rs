@@ -10,7 +10,7 @@ use queen_ops::timer::TimerChange;
 use queen_planner_ingest::push::PushPart;
 use queen_record::ids::Tenant;
 
-use super::Writes;
+use super::{FormerParts, Writes};
 use crate::{ReplayedLetter, StreamCycle};
 
 /// A transaction whose pushes are ready to be planned.
@@ -36,6 +36,8 @@ pub struct PreparedTransaction {
 
     /// How a repetition of it is recognized.
     pub identity: Identity,
+    /// How its outcome stores the verdicts on `parts`. Only one with an identity needs this.
+    pub former_parts: FormerParts,
     /// Its place among the transactions of a shared request.
     pub member: Option<RequestMember>,
     /// The size of its writes, and whether the disk limit has refused them.
@@ -55,8 +57,18 @@ impl PreparedTransaction {
             kv: Vec::new(),
             timers: Vec::new(),
             identity: Identity::None,
+            former_parts: FormerParts::default(),
             member: None,
             writes: Writes::default(),
+        }
+    }
+
+    /// Makes it safe to repeat. `places` has the part and the item of each push, in the order of
+    /// the request.
+    pub fn identify(&mut self, identity: Identity, places: &[(u32, u32)]) {
+        self.identity = identity;
+        if !matches!(identity, Identity::None) {
+            self.former_parts = FormerParts::new(&self.parts, places);
         }
     }
 }

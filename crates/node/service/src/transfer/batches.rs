@@ -1,6 +1,6 @@
 //! Reads the batches of jobs, and their parts, from the lines of an export.
 
-use queen_api::{NewPart, PartIdentity, TimerChange};
+use queen_api::{NewPart, PartIdentity, TimerChange, former_beside};
 use queen_cycle::{ImportStep, ImportedPart};
 use queen_model::Batch;
 use queen_transfer::{BatchPart, Item};
@@ -8,12 +8,15 @@ use queen_transfer::{BatchPart, Item};
 /// `None` unless the message is a part of an unfinished batch.
 pub(super) fn part(queue: &str, item: &Item, place: (u32, u32)) -> Option<ImportedPart> {
     let is_pending = item.batch_part? == BatchPart::Pending;
+    let level = item.traits().priority;
+    let former =
+        item.line.then(|| former_beside(&item.partition, &item.transaction_id, level)).flatten();
     let part = NewPart {
         batch: item.job().part_of()?,
         identity: PartIdentity::new(
             queue,
-            &item.partition,
-            item.traits().priority,
+            former.as_ref().unwrap_or(&item.partition),
+            level,
             item.job().kind()?,
             &item.transaction_id,
         ),

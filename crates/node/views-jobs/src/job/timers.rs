@@ -34,6 +34,7 @@ fn timer_match(queue: &str, stored: &StoredTimer<'_>, shows_key: bool) -> (JobMa
     let job = JobMatch {
         queue: queue.to_owned(),
         partition: view.partition.to_owned(),
+        is_in_line: stored.options.job.is_some_and(queen_model::PartitionTraits::is_line),
         created: Some(view.created),
         stamp: super::stamp(Some(view.id), stored.options.headers.block(), view.producer_sub),
         ..JobMatch::default()

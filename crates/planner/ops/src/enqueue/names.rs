@@ -20,9 +20,9 @@ impl<'a> Names<'a> {
         let Some(key) = job.key else { return Ok(Self { job, prefix: KeyPrefix::default() }) };
         let Some(separator) = separator else {
             return Err(Refusal::BadRequest(format!(
-                "the job has a customer key, but the queue {:?} has no separator: run `queen queue \
-                 configure QUEUE --preset jobs`, and if the queue already has limits, also `queen \
-                 limits set QUEUE --separator / --share time`",
+                "the job has a customer key, but the queue {:?} has no separator, and adding one \
+                 would change which partitions share its limits per key: check those limits, and \
+                 run `queen limits set QUEUE --separator / --share time`",
                 job.queue
             )));
         };
@@ -39,15 +39,29 @@ impl<'a> Names<'a> {
         Ok(Self { job, prefix: KeyPrefix { key, separator } })
     }
 
-    pub(super) fn partition(&self) -> String {
+    /// The partition that cluster version 15 chooses.
+    pub(super) fn former_partition(&self) -> String {
         let job = self.job;
         match (job.partition, job.unique.or(job.debounce), &job.start) {
             (Some(name), ..) => self.prefix.before(name),
             (None, Some(name), _) => PartitionName::of_one(self.prefix, self.hash_of(name)),
-            (None, None, JobStart::Recurring(_)) => {
-                PartitionName::of_schedule(self.prefix, self.hash_of(job.id), job.priority)
-            }
+            (None, None, JobStart::Recurring(_)) => self.of_schedule(job.priority),
             (None, None, _) => PartitionName::spread(self.prefix, job.id, job.priority),
+        }
+    }
+
+    pub(super) fn of_schedule(&self, level: Priority) -> String {
+        PartitionName::of_schedule(self.prefix, self.hash_of(self.job.id), level)
+    }
+
+    /// The start of the name of the job's line. `None` unless the job is unordered.
+    pub(super) fn unordered_prefix<'n>(&'n self, former: &'n str) -> Option<KeyPrefix<'n>> {
+        let job = self.job;
+        match job.partition {
+            Some(name) if PartitionName::new(name).is_keyless_spread() => Some(self.prefix),
+            Some(_) => PartitionName::new(former).prefix_of_spread(),
+            None if job.unique.or(job.debounce).is_some() => None,
+            None => (!matches!(job.start, JobStart::Recurring(_))).then_some(self.prefix),
         }
     }
 
@@ -142,7 +156,7 @@ pub struct PartIdentity {
 }
 
 impl PartIdentity {
-    /// For a part in a partition of this level.
+    /// For a part with this [former partition](super::PlacedJob::former_partition) and level.
     pub fn new(queue: &str, partition: &str, level: Priority, kind: &str, id: &str) -> Self {
         let digest = |mark: &str, place: &str| {
             let lengths = format!("{}:{}:{}", queue.len(), place.len(), kind.len());

@@ -1,5 +1,7 @@
 //! The names that stored jobs have, and the fields that are refused.
 
+use queen_model::Line;
+
 use super::*;
 
 fn job() -> NewJob<'static> {
@@ -15,8 +17,15 @@ fn debounced(name: &str, delay_us: i64) -> NewJob<'_> {
     NewJob { debounce: Some(name), start: JobStart::After(delay_us), ..job() }
 }
 
+const BEFORE_LINES: Features = Features::of(15);
+const WITH_LINES: Features = Features::of(16);
+
 fn placed(job: &NewJob<'_>) -> PlacedJob {
-    job.place(Some("/")).unwrap()
+    job.place(Some("/"), BEFORE_LINES).unwrap()
+}
+
+fn placed_with_lines(job: &NewJob<'_>) -> PlacedJob {
+    job.place(Some("/"), WITH_LINES).unwrap()
 }
 
 fn timer(job: &NewJob<'_>) -> JobTimer {
@@ -29,7 +38,7 @@ fn stored_jobs_keep_their_names() {
     assert_eq!(placed(&job()).partition, "acme/spread-15");
     assert_eq!(placed(&NewJob { key: None, ..job() }).partition, "spread-847");
     assert_eq!(
-        NewJob { partition: Some("17"), ..job() }.place(Some("::")).unwrap().partition,
+        NewJob { partition: Some("17"), ..job() }.place(Some("::"), WITH_LINES).unwrap().partition,
         "acme::17"
     );
     assert_eq!(timer(&debounced("a/b%", 1)).key, "acme/spread-59/debounce:mail:a%2Fb%25");
@@ -80,10 +89,10 @@ fn contradictions_are_refused() {
         (NewJob { max_wait_us: Some(1), ..job() }, Some("/"), "needs debounce"),
         (NewJob { key: Some("a/b"), ..job() }, Some("/"), "cannot contain"),
         (NewJob { key: Some("a:"), ..job() }, Some("::"), "cannot contain"),
-        (job(), None, "--preset jobs"),
+        (job(), None, "has no separator"),
     ];
     for (job, separator, text) in cases {
-        let error = job.place(separator).unwrap_err().to_string();
+        let error = job.place(separator, WITH_LINES).unwrap_err().to_string();
         assert!(error.contains(text), "{error}");
     }
 }
@@ -96,8 +105,8 @@ fn identity(partition: &str, level: Priority) -> PartIdentity {
 fn a_part_has_one_identity_at_every_level_and_another_in_each_ordered_partition() {
     for separator in ["/", "::"] {
         let [high, normal, low] = Priority::ALL.map(|priority| {
-            let placed = NewJob { priority, ..job() }.place(Some(separator)).unwrap();
-            identity(&placed.partition, priority)
+            let placed = NewJob { priority, ..job() }.place(Some(separator), WITH_LINES).unwrap();
+            identity(placed.former_partition(), priority)
         });
         assert_eq!([high, low], [normal; 2]);
     }
@@ -129,11 +138,70 @@ fn a_batch_of_cluster_version_15_still_recognizes_its_parts() {
 }
 
 #[test]
-fn only_a_spread_job_has_partitions_at_other_priorities() {
-    let at = |priority| placed(&NewJob { priority, ..job() });
-    let others: Vec<_> = at(Priority::High).other_partitions().collect();
-    assert_eq!(others, [at(Priority::Normal).partition, at(Priority::Low).partition]);
-
-    let ordered = placed(&NewJob { partition: Some("bedspread-1"), ..job() });
+fn an_unordered_job_has_six_partitions_in_both_versions() {
+    let all = [
+        "acme/spread-1000015",
+        "acme/spread-15",
+        "acme/spread-2000015",
+        "acme/spread-high-mail",
+        "acme/spread-low-mail",
+        "acme/spread-normal-mail",
+    ];
+    for features in [BEFORE_LINES, WITH_LINES] {
+        for priority in Priority::ALL {
+            let placed = NewJob { priority, ..job() }.place(Some("/"), features).unwrap();
+            let mut names: Vec<_> =
+                placed.other_partitions().chain([placed.partition.clone()]).collect();
+            names.sort();
+            assert_eq!(names, all);
+        }
+    }
+    let ordered = placed_with_lines(&NewJob { partition: Some("bedspread-1"), ..job() });
     assert_eq!(ordered.other_partitions().count(), 0);
+}
+
+#[test]
+fn an_unordered_job_goes_into_its_line_and_keeps_its_former_names() {
+    let delayed = || NewJob { start: JobStart::After(1), ..job() };
+    let named = |key, name| NewJob { key, partition: Some(name), ..delayed() };
+    for (job, separator, partition, line) in [
+        (delayed(), "/", "acme/spread-normal-mail", Some(Line::OfCustomer)),
+        (delayed(), ":", "acme:spread-normal-mail", Some(Line::OfCustomer)),
+        (NewJob { key: None, ..delayed() }, "/", "spread-normal-mail", Some(Line::Keyless)),
+        (named(None, "spread-7"), "/", "spread-normal-mail", Some(Line::Keyless)),
+        (named(None, "acme/spread-7"), "/", "acme/spread-normal-mail", Some(Line::OfCustomer)),
+        (named(Some("acme"), "spread-7"), ":", "acme:spread-normal-mail", Some(Line::OfCustomer)),
+        (named(None, "spread-high-yield"), "/", "spread-high-yield", None),
+    ] {
+        let [old, new] =
+            [BEFORE_LINES, WITH_LINES].map(|it| job.place(Some(separator), it).unwrap());
+        assert_eq!((&*new.partition, new.terms.traits.line), (partition, line));
+        assert_eq!((new.former_partition(), &new.terms.timer), (&*old.partition, &old.terms.timer));
+        assert_eq!(old.terms.traits, PartitionTraits::default());
+        assert_eq!(line_of_kind(partition, "mail"), line.map(|_| new.terms.traits));
+    }
+}
+
+#[test]
+fn a_job_stays_in_its_former_partition_if_the_name_of_its_line_is_too_long() {
+    // The names of the queue and the partition may have 411 bytes together.
+    for (length, is_line) in [(391, true), (392, false)] {
+        let key = "k".repeat(length);
+        let job = NewJob { key: Some(&key), ..job() };
+        let new = placed_with_lines(&job);
+        assert_eq!((new.terms.traits.is_line(), new == placed(&job)), (is_line, !is_line));
+        let beside = place_beside(&format!("{key}/spread-normal-a"), &job);
+        assert_eq!(beside, Some((new.partition, new.terms.traits)));
+    }
+}
+
+#[test]
+fn a_schedule_has_one_partition_at_every_level() {
+    for priority in Priority::ALL {
+        let job = NewJob { priority, ..nightly() };
+        let (old, new) = (placed(&job), placed_with_lines(&job));
+        assert_eq!(new.partition, placed(&nightly()).partition);
+        assert_eq!(new.former_partition(), old.partition);
+        assert!(new.terms.traits.sets_level && !old.terms.traits.sets_level);
+    }
 }

@@ -1,11 +1,12 @@
 //! What planning a job needs of a push: the stored messages with its ID, and the traits of its partition.
 
-use queen_model::ExtensionEffect;
+use queen_model::{ExtensionEffect, PartitionTraits, Refusal};
+use queen_ops::enqueue::{Home, line_of_kind};
 use queen_record::hash::KindHash;
 use queen_record::ids::{Micros, PartitionId, TxHash};
 use queen_state::State;
 
-use super::{HashQuestion, Place, PushContext, PushFacts, PushPart};
+use super::{HashQuestion, IdsOf, Place, PushContext, PushFacts, PushPart, PushVerdict};
 use crate::draft::{Draft, Route};
 use crate::filter::DuplicateFilter;
 use crate::overlay::Overlay;
@@ -70,31 +71,80 @@ impl<'a> Namesakes<'a> {
     }
 }
 
+impl PushVerdict {
+    /// The same verdict for a job that is placed in `to`, if this one is for a job placed in `from`.
+    #[must_use]
+    pub fn moved(self, from: Home, to: Home) -> Self {
+        match self {
+            Self::Elsewhere(home, verdict) if home == to => *verdict,
+            verdict @ Self::Elsewhere(..) => verdict,
+            verdict if from == to => verdict,
+            verdict => Self::Elsewhere(from, Box::new(verdict)),
+        }
+    }
+}
+
+impl PushPart {
+    /// The name of each item's kind.
+    pub fn kinds(&self) -> impl Iterator<Item = Option<&str>> {
+        (0..self.items.len()).map(|at| self.frame(at)?.headers.job().kind())
+    }
+}
+
+/// The refusal of anything but its own jobs in a line.
+#[cold]
+pub fn refusal_of_line(partition: &str) -> Refusal {
+    Refusal::BadRequest(format!(
+        "invalid partition {partition:?}: the broker keeps it for the unordered jobs of one kind, \
+         so enqueue a job without a partition, or choose another name"
+    ))
+}
+
 impl PushContext<'_> {
-    pub(super) fn add_traits(
+    /// Refuses a part for a line unless the broker has placed all its items there. A timer was
+    /// checked when it was set.
+    #[inline]
+    pub(super) fn check_line(
         &self,
-        draft: &mut Draft<'_>,
-        queue: &QueueView,
-        id: PartitionId,
+        id: Option<PartitionId>,
         part: &PushPart,
+    ) -> Result<(), Refusal> {
+        let is_line =
+            part.traits.is_line() || id.is_some_and(|id| self.overlay.is_line(self.state, id));
+        let is_placed = |at| part.job(at).is_some_and(|job| job.traits.is_line());
+        if !is_line || part.ids == IdsOf::Earlier || (0..part.items.len()).all(is_placed) {
+            return Ok(());
+        }
+        Err(refusal_of_line(&part.partition))
+    }
+
+    /// Gives traits to a partition that is about to get messages of these kinds.
+    pub fn add_traits<'k>(
+        &mut self,
+        draft: &mut Draft<'_>,
+        (queue, id): (&QueueView, PartitionId),
+        name: &str,
+        mut traits: PartitionTraits,
+        mut kinds: impl Iterator<Item = &'k str>,
     ) {
-        let traits = part.traits;
-        let applied =
-            self.state.partition(id).map(queen_state::Partition::traits).unwrap_or_default();
+        let (state, route) = (self.state, Route::Partition(queue.route, id));
+        let mut becomes_line = traits.is_line() && !self.overlay.is_line(state, id);
+        // An application has chosen the same name, and relies on the order of its messages.
+        if becomes_line && self.overlay.tip(state, id).is_some_and(|tip| tip.last_offset >= 0) {
+            traits = PartitionTraits { expires: traits.expires, ..PartitionTraits::default() };
+            becomes_line = false;
+        }
+        let applied = state.partition(id).map(queen_state::Partition::traits).unwrap_or_default();
         // An entry in flight may give the partition of a unique name another level.
         if applied.with(traits) != applied || traits.conflates && self.overlay.is_appended(id) {
-            draft.add(
-                ExtensionEffect::Traits { id, traits }.into(),
-                Route::Partition(queue.route, id),
-                17,
-            );
+            draft.add(ExtensionEffect::Traits { id, traits }.into(), route, 17);
         }
-        if traits.is_line()
-            && !applied.is_line()
-            && let Some(name) = part.frame(0).and_then(|frame| frame.headers.job().kind())
-        {
-            let effect = ExtensionEffect::Kind { id, name: name.into() };
-            draft.add(effect.into(), Route::Partition(queue.route, id), 20 + name.len());
+        if becomes_line {
+            self.overlay.put_line(self.plan, id);
+            if let Some(kind) = kinds.find(|kind| line_of_kind(name, kind).is_some()) {
+                let effect = ExtensionEffect::Kind { id, name: kind.into() };
+                draft.add(effect.into(), route, 20 + kind.len());
+            }
         }
     }
 }

@@ -196,7 +196,7 @@ impl Client {
                 self.judge().count("duplicates");
                 self.judge().pushed(lane, id, offset.0, true);
             }
-            PushStatus::Timer(_) | PushStatus::OtherLevel(..) | PushStatus::LeftOut => {
+            PushStatus::Timer(_) | PushStatus::Elsewhere(..) | PushStatus::LeftOut => {
                 self.judge().violated(format!("{id} has become a timer"));
             }
             PushStatus::Refused(refusal) => {

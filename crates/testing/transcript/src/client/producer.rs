@@ -4,7 +4,7 @@ use queen_api::{
     BatchRole, CallError, JobCall, JobQueue, JobStart, NewBatch, NewJob, NewMessage, NewPart,
     PartIdentity, PlacedJob, PushAnswer, PushStatus, QueueChange, batch_id,
 };
-use queen_model::{Batch, OptionChanges, PartitionName, Priority, Sealer, TimerSchedule};
+use queen_model::{Batch, Features, Priority, Sealer, TimerSchedule};
 use queen_record::hash::tx_hash;
 use queen_record::headers::{HeaderBlock, HeaderError, HeaderLimits, Headers};
 use queen_record::ids::{Micros, Offset, Uuid};
@@ -35,6 +35,8 @@ pub(super) struct JobOptions {
     on_failure: Option<String>,
     /// The idempotency key.
     call: Option<String>,
+    /// The cluster version that the front end has seen, if it is not the node's.
+    placed_by: Option<u32>,
 }
 
 /// What a job is to a batch.
@@ -84,6 +86,7 @@ impl JobOptions {
             expiry_us: words.micros("expiry"),
             on_failure: words.value("on-failure"),
             call: words.value("call"),
+            placed_by: words.number("placed-by"),
         }
     }
 
@@ -145,7 +148,7 @@ impl JobOptions {
                 Some(BatchRole::Finishes(NewBatch {
                     id: self.batch_id(label),
                     key: self.key.clone(),
-                    other_partitions: Vec::new(),
+                    other_partitions: placed.other_partitions().collect(),
                     deadline_us: deadline_us.unwrap_or(Batch::DEADLINE_S * 1_000_000),
                     sealed_by: seals.then(|| self.digest().map_or(Sealer::Unnamed, Sealer::Call)),
                     message_id: continues,
@@ -154,7 +157,7 @@ impl JobOptions {
             Membership::Part { batch, is_from_part } => {
                 let identity = PartIdentity::new(
                     &self.queue,
-                    &placed.partition,
+                    placed.former_partition(),
                     self.priority,
                     &self.kind,
                     self.id_of(label),
@@ -208,11 +211,7 @@ struct Outcome {
 
 impl Outcome {
     fn new(job: &Job, answer: &PushAnswer) -> Self {
-        let (mut status, mut partition) = (&answer.status, job.placed.partition.clone());
-        if let PushStatus::OtherLevel(level, original) = status {
-            status = original;
-            partition = PartitionName::new(&partition).at_level(*level).unwrap_or(partition);
-        }
+        let partition = job.message().partition_of(&answer.status).into_owned();
         let handle = |offset: Option<Offset>, timer_key: Option<String>| Handle {
             queue: job.queue.clone(),
             partition,
@@ -222,7 +221,7 @@ impl Outcome {
             offset,
             timer_key,
         };
-        let (status, found) = match status {
+        let (status, found) = match answer.status.there() {
             PushStatus::LeftOut => ("duplicate", None),
             PushStatus::Queued(offset) => ("stored", Some((handle(Some(*offset), None), None))),
             PushStatus::Duplicate(offset) => {
@@ -237,7 +236,7 @@ impl Outcome {
                 (status, Some((handle(None, key), Some(verdict.due))))
             }
             PushStatus::Refused(refusal) => (refusal.code(), None),
-            PushStatus::OtherLevel(..) => unreachable!("an original has one level"),
+            PushStatus::Elsewhere(..) => unreachable!("a job is in one partition"),
         };
         Self { status, found }
     }
@@ -251,8 +250,9 @@ impl Client {
         options: &JobOptions,
         membership: Membership,
     ) -> Result<Job, CallError> {
-        let separator = self.separator_of(&options.queue).await?;
-        let mut placed = options.new_job(&label).place(separator.as_deref())?;
+        let queue = self.prepared_queue(&options.queue, options.key.is_some()).await?;
+        let features = options.placed_by.map_or(queue.features, Features::of);
+        let mut placed = options.new_job(&label).place(queue.separator.as_deref(), features)?;
         if let Some(role) = options.role(&label, membership, &placed) {
             placed.terms.join(role);
         } else {
@@ -275,16 +275,14 @@ impl Client {
         })
     }
 
-    async fn separator_of(&self, queue: &str) -> Result<Option<String>, CallError> {
-        if self.service.job_queue(TENANT, queue) == JobQueue::Unprepared {
-            let mut change = QueueChange::new(TENANT, queue.to_owned(), OptionChanges::jobs());
-            change.only_if_unused = true;
+    async fn prepared_queue(&self, queue: &str, has_key: bool) -> Result<JobQueue, CallError> {
+        if self.service.job_queue(TENANT, queue).needs_preparing(has_key) {
+            let change = QueueChange::for_jobs(TENANT, queue.to_owned(), has_key);
             self.service.configure_queue(change, DEADLINE).await?;
         }
-        match self.service.job_queue(TENANT, queue) {
-            JobQueue::Ready(separator) => Ok(separator),
-            JobQueue::Unprepared => panic!("the queue {queue} did not take the preset"),
-        }
+        let prepared = self.service.job_queue(TENANT, queue);
+        assert!(!prepared.awaits_preset, "the queue {queue} did not take the preset");
+        Ok(prepared)
     }
 
     /// Remembers the handles of some jobs, and shows their results.

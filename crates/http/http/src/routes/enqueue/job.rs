@@ -289,7 +289,7 @@ pub(crate) async fn place<'a>(
                 &key_of(at, job),
                 &job.queue.0,
                 &job.kind.0,
-                &placed.partition,
+                placed.former_partition(),
                 job.own_id().unwrap_or_default(),
             ]);
             let (owns_id, is_internal) = (job.own_id().is_none(), job.idempotency_key.is_none());

@@ -183,7 +183,7 @@ pub(super) fn role(
                 batch,
                 identity: PartIdentity::new(
                     &job.queue.0,
-                    &placed.partition,
+                    placed.former_partition(),
                     placed.terms.traits.priority,
                     &job.kind.0,
                     job_id,

@@ -127,7 +127,7 @@ impl World {
                     let id = self.names.of('m', original.id);
                     format!("{shown}: duplicate of {id} at offset {}", original.offset)
                 }
-                PushVerdict::Timer(_) | PushVerdict::OtherLevel(..) | PushVerdict::LeftOut => {
+                PushVerdict::Timer(_) | PushVerdict::Elsewhere(..) | PushVerdict::LeftOut => {
                     unreachable!("the round sets the timers of jobs")
                 }
             });

@@ -98,7 +98,7 @@ kinds! {
         PushJudged::Refused(_) => "push in a transaction: refused",
     }
     push_verdict(PushVerdict) {
-        PushVerdict::Queued { .. } | PushVerdict::Timer(_) | PushVerdict::OtherLevel(..) | PushVerdict::LeftOut => "pushed item: queued",
+        PushVerdict::Queued { .. } | PushVerdict::Timer(_) | PushVerdict::Elsewhere(..) | PushVerdict::LeftOut => "pushed item: queued",
         PushVerdict::Duplicate(_) => "pushed item: duplicate",
     }
     refusal(Refusal) {

@@ -15,7 +15,9 @@ use queen_broker::api::{
     Ack, AckStatus, ClaimedMessages, GroupAck, NewBatch, NewJob, PushStatus, Pushes, Transaction,
     TransactionAnswer, batch_id,
 };
-use queen_model::{Batch, BatchCounts, BatchEnd, BatchResult, OptionChanges, Priority, Sealer};
+use queen_model::{
+    Batch, BatchCounts, BatchEnd, BatchResult, Features, OptionChanges, Priority, Sealer,
+};
 use queen_record::ids::{Offset, PartitionId, Tenant, Uuid};
 use queen_sim_node::jobs::{BuiltJob, FAILURE, GROUP, HeaderTerms};
 use tokio::time::{Instant, sleep};
@@ -60,7 +62,7 @@ fn fails(part: &str) -> bool {
 }
 
 /// The payload of a part is the name of its batch.
-fn part(batch: &str, id: &str, is_from_part: bool) -> Result<BuiltJob, String> {
+fn part(batch: &str, id: &str, is_from_part: bool, features: Features) -> Result<BuiltJob, String> {
     let mut job = NewJob { queue: QUEUE, kind: PART, id, ..NewJob::default() };
     if id.ends_with("fails") {
         job.priority = Priority::High;
@@ -71,14 +73,15 @@ fn part(batch: &str, id: &str, is_from_part: bool) -> Result<BuiltJob, String> {
     let part_of = Some((id_of(batch), is_from_part));
     BuiltJob::new(
         job,
-        &HeaderTerms { has_failure_job: true, expiry_ms, part_of, finishes: None },
+        &HeaderTerms { has_failure_job: true, expiry_ms, part_of, ..HeaderTerms::default() },
         batch.to_owned(),
+        features,
     )
 }
 
 impl Planned {
     /// The first call opens the batch with half of its parts. The second sends all, and seals it.
-    fn next_call(&self) -> Result<Vec<BuiltJob>, String> {
+    fn next_call(&self, features: Features) -> Result<Vec<BuiltJob>, String> {
         let job = NewJob { queue: QUEUE, kind: FINISH, id: &self.name, ..NewJob::default() };
         let finishes = Some(NewBatch {
             id: id_of(&self.name),
@@ -92,9 +95,10 @@ impl Planned {
             job,
             &HeaderTerms { finishes, ..HeaderTerms::default() },
             self.name.clone(),
+            features,
         );
         let count = self.parts.len() / if self.message_id.is_some() { 1 } else { 2 };
-        let parts = self.parts.iter().take(count).map(|id| part(&self.name, id, false));
+        let parts = self.parts.iter().take(count).map(|id| part(&self.name, id, false, features));
         [finishing].into_iter().chain(parts).collect()
     }
 
@@ -172,17 +176,24 @@ impl Client {
         Planned { name, parts, message_id: None, is_sealed: false, may_be_cancelled, result: None }
     }
 
-    async fn commit_jobs(&self, jobs: &[BuiltJob], ack: Option<Ack>) -> Option<TransactionAnswer> {
-        let node = self.leader().await?;
+    /// `build` gets the features of the node that takes the jobs.
+    async fn commit_jobs(
+        &self,
+        build: impl FnOnce(Features) -> Result<Vec<BuiltJob>, String>,
+        ack: Option<Ack>,
+    ) -> Result<Option<TransactionAnswer>, String> {
+        let Some(node) = self.leader().await else { return Ok(None) };
+        let jobs = build(node.api.job_queue(Tenant::DEFAULT, QUEUE).features)?;
         let messages: Vec<_> = jobs.iter().map(BuiltJob::message).collect();
         let mut request =
             Transaction::new(Tenant::DEFAULT, Pushes::Items(&messages), new_request(&node));
         request.acks.extend(ack.map(|ack| GroupAck::new(GROUP.to_owned(), ack)));
-        self.wait(&node, "a commit of jobs", node.api.transaction(request, CALL_MAX)).await
+        Ok(self.wait(&node, "a commit of jobs", node.api.transaction(request, CALL_MAX)).await)
     }
 
     async fn fill_batch(&self, batch: &mut Planned) -> Result<(), String> {
-        let Some(answer) = self.commit_jobs(&batch.next_call()?, None).await else { return Ok(()) };
+        let answer = self.commit_jobs(|features| batch.next_call(features), None).await?;
+        let Some(answer) = answer else { return Ok(()) };
         let TransactionAnswer::Committed { pushes, .. } = &answer else {
             return Err(format!("a call on {} gave {answer:?}", batch.name));
         };
@@ -223,7 +234,9 @@ impl Client {
             _ if is_first && id.ends_with("is abandoned") => return Ok(()),
             _ if id.ends_with("adds") => {
                 // If the commit is rolled back, the part is delivered again.
-                self.commit_jobs(&[part(&batch, &format!("{id} {ADDED}"), true)?], Some(ack)).await;
+                let added = format!("{id} {ADDED}");
+                let build = |features| Ok(vec![part(&batch, &added, true, features)?]);
+                self.commit_jobs(build, Some(ack)).await?;
                 return Ok(());
             }
             _ => {}

@@ -76,7 +76,8 @@ fn a_unique_name_has_the_level_of_its_newest_job_while_commits_are_late() {
             priority,
             ..NewJob::default()
         };
-        let job = BuiltJob::new(job, &HeaderTerms::default(), "1".to_owned()).unwrap();
+        let features = node.state().features();
+        let job = BuiltJob::new(job, &HeaderTerms::default(), "1".to_owned(), features).unwrap();
         let parts = node.prepare(TENANT, &[job.message()]).parts;
         node.start(|reply| Command::Push(parts, reply)).unwrap()
     };

@@ -30,7 +30,7 @@ fn job(id: &str, start: JobStart) -> NewJob<'_> {
 
 fn enqueue(node: &mut Node, job: NewJob<'_>, expiry_us: Option<i64>) -> PushVerdict {
     let terms = HeaderTerms { expiry_ms: expiry_us.map(|us| us / 1000), ..HeaderTerms::default() };
-    let job = BuiltJob::new(job, &terms, "1".to_owned()).unwrap();
+    let job = BuiltJob::new(job, &terms, "1".to_owned(), node.state().features()).unwrap();
     let transaction =
         PreparedTransaction::new(TENANT, node.prepare(TENANT, &[job.message()]).parts);
     let outcome = node.ask(|reply| Command::Transaction(Box::new(transaction), reply)).unwrap();

@@ -8,7 +8,7 @@ use queen_broker::api::{
 use queen_broker::cycle::{Command, PreparedTransaction};
 use queen_broker::prepare::Prepared;
 use queen_model::OptionValue::{Boolean, Number, Text};
-use queen_model::{OptionChanges, Patch, QueueOption, Sealer};
+use queen_model::{Features, KINDS_VERSION, OptionChanges, Patch, QueueOption, Sealer};
 use queen_planner_ingest::push::PushVerdict;
 use queen_record::ids::{Micros, Offset, PartitionId, Uuid};
 use queen_sim_node::jobs::{BuiltJob, GROUP, HeaderTerms};
@@ -65,8 +65,9 @@ fn build(
         expiry_ms: spec.expires.then_some(EXPIRY_MS),
         part_of: part_of.map(|(name, is_from_part)| (id_of(name), is_from_part)),
         finishes,
+        ..HeaderTerms::default()
     };
-    BuiltJob::new(job, &terms, payload).unwrap()
+    BuiltJob::new(job, &terms, payload, Features::of(KINDS_VERSION)).unwrap()
 }
 
 impl World {

@@ -15,6 +15,8 @@ pub(super) struct Call {
     pub(super) id: String,
     /// A transaction has none.
     pub(super) repetition: Option<JobCall>,
+    /// The cluster version by which it is placed.
+    pub(super) version: u32,
 }
 
 #[derive(Debug)]

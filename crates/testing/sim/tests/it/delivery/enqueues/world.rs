@@ -7,7 +7,7 @@ use queen_broker::api::{
 use queen_broker::cycle::{Command, PreparedTransaction, TimerChanges};
 use queen_broker::prepare::Prepared;
 use queen_model::OptionValue::{Boolean, Number, Text};
-use queen_model::Partitions;
+use queen_model::{FLOOR_VERSION, Features, KINDS_VERSION, Partitions};
 use queen_planner_ingest::push::PushVerdict;
 use queen_record::headers::{HeaderLimits, HeadersBuilder};
 use queen_record::ids::{Offset, PartitionId, Uuid};
@@ -35,6 +35,9 @@ pub(super) struct World {
     /// The calls that can be repeated.
     calls: Vec<Call>,
     counter: u64,
+    /// The cluster version by which jobs are placed. A new leader switches it, so that duplicates
+    /// and repetitions cross it in both directions.
+    version: u32,
 }
 
 impl Call {
@@ -50,7 +53,7 @@ impl Call {
             Form::Debounced(name) => (None, None, Some(name)),
             Form::OrderedDebounced(name) => (Some("p"), None, Some(name)),
         };
-        let mut placed = job.place(Some("/")).unwrap();
+        let mut placed = job.place(Some("/"), Features::of(self.version)).unwrap();
         placed.terms.call = self.repetition;
         placed
     }
@@ -71,8 +74,14 @@ impl World {
             ("dedupWindowSeconds", Number(3600)),
         ];
         configure(&mut node, &options).unwrap();
-        let mut world =
-            Self { model: Model::default(), node, now: EPOCH, calls: Vec::new(), counter: 0 };
+        let mut world = Self {
+            model: Model::default(),
+            node,
+            now: EPOCH,
+            calls: Vec::new(),
+            counter: 0,
+            version: KINDS_VERSION,
+        };
         world.step(&Step::Pop).unwrap();
         world
     }
@@ -100,13 +109,20 @@ impl World {
             }
             Step::GiveUp(pick) => running(pick).map_or(Ok(()), |at| self.end(at, JobState::Failed)),
             Step::Continue { pick, is_delayed } => running(pick).map_or(Ok(()), |at| {
-                let mut call = Call { repetition: None, ..self.model.jobs[at].call.clone() };
+                let mut call = Call {
+                    repetition: None,
+                    version: self.version,
+                    ..self.model.jobs[at].call.clone()
+                };
                 call.spec.is_delayed |= *is_delayed;
                 self.enqueue(&[call], Way::Transaction, Some(at))
             }),
             Step::Cancel(pick) => self.cancel(*pick),
             Step::Wait => Ok(()),
-            Step::ChangeLeader => self.node.change_leader(),
+            Step::ChangeLeader => {
+                self.version = FLOOR_VERSION + KINDS_VERSION - self.version;
+                self.node.change_leader()
+            }
             Step::Restart { checkpoints } => self.node.restart(*checkpoints, false),
         }?;
         self.compare()
@@ -118,7 +134,8 @@ impl World {
         let (owns_id, bytes_max) = (spec.id.is_none(), u64::MAX);
         let repetition = JobCall { digest, owner: TENANT, bytes_max, owns_id, is_internal: false };
         let id = spec.id.map_or_else(|| digest.to_string(), str::to_owned);
-        let call = Call { spec, id, repetition: (way != Way::Transaction).then_some(repetition) };
+        let repetition = (way != Way::Transaction).then_some(repetition);
+        let call = Call { spec, id, repetition, version: self.version };
         self.calls.extend(call.repetition.map(|_| call.clone()));
         call
     }
@@ -218,16 +235,23 @@ impl World {
         let Some(at) = choose(&(0..self.calls.len()).collect::<Vec<_>>(), pick) else {
             return Ok(());
         };
-        let call = self.calls[at].clone();
-        let verdict = self.send([std::slice::from_ref(&call)].into_iter())?.remove(0);
+        let call = Call { version: self.version, ..self.calls[at].clone() };
+        let PlacedJob { partition, terms } = call.place();
+        let (partition, verdict) =
+            match self.send([std::slice::from_ref(&call)].into_iter())?.remove(0) {
+                PushVerdict::Elsewhere(home, verdict) => {
+                    (terms.homes.unwrap().name(home).into_owned(), *verdict)
+                }
+                verdict => (partition, verdict),
+            };
         let stored = match verdict {
             PushVerdict::Queued { id, .. } => Some(id),
             PushVerdict::Timer(timer) => (!timer.is_duplicate).then_some(timer.id),
-            PushVerdict::Duplicate(_) | PushVerdict::OtherLevel(..) | PushVerdict::LeftOut => None,
+            PushVerdict::Duplicate(_) | PushVerdict::Elsewhere(..) | PushVerdict::LeftOut => None,
         };
         let first = self.model.jobs.iter().find(|job| job.call.repetition == call.repetition);
         check!(
-            stored == first.map(|job| job.message_id),
+            stored.zip(Some(&partition)) == first.map(|job| (job.message_id, &job.partition)),
             "{call:?} got {verdict:?} after {first:?}"
         );
         self.model
