@@ -6,7 +6,8 @@
 //! record = first offset u64 | created us i64 | messages u32 | codec u8 | length u32 | frames
 //! ```
 //!
-//! The own key `unorderedPartitions` lists the IDs of the claims whose jobs are unordered.
+//! The own key `unorderedPartitions` lists the IDs of the partitions whose jobs are unordered. A line
+//! can have several claims.
 //!
 //! The frames are handed on as slices of what was read from the log: nothing is copied.
 

@@ -98,7 +98,7 @@ routes! {
 /// - Each part needs its own grant, and a refused part does not affect the others. **Check `status` in each element.**
 /// - No part waits for messages, or for room in the node's budget for responses.
 /// - The parts share the 8 MiB of one pop's response. Each can still receive one message of any size.
-/// - The header `x-queen-unordered` applies to all parts.
+/// - The headers `x-queen-unordered` and `Queen-Separate-Jobs` apply to all parts.
 /// - If the whole request gets 503 or no response, any part may have taken effect. Then
 ///   [release the pop key](worker-reference.md#lost-responses) of each, and repeat the acks without a `query`.
 #[utoipa::path(

@@ -28,6 +28,7 @@ routes! {
 /// Extends the lease on every partition of a pop to `seconds` from now. An empty body means 60 seconds.
 ///
 /// A seek or an erasure can take single partitions away. Stop working on those that are missing from `held`.
+/// That list has each [separate job](worker-reference.md#several-jobs-of-a-line) of a line, with its `offset`.
 #[utoipa::path(
     post, path = "/api/v1/lease/{lease}/extend", tag = "messages", operation_id = "Extend",
     request_body = Option<ExtendRequest>,
@@ -49,9 +50,10 @@ async fn extend(call: &Call<'_>, lease: String, body: &[u8]) -> Handled {
         partition: partition.to_string(),
         offset: offset.0,
     };
-    let named = |(id, partition, _): (PartitionId, Arc<str>, Option<Offset>)| HeldPartition {
+    let named = |(id, partition, job): (PartitionId, Arc<str>, Option<Offset>)| HeldPartition {
         partition_id: Digits(id.0),
         partition: partition.to_string(),
+        offset: job.map(|offset| offset.0),
     };
     let expires = extended.expires.filter(|_| extended.renewed > 0);
     wire::ok(&ExtendResponse {
@@ -93,6 +95,10 @@ pub(crate) struct ExtendResponse {
 pub(crate) struct HeldPartition {
     partition_id: Digits,
     partition: String,
+    /// For a job of a line that is leased on its own.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    offset: Option<u64>,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -127,20 +133,21 @@ pub(crate) struct ExtendRequest {
 async fn release(call: &Call<'_>, lease: String, body: &[u8]) -> Handled {
     let started =
         if read::is_empty(body) { None } else { read::body::<ReleaseRequest>(body)?.started };
-    release_selected(call, &lease, None, started).await
+    release_selected(call, &lease, None, BTreeSet::new(), started).await
 }
 
 #[derive(Deserialize, ToSchema)]
 #[serde(expecting = "an object with \"started\"")]
 pub(crate) struct ReleaseRequest {
     /// For each partition in which processing was interrupted, the last message that had started.
-    #[schema(value_type = Option<Vec<StartedMessage>>, max_items = 10000)]
-    started: Option<List<StartedMessage, PARTITIONS_MAX>>,
+    /// Of the separate jobs of a line, each one that was interrupted.
+    #[schema(value_type = Option<Vec<LeasedMessage>>, max_items = 10000)]
+    started: Option<List<LeasedMessage, PARTITIONS_MAX>>,
 }
 
 #[derive(Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", expecting = "an object with \"partitionId\" and \"offset\"")]
-pub(crate) struct StartedMessage {
+pub(crate) struct LeasedMessage {
     #[schema(value_type = Digits)]
     partition_id: String,
     offset: u64,
@@ -152,22 +159,41 @@ pub(crate) struct StartedMessage {
 /// Use it to return a job that has not started, or when the consumer stops while it cannot end a job in one of those.
 /// The released partitions are delivered before the others that wait. `started` is as in the release of a whole lease.
 ///
+/// `jobs` releases single [jobs of a line](worker-reference.md#several-jobs-of-a-line), and the lease keeps the line's other jobs.
+/// The body needs `partitionIds`, `jobs` or both.
+///
 /// Partitions that the token may not consume are not released.
 #[utoipa::path(
     post, path = "/api/v1/lease/{lease}/release-partitions", tag = "messages", operation_id = "ReleasePartitions",
     request_body = ReleasePartitionsRequest,
     responses(
-        (status = 200, body = ReleaseResponse, description = "`released` counts the listed partitions that the lease still had"),
+        (status = 200, body = ReleaseResponse, description = "`released` counts the listed partitions and jobs that the lease still had"),
         (status = 400, body = ErrorResponse, description = "Invalid request"),
     ),
 )]
 async fn release_partitions(call: &Call<'_>, lease: String, body: &[u8]) -> Handled {
-    let ReleasePartitionsRequest { partition_ids, started } = read::body(body)?;
-    if partition_ids.is_too_long {
+    let ReleasePartitionsRequest { partition_ids, jobs, started } = read::body(body)?;
+    if partition_ids.is_none() && jobs.is_none() {
+        return Err(ApiError::bad_request("partitionIds or jobs is required"));
+    }
+    if partition_ids.as_ref().is_some_and(|list| list.is_too_long) {
         return Err(ApiError::too_many("partitionIds", PARTITIONS_MAX));
     }
-    let partitions = partition_ids.items.iter().map(|id| partition_id(id));
-    release_selected(call, &lease, Some(partitions.collect::<Result<_, _>>()?), started).await
+    let ids = partition_ids.iter().flat_map(|list| &list.items);
+    let partitions = ids.map(|id| partition_id(id)).collect::<Result<_, _>>()?;
+    release_selected(call, &lease, Some(partitions), places("jobs", jobs.as_ref())?, started).await
+}
+
+/// The partition and the offset of each message in a field of the request.
+fn places(
+    field: &str,
+    list: Option<&List<LeasedMessage, PARTITIONS_MAX>>,
+) -> Result<BTreeSet<(PartitionId, Offset)>, ApiError> {
+    if list.is_some_and(|list| list.is_too_long) {
+        return Err(ApiError::too_many(field, PARTITIONS_MAX));
+    }
+    let messages = list.into_iter().flat_map(|list| &list.items);
+    messages.map(|it| Ok((partition_id(&it.partition_id)?, Offset(it.offset)))).collect()
 }
 
 fn partition_id(text: &str) -> Result<PartitionId, ApiError> {
@@ -177,33 +203,33 @@ fn partition_id(text: &str) -> Result<PartitionId, ApiError> {
 }
 
 #[derive(Deserialize, ToSchema)]
-#[serde(rename_all = "camelCase", expecting = "an object with \"partitionIds\"")]
+#[serde(rename_all = "camelCase", expecting = "an object with \"partitionIds\" or \"jobs\"")]
 pub(crate) struct ReleasePartitionsRequest {
     /// The `partitionId` of each, as the pop returned it.
-    #[schema(value_type = Vec<Digits>, max_items = 10000)]
-    partition_ids: List<String, PARTITIONS_MAX>,
+    #[schema(value_type = Option<Vec<Digits>>, max_items = 10000)]
+    partition_ids: Option<List<String, PARTITIONS_MAX>>,
+    /// Jobs of lines, which the pop has taken separately.
+    #[schema(value_type = Option<Vec<LeasedMessage>>, max_items = 10000)]
+    jobs: Option<List<LeasedMessage, PARTITIONS_MAX>>,
     /// For each partition in which processing was interrupted, the last message that had started.
-    #[schema(value_type = Option<Vec<StartedMessage>>, max_items = 10000)]
-    started: Option<List<StartedMessage, PARTITIONS_MAX>>,
+    /// Of the separate jobs of a line, each one that was interrupted.
+    #[schema(value_type = Option<Vec<LeasedMessage>>, max_items = 10000)]
+    started: Option<List<LeasedMessage, PARTITIONS_MAX>>,
 }
 
 async fn release_selected(
     call: &Call<'_>,
     lease: &str,
     partitions: Option<BTreeSet<PartitionId>>,
-    started: Option<List<StartedMessage, PARTITIONS_MAX>>,
+    jobs: BTreeSet<(PartitionId, Offset)>,
+    started: Option<List<LeasedMessage, PARTITIONS_MAX>>,
 ) -> Handled {
-    if started.as_ref().is_some_and(|list| list.is_too_long) {
-        return Err(ApiError::too_many("started", PARTITIONS_MAX));
-    }
-    let started = started.iter().flat_map(|list| &list.items);
-    let started = started
-        .map(|message| Ok((partition_id(&message.partition_id)?, Offset(message.offset))))
-        .collect::<Result<_, ApiError>>()?;
+    let started = places("started", started.as_ref())?;
     let released = match Uuid::parse(lease) {
         Some(id) => {
             let mut request = LeaseRelease::new(call.tenant, id);
             request.partitions = partitions;
+            request.jobs = jobs;
             request.started = started;
             call.api()?.release_lease(request, call.deadline()).await?
         }
@@ -215,6 +241,6 @@ async fn release_selected(
 #[derive(Serialize, ToSchema)]
 pub(crate) struct ReleaseResponse {
     pub(super) success: bool,
-    /// The number of partitions.
+    /// The number of partitions. Each separate job of a line counts as one.
     pub(super) released: u32,
 }

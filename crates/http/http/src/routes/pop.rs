@@ -32,6 +32,7 @@ const MESSAGE_BYTES: usize = 330;
 
 /// It is a header because released brokers warn about an unknown parameter.
 static UNORDERED: HeaderName = HeaderName::from_static("x-queen-unordered");
+static SEPARATE_JOBS: HeaderName = HeaderName::from_static("queen-separate-jobs");
 static SPARE_LEASES: HeaderName = HeaderName::from_static("queen-spare-leases");
 static CHECK_GROUP: HeaderName = HeaderName::from_static("queen-check-group");
 static ACK_MAY_WAIT: HeaderName = HeaderName::from_static("queen-ack-may-wait");
@@ -79,6 +80,8 @@ routes! {
 /// - With the header `Queen-Check-Group: true`, a pop does not create a group that looks like [a misspelling](workers.md#a-misspelt-group).
 /// - With the header `x-queen-unordered: true`, any request that pops can take
 ///   [unordered jobs](unordered.md) of a partition in which others are leased.
+/// - With the header `Queen-Separate-Jobs: true`, any request that pops can take
+///   [several jobs of a line](worker-reference.md#several-jobs-of-a-line). Each counts as one of `partitions`, and needs its own ack.
 /// - The header `Queen-Poll-Id` lets another request [end the poll](worker-reference.md#ending-a-long-poll).
 /// - With the header `Queen-Pop-Key`, any request that pops can be
 ///   [released after a lost response](worker-reference.md#lost-responses).
@@ -138,6 +141,8 @@ pub(super) struct Consumer<'a> {
     pub(super) key: Option<&'a [u8]>,
     /// It takes partitions in which other leases hold jobs.
     pub(super) shares_partitions: bool,
+    /// It settles each job of a line on its own.
+    pub(super) separates_jobs: bool,
     /// It can hold spare leases.
     pub(super) takes_spares: bool,
     /// The ack before its pop may wait for another request's sync.
@@ -160,8 +165,12 @@ impl<'a> Consumer<'a> {
 
     /// Reads only the headers that apply to every part of a request.
     pub(super) fn of_all_parts(call: &Call<'a>) -> Result<Self, ApiError> {
-        let shares_partitions = is_set(call, &UNORDERED)?;
-        Ok(Self { name: holder::name(call), shares_partitions, ..Self::default() })
+        Ok(Self {
+            name: holder::name(call),
+            shares_partitions: is_set(call, &UNORDERED)?,
+            separates_jobs: is_set(call, &SEPARATE_JOBS)?,
+            ..Self::default()
+        })
     }
 }
 
@@ -183,6 +192,7 @@ pub(super) fn complete(
     request.per_partition = per_partition(&call.query)?;
     request.is_default_start = request.subscribe == Subscribe::New && !names_start(&call.query);
     request.shares_partitions = consumer.shares_partitions;
+    request.separates_jobs = consumer.separates_jobs;
     request.takes_spares = consumer.takes_spares;
     request.may_wait = consumer.may_wait && request.follows_write;
     request.checks_group = consumer.checks_group;
@@ -530,10 +540,16 @@ fn render(queue: &str, group: &str, answer: &PopAnswer, policy: Policy) -> Json 
     for claim in &answer.claims {
         render_claim(&mut json, claim, (answer, group), &mut fields);
     }
-    json.raw("]").field("partitionsClaimed").u64(wide(answer.claims.len()));
+    json.raw("]").field("partitionsClaimed").u64(wide(partition_count(answer)));
     own_keys(&mut json, answer, policy);
     json.raw("}");
     json
+}
+
+/// Only an unordered partition can have several claims.
+fn partition_count(answer: &PopAnswer) -> usize {
+    let ordered = answer.claims.iter().filter(|it| !answer.unordered.contains(&it.partition_id));
+    ordered.count() + answer.unordered.len()
 }
 
 /// Where the response already has fields that the messages of several partitions share. They are copied from there.

@@ -190,7 +190,10 @@ impl Broker {
         let mut unordered = Vec::new();
         for claim in granted.as_ref().map_or(&[][..], |granted| &granted.claims) {
             let partition = (claim.partition, &*claim.name);
-            if queen_views::is_unordered(&self.shared.data.views, group, partition) {
+            // A line can have several claims.
+            if !unordered.contains(&claim.partition)
+                && queen_views::is_unordered(&self.shared.data.views, group, partition)
+            {
                 unordered.push(claim.partition);
             }
         }
