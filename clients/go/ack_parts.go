@@ -3,6 +3,7 @@ package queen
 import (
 	"context"
 	"net/http"
+	"slices"
 	"time"
 )
 
@@ -34,6 +35,9 @@ func (t *transport) sendParts(parts []*ackPart) *Error {
 		bodies[index] = it.begin()
 		call.hasPops, timeout = call.hasPops || it.pop.partitions > 0, min(timeout, it.worker.attemptTimeout(0))
 	}
+	// The header applies to every pop, and a batch must not be separated.
+	popsBatches := func(it *ackPart) bool { return it.pop.partitions > 0 && !it.worker.separatesJobs() }
+	call.separatesJobs = call.hasPops && !slices.ContainsFunc(parts, popsBatches)
 	var responses []partResponse
 	call.body = list(`{"parts":[`, bodies, "]}")
 	call.accept = func(text []byte) bool {

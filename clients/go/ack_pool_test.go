@@ -110,12 +110,26 @@ func TestTheAcksOfSeveralWorkersShareARequest(t *testing.T) {
 	if len(seen) != 1 || len(r.seen("/ack/")) != 3 || seen[0].Header.Get("X-Queen-Unordered") != "true" {
 		t.Fatalf("%d of %d requests are shared, or the header is missing", len(seen), len(r.seen("/ack/")))
 	}
+	if seen[0].Header.Get("Queen-Separate-Jobs") != "true" {
+		t.Error("the pops do not separate jobs")
+	}
 	parts := seen[0].parts()
 	if parts[0].PopKey == parts[1].PopKey || !parts[0].SpareLeases || parts[1].SpareLeases || parts[2] != (sentPart{Queue: stopping.queue}) {
 		t.Errorf("the parts are %+v", parts)
 	}
 	if r.hasLogged("queen:") {
 		t.Errorf("the log is:\n%s", &r.log)
+	}
+}
+
+func TestASharedRequestWithABatchSeparatesNoJobs(t *testing.T) {
+	r := newRelay(t, queen.Options{})
+	a, b := r.join("a", queen.WorkerOptions{}), r.join("b", queen.WorkerOptions{Prefetch: 2})
+	r.ackTogether(a, b)
+	a.expectJob(1)
+	b.expectJob(1)
+	if seen := r.seen(ackParts); len(seen) != 1 || seen[0].Header.Get("Queen-Separate-Jobs") != "" {
+		t.Errorf("the shared requests are %+v", seen)
 	}
 }
 

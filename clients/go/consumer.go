@@ -12,7 +12,7 @@ import (
 
 const reportInterval = time.Minute
 
-// consumer is one run of a worker. One goroutine polls, and each lease and each leased partition has another.
+// consumer is one run of a worker. One goroutine polls, and each lease and each lane has another.
 type consumer struct {
 	*Worker
 	transport *transport
@@ -208,7 +208,10 @@ func (c *consumer) queryFor(slots int) string {
 	return fmt.Sprintf("%s&partitions=%d&batch=%d", c.popQuery, slots, min(slots*c.options.Prefetch, popMessagesMax))
 }
 
-// endPop starts a lane for each partition of a response, which may be nil.
+// separatesJobs reports whether each unordered job of the worker's pops is a lane of its own (rule W34).
+func (c *consumer) separatesJobs() bool { return c.options.Prefetch == 1 }
+
+// endPop starts the lanes of a response, which may be nil.
 func (c *consumer) endPop(p pop, response *popped, sentAt time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -237,9 +240,12 @@ func (c *consumer) endPop(p pop, response *popped, sentAt time.Time) {
 	lease.startWithinMs = response.StartWithinMs
 	byID := make(map[string]*lane, min(len(response.Messages), popPartitionsMax))
 	for _, message := range response.Messages {
-		if byID[message.PartitionID] == nil {
-			byID[message.PartitionID] = lease.addLane(message.PartitionID, message.Partition)
-			byID[message.PartitionID].isUnordered = message.Unordered
+		if earlier := byID[message.PartitionID]; earlier == nil || (message.Unordered && c.separatesJobs()) {
+			added := lease.addLane(message.PartitionID, message.Partition)
+			if added.isUnordered = message.Unordered; earlier != nil {
+				earlier.isSeparate, added.isSeparate = true, true
+			}
+			byID[message.PartitionID] = added
 		} else if !c.isBatch && !c.options.PipelineAcks {
 			// The count is that of the first message, which this one has waited for (rule W22).
 			message.Attempt = 1

@@ -122,7 +122,7 @@ func runKinds(ctx context.Context, t *testing.T, client *queen.Client, options q
 
 func storedIn(ctx context.Context, t *testing.T, client *queen.Client, queue string) (payloads []string) {
 	var popped struct{ Messages []struct{ Data string } }
-	path := fmt.Sprintf("/api/v1/pop/queue/%s?consumerGroup=%d&subscriptionMode=all&batch=1000&partitions=64", queue, time.Now().UnixNano())
+	path := fmt.Sprintf("/api/v1/pop/queue/%s?consumerGroup=%d&subscriptionMode=all&batch=1000&perPartition=1000&partitions=64", queue, time.Now().UnixNano())
 	ok(t, client.Do(ctx, "GET", path, nil, &popped))
 	for _, message := range popped.Messages {
 		payloads = append(payloads, message.Data)

@@ -21,13 +21,15 @@ const (
 	flushDelay = 250 * time.Millisecond
 )
 
-// lane runs the messages of one partition under one lease, in order.
+// lane runs the messages of one partition under one lease, in order, or one separate job of a line.
 type lane struct {
 	*lease
 	partitionID, partition string
 	// first and last are the offsets that the pop delivered.
 	first, last uint64
 	isUnordered bool
+	// isSeparate tells that its lease has other jobs of its line, each in a lane of its own (rule W34).
+	isSeparate bool
 	// jobs has the messages that are not settled.
 	jobs   []*Delivery
 	ctx    context.Context
@@ -118,7 +120,7 @@ func (l *lane) leave() {
 	l.flush()
 	// A partition that was taken from a live lease has nothing to release.
 	if len(l.jobs) > 0 && (l.ctx.Err() == nil || l.lease.ctx.Err() != nil || context.Cause(l.ctx) == ErrStopTimeout) {
-		l.addLeftover(l.partitionID)
+		l.addLeftover(l)
 	}
 	l.vacate()
 }
@@ -212,7 +214,7 @@ func (l *lane) settle(batch []*Delivery, added writes, err error) bool {
 	case l.ctx.Err() != nil && (err != nil || len(batch) > 1):
 		// The handler of a cancelled batch may have returned before its last job.
 		l.note("the job was cancelled, and is returned to the broker", first, context.Cause(l.ctx))
-		l.addStarted(startedJob{l.partitionID, batch[len(batch)-1].Offset})
+		l.addStarted(leasedJob{l.partitionID, batch[len(batch)-1].Offset})
 		return false
 	case err != nil && first.noRoom.Load() != nil && outermost(err) == nil:
 		l.flush()

@@ -34,10 +34,10 @@ type lease struct {
 	sentAt time.Time
 	// renewed is closed at the next renewal.
 	renewed chan struct{}
-	// leftovers has the IDs of the partitions that wait for a release.
-	leftovers []string
+	// leftovers has the lanes that wait for a release.
+	leftovers []*lane
 	// started has the jobs whose handlers were cancelled (rule W33).
-	started []startedJob
+	started []leasedJob
 	// releasing is held during the release of some partitions.
 	releasing sync.Mutex
 }
@@ -49,7 +49,17 @@ type renewal struct {
 		PartitionID string
 		Offset      uint64
 	}
-	Held []struct{ PartitionID string }
+	Held []heldPart
+}
+
+// heldPart is a partition under a lease, or with an Offset one job of a line.
+type heldPart struct {
+	PartitionID string
+	Offset      *uint64
+}
+
+func (l *lane) isIn(held heldPart) bool {
+	return held.PartitionID == l.partitionID && (!l.isSeparate || held.Offset == nil || *held.Offset == l.first)
 }
 
 func (c *consumer) newLease(id string, sentAt time.Time) *lease {
@@ -163,7 +173,7 @@ func (l *lease) apply(response renewal, sentAt time.Time) bool {
 				lane.withdraw(message.Offset)
 			}
 		}
-		if !slices.Contains(response.Held, struct{ PartitionID string }{lane.partitionID}) {
+		if !slices.ContainsFunc(response.Held, lane.isIn) {
 			lane.cancel(ErrLeaseLost)
 		}
 	}

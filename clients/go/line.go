@@ -195,7 +195,7 @@ func sendAndPop[T any](c *consumer, tickets []*ticket, plainPath, popRoute strin
 		var response writeAndPop[T]
 		var sent reply
 		key := newID()
-		call := request{path: c.popPath(popRoute, next.partitions), body: body, popKey: func() string { return key }}
+		call := request{path: c.popPath(popRoute, next.partitions), body: body, popKey: func() string { return key }, separatesJobs: c.separatesJobs()}
 		call.takesSpares, call.mayWait, call.needsPermit = !c.options.NoSpareLeases, next.mayWait, tickets[0].isAlone
 		sent, err = c.attempt(call, tickets[0].timeout, into(&response, func() bool { return isComplete(&response.Result) }))
 		response.endPop(c, next, key, sent.sentAt, err)

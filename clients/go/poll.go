@@ -85,8 +85,9 @@ func (c *consumer) poll(slots int) {
 		onSend:  func(ctx context.Context) context.Context { return p.latest.Load().begin(ctx) },
 		failed:  p.failed,
 
-		takesSpares: !c.options.NoSpareLeases,
-		checksGroup: c.options.startsNamed() == 0,
+		separatesJobs: c.separatesJobs(),
+		takesSpares:   !c.options.NoSpareLeases,
+		checksGroup:   c.options.startsNamed() == 0,
 	})
 	p.isAnswered.Store(err == nil)
 	if p.cancel(); !disarm() {

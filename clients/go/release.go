@@ -5,24 +5,25 @@ import "time"
 // releaseAfter is how long a partition waits for the release of its whole lease, before it is released alone (rule W26).
 const releaseAfter = time.Second
 
-// startedJob is the last job that a cancelled handler was given.
-type startedJob struct {
+// leasedJob names a job in a release.
+type leasedJob struct {
 	PartitionID string `json:"partitionId"`
 	Offset      uint64 `json:"offset"`
 }
 
-func (l *lease) addStarted(job startedJob) {
+// addStarted records the last job that a cancelled handler was given.
+func (l *lease) addStarted(job leasedJob) {
 	l.state.Lock()
 	defer l.state.Unlock()
 	l.started = append(l.started, job)
 }
 
 // addLeftover records that a lane has ended with messages that the broker may still hold.
-func (l *lease) addLeftover(partitionID string) {
+func (l *lease) addLeftover(ended *lane) {
 	l.hasLeftovers.Store(true)
 	l.state.Lock()
 	defer l.state.Unlock()
-	if l.leftovers = append(l.leftovers, partitionID); len(l.leftovers) == 1 {
+	if l.leftovers = append(l.leftovers, ended); len(l.leftovers) == 1 {
 		go func() {
 			if sleep(l.ctx, releaseAfter) {
 				l.releasePartitions()
@@ -31,10 +32,10 @@ func (l *lease) addLeftover(partitionID string) {
 	}
 }
 
-// releaseSpare returns the partition of a lane that has got no slot. The lease's other lanes continue.
+// releaseSpare returns the messages of a lane that has got no slot. The lease's other lanes continue.
 func (l *lane) releaseSpare() {
 	l.state.Lock()
-	l.leftovers, l.jobs = append(l.leftovers, l.partitionID), nil
+	l.leftovers, l.jobs = append(l.leftovers, l), nil
 	l.state.Unlock()
 	l.releasePartitions()
 }
@@ -51,13 +52,13 @@ func (l *lease) releasePartitions() {
 	l.releasing.Lock()
 	defer l.releasing.Unlock()
 	l.state.Lock()
-	partitionIDs := l.leftovers
+	lanes := l.leftovers
 	l.leftovers = nil
 	l.state.Unlock()
-	if len(partitionIDs) == 0 {
+	if len(lanes) == 0 {
 		return
 	}
-	call := l.releaseCall("release-partitions", partitionIDs)
+	call := l.releaseCall("release-partitions", lanes)
 	call.isAside = true
 	if _, err := l.transport.call(l.requests, call); err != nil {
 		l.hasLeftovers.Store(true)
@@ -65,17 +66,27 @@ func (l *lease) releasePartitions() {
 	}
 }
 
-func (l *lease) releaseCall(action string, partitionIDs []string) request {
+func (l *lease) releaseCall(action string, lanes []*lane) request {
 	var response struct{ Released *int }
 	call := renewalLimits(l.transport, l.options.Lease)
 	call.path, call.failed = "/api/v1/lease/"+segment(l.id)+"/"+action, l.report
 	call.deadline = time.Now().Add(min(max(time.Until(l.expiry()), lastAttempt), l.transport.Deadline))
+	var body struct {
+		PartitionIDs []string    `json:"partitionIds,omitempty"`
+		Jobs         []leasedJob `json:"jobs,omitempty"`
+		Started      []leasedJob `json:"started,omitempty"`
+	}
+	for _, it := range lanes {
+		if it.isSeparate {
+			body.Jobs = append(body.Jobs, leasedJob{it.partitionID, it.first})
+		} else {
+			body.PartitionIDs = append(body.PartitionIDs, it.partitionID)
+		}
+	}
 	l.state.Lock()
 	defer l.state.Unlock()
-	call.body = mustEncode(struct {
-		PartitionIDs []string     `json:"partitionIds,omitempty"`
-		Started      []startedJob `json:"started,omitempty"`
-	}{partitionIDs, l.started})
+	body.Started = l.started
+	call.body = mustEncode(body)
 	call.accept = into(&response, func() bool { return response.Released != nil })
 	return call
 }

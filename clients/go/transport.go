@@ -75,6 +75,8 @@ type request struct {
 	popKey func() string
 	// hasPops is set instead if the pops and their keys are in the body.
 	hasPops bool
+	// separatesJobs lets the pops take several jobs of a line (rule W34).
+	separatesJobs bool
 	// takesSpares and mayWait are headers of such a pop (rules W27 and W28).
 	takesSpares, mayWait bool
 	// checksGroup refuses to create a group that looks misspelt (rule W29).
@@ -491,6 +493,9 @@ func (t *transport) exchange(ctx context.Context, index int, r request, token *t
 	}
 	if r.popKey != nil || r.hasPops {
 		call.Header["X-Queen-Unordered"] = []string{"true"}
+	}
+	if r.separatesJobs {
+		call.Header["Queen-Separate-Jobs"] = []string{"true"}
 	}
 	if r.takesSpares {
 		call.Header["Queen-Spare-Leases"] = []string{"true"}

@@ -99,7 +99,8 @@ class Proxy:
                 self.seen.append(Seen(path, headers, body, time.monotonic()))
 
                 def forward(method=method, path=path, body=body, headers=headers):
-                    passed = {name: headers[name] for name in ("queen-item-errors", "queen-pop-key") if name in headers}
+                    names = ("queen-item-errors", "queen-pop-key", "queen-separate-jobs")
+                    passed = {name: headers[name] for name in names if name in headers}
                     return self.upstream.request(method, path, content=body, headers=passed)
 
                 response = await self.hook(self.seen[-1], forward)

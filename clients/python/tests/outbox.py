@@ -415,7 +415,7 @@ async def test_a_job_whose_key_asks_for_no_order_is_sent(rig, url):
         rig.database.execute(insert, [rig.queue, key])
     rig.start(url)
     await rig.drained()
-    assert sorted(name.rstrip("0123456789") for name in await rig.arrived()) == ["acme/spread-", "spread-"]
+    assert sorted(await rig.arrived()) == ["acme/spread-normal-bill", "spread-normal-bill"]
 
 
 async def test_numbers_keep_their_digits(rig, proxy):

@@ -108,7 +108,7 @@ async def test_the_acks_of_several_workers_share_a_request(together, proxy, capl
         (shared,) = proxy.requests(PARTS)
         first, second, third = shared.json["parts"]
         assert first["popKey"] != second["popKey"] and list(third) == ["queue", "body"]
-        assert shared.headers["x-queen-unordered"] == "true"
+        assert shared.headers["x-queen-unordered"] == shared.headers["queen-separate-jobs"] == "true"
         assert len(proxy.requests("ack")) == 3 and not logged(caplog)
 
 

@@ -2,7 +2,7 @@
 
 import type { QueenError } from "./errors.js";
 import { Payloads } from "./job.js";
-import { type Pop, POP_HEADERS, type Source } from "./pop.js";
+import { type Pop, POP_HEADERS, SEPARATING, type Source } from "./pop.js";
 import { type Call, failureOf, isObject, listOf, type Transport, unavailable } from "./transport.js";
 
 /** The API's limit for one request. */
@@ -27,6 +27,8 @@ export class AckParts {
   readonly #entries: Entry[] = [];
   #length = 0;
   #ackCount = 0;
+  /** They apply to every pop, and a batch must not be separated. */
+  #headers: Record<string, string> = SEPARATING;
 
   constructor(transport: Transport) {
     this.#transport = transport;
@@ -43,6 +45,7 @@ export class AckParts {
     const text = `${JSON.stringify({ queue, popKey, ...pop?.partFields }).slice(0, -1)},"body":${call.body}}`;
     this.#length += text.length;
     this.#ackCount += ackCount;
+    if (pop?.headers === POP_HEADERS) this.#headers = POP_HEADERS;
     return new Promise((resolve, reject) => this.#entries.push({ call, text, popKey, resolve: resolve as Entry["resolve"], reject }));
   }
 
@@ -57,7 +60,7 @@ export class AckParts {
       const { body, text, sentAt } = await this.#transport.send<Element[]>({
         path: "/api/v1/ack/parts",
         body: `{"parts":[${this.#entries.map(({ text }) => text).join(",")}]}`,
-        headers: POP_HEADERS,
+        headers: this.#headers,
         accepts: listOf(calls.length, "status"),
         repeat: "never",
         deadline: () => Math.min(...calls.map(({ deadline }) => deadline?.() ?? Infinity)),

@@ -33,7 +33,6 @@ export interface Popped {
   suspect?: boolean;
   spareLeases?: boolean;
   startWithinMs?: number;
-  partitionsClaimed?: number;
 }
 
 export function isPopped(body: unknown): boolean {

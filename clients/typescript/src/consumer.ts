@@ -61,6 +61,8 @@ export interface Plan {
   target: string;
   concurrency: number;
   prefetch: number;
+  /** Whether each unordered job of a pop is a lane of its own (rule W34). */
+  separatesJobs: boolean;
   isBatch: boolean;
   pipelineAcks: boolean;
   spareLeases: boolean;
@@ -216,7 +218,7 @@ export class Consumer<T> implements Owner {
 
   #pop(partitions: number, replaced: Lane[], mayWait: boolean): Pop {
     const target = `${this.#plan.target}&partitions=${partitions}&batch=${Math.min(partitions * this.#plan.prefetch, POP_MESSAGES_MAX)}`;
-    return new Pop(this.#slots, target, partitions, replaced, mayWait);
+    return new Pop(this.#slots, target, partitions, replaced, { mayWait, separatesJobs: this.#plan.separatesJobs });
   }
 
   #fail(error: Error): void {
@@ -322,13 +324,15 @@ export class Consumer<T> implements Owner {
       const advice = "stop its consumers before you create it again with its filter, which can repeat or skip messages";
       this.#fail(new ConflictError(`the group has no filter, because it was deleted: ${advice}`));
     }
-    const [lease, lanes] = [new Lease(leaseId, this.#plan.leaseMs, requestedAt), new Map<string, Lane>()];
+    const [lease, latest] = [new Lease(leaseId, this.#plan.leaseMs, requestedAt), new Map<string, Lane>()];
     if (startWithinMs !== undefined) lease.startBy = now() + startWithinMs;
     for (let index = 0; index < messages.length; index++) {
       const message = messages[index]!;
-      let lane = lanes.get(message.partition);
-      if (!lane) {
-        lanes.set(message.partition, (lane = new Lane(lease, message.partition)));
+      const earlier = latest.get(message.partition);
+      const lane = earlier && !(message.unordered && this.#plan.separatesJobs) ? earlier : new Lane(lease, message.partition);
+      if (lane !== earlier) {
+        if (earlier) earlier.isSeparate = lane.isSeparate = true;
+        latest.set(message.partition, lane);
         lease.lanes.add(lane);
       }
       // It could have started only after the ack of the one before it (rule W22).
@@ -336,15 +340,16 @@ export class Consumer<T> implements Owner {
       message.source = { payloads: source.payloads, index: source.index + index };
       lane.messages.push(message);
     }
+    const lanes = [...lease.lanes];
     this.#leases.add(lease);
     this.#reserve?.add(lease);
-    this.#laneCount += lanes.size;
+    this.#laneCount += lanes.length;
     // They are released, so that they do not share the suspect's fate.
     if (this.#suspect) lease.end("a suspect runs alone");
-    else if (suspect) this.#suspect = { lane: [...lanes.values()][0]!, isStarted: false };
+    else if (suspect) this.#suspect = { lane: lanes[0]!, isStarted: false };
     this.#slots.allowSpares(spareLeases && !this.#suspect && this.#stoppedAt === undefined);
     for (const lane of replaced) this.#slots.retire(lane);
-    for (const lane of lanes.values()) {
+    for (const lane of lanes) {
       if (!this.#slots.add(lane, lane === this.#suspect?.lane)) lane.predecessors += 1;
       const others = this.#lanes.get(lane.partition) ?? [];
       for (const previous of others) {
@@ -355,9 +360,10 @@ export class Consumer<T> implements Owner {
         lane.predecessors += 1;
         previous.cancel("its partition was leased again");
       }
-      this.#lanes.set(lane.partition, [...others, lane]);
+      others.push(lane);
+      this.#lanes.set(lane.partition, others);
     }
-    const ready = [...lanes.values()].filter((lane) => lane.predecessors === 0);
+    const ready = lanes.filter((lane) => lane.predecessors === 0);
     // Before any handler can block the event loop.
     this.#slots.added();
     for (const lane of ready) this.#advance(lane);
@@ -371,7 +377,7 @@ export class Consumer<T> implements Owner {
   /** The other lanes of their leases continue. */
   #releaseSpares(lanes: Lane[]): void {
     for (const lease of new Set(lanes.map((lane) => lane.lease))) {
-      void this.#release(lease, lanes.filter((lane) => lane.lease === lease).map((lane) => lane.messages[0]!.partitionId));
+      void this.#release(lease, lanes.filter((lane) => lane.lease === lease));
     }
     for (const lane of lanes) {
       lane.next = lane.messages.length;
@@ -602,7 +608,7 @@ export class Consumer<T> implements Owner {
     if (others.length === 0) this.#lanes.delete(lane.partition);
     if (this.#suspect?.lane === lane) this.#suspect = undefined;
     lease.lanes.delete(lane);
-    if (lane.next < lane.messages.length) lease.addLeftover(lane.messages[0]!.partitionId);
+    if (lane.next < lane.messages.length) lease.addLeftover(lane);
     if (lease.lanes.size === 0) {
       lease.end("its lease has ended");
       this.#leases.delete(lease);
@@ -614,13 +620,13 @@ export class Consumer<T> implements Owner {
   }
 
   #releaseDue(lease: Lease, time: number): void {
-    const partitionIds = lease.takeDueLeftovers(time);
-    if (partitionIds) void this.#release(lease, partitionIds);
+    const lanes = lease.takeDueLeftovers(time);
+    if (lanes) void this.#release(lease, lanes);
   }
 
-  async #release(lease: Lease, partitionIds?: string[]): Promise<void> {
+  async #release(lease: Lease, lanes?: Lane[]): Promise<void> {
     this.#releases += 1;
-    await lease.release(this.#transport, this.attemptFailed, this.signal, partitionIds);
+    await lease.release(this.#transport, this.attemptFailed, this.signal, lanes);
     this.#releases -= 1;
     this.#changed();
   }

@@ -25,14 +25,17 @@ export interface Place {
 /** The response to a renewal. It has no `held` if the lease has ended. */
 export interface Renewal {
   cancelled?: Place[];
-  held?: { partition: string }[];
+  /** A separate job of a line has its offset. */
+  held?: { partition: string; offset?: number }[];
 }
 
-/** The messages of one partition under one lease. */
+/** The messages of one partition under one lease, or one separate job of a line. */
 export class Lane {
   readonly lease: Lease;
   readonly partition: string;
   readonly messages: Message[] = [];
+  /** Whether its lease has other jobs of its line, each in a lane of its own (rule W34). */
+  isSeparate = false;
   /** The index of the first message that is not settled. */
   next = 0;
   running: Delivery | undefined;
@@ -74,6 +77,11 @@ export class Lane {
     return areOrdered || (own[0]!.offset <= others.at(-1)!.offset && others[0]!.offset <= own.at(-1)!.offset);
   }
 
+  /** Whether an element of a renewal's `held` covers it. */
+  isIn({ partition, offset }: { partition: string; offset?: number }): boolean {
+    return partition === this.partition && (!this.isSeparate || offset === undefined || offset === this.messages[0]!.offset);
+  }
+
   cancel(reason: string, cause: CancelCause = "leaseLost"): void {
     this.cancellation ??= reason;
     this.running?.abort(new DOMException(`the job was cancelled, because ${reason}`, "AbortError"), cause);
@@ -94,6 +102,13 @@ export class Lane {
   }
 }
 
+/** The fields with which a release names these lanes. A broker of 0.9.0 has no separate jobs, and would warn about `jobs`. */
+function selectionOf(lanes: Lane[]): object {
+  const partitionIds = lanes.filter((lane) => !lane.isSeparate).map((lane) => lane.messages[0]!.partitionId);
+  const jobs = lanes.flatMap((lane) => (lane.isSeparate ? lane.messages : [])).map(({ partitionId, offset }) => ({ partitionId, offset }));
+  return jobs.length > 0 ? { partitionIds, jobs } : { partitionIds };
+}
+
 export class Lease {
   readonly id: string;
   readonly lanes = new Set<Lane>();
@@ -101,8 +116,8 @@ export class Lease {
   waiting: Lane[] = [];
   /** Whether a lane ended with messages that the broker may still hold under this lease. */
   hasLeftovers = false;
-  /** The IDs of such partitions that wait for a release, and since when. */
-  #leftovers: { partitionIds: string[]; since: number } | undefined;
+  /** Such lanes that wait for a release, and since when. */
+  #leftovers: { lanes: Lane[]; since: number } | undefined;
   /** Whether a handler has outlasted the stop timeout. Its partition stays leased until the lease expires. */
   isAbandoned = false;
   /** No job starts after this time, because one of them has expired (rule W32). */
@@ -144,8 +159,7 @@ export class Lease {
       for (const lane of this.lanes) if (lane.partition === partition) lane.withdraw(offset);
     }
     if (!held?.length) return this.end("its lease has ended");
-    const names = new Set(held.map(({ partition }) => partition));
-    for (const lane of this.lanes) if (!names.has(lane.partition)) lane.cancel("its partition was taken from the lease");
+    for (const lane of this.lanes) if (!held.some((part) => lane.isIn(part))) lane.cancel("its partition was taken from the lease");
     if (sentAt <= this.#requestedAt) return;
     this.#requestedAt = sentAt;
     this.#cancelAt = sentAt + this.#lengthMs * CANCEL_AFTER;
@@ -155,17 +169,17 @@ export class Lease {
     (this.#started ??= []).push({ partitionId, offset });
   }
 
-  addLeftover(partitionId: string): void {
+  addLeftover(lane: Lane): void {
     this.hasLeftovers = true;
-    (this.#leftovers ??= { partitionIds: [], since: now() }).partitionIds.push(partitionId);
+    (this.#leftovers ??= { lanes: [], since: now() }).lanes.push(lane);
   }
 
-  /** The partitions that must no longer wait for the lease's other handlers, if any. */
-  takeDueLeftovers(time: number): string[] | undefined {
+  /** The lanes that must no longer wait for the lease's other handlers, if any. */
+  takeDueLeftovers(time: number): Lane[] | undefined {
     const leftovers = this.#leftovers;
     if (!leftovers || (!this.isAbandoned && time < leftovers.since + RELEASE_AFTER_MS)) return undefined;
     this.#leftovers = undefined;
-    return leftovers.partitionIds;
+    return leftovers.lanes;
   }
 
   /** Stops the renewals, and cancels the handlers. */
@@ -192,15 +206,15 @@ export class Lease {
     }
   }
 
-  /** Returns the unacknowledged messages: all, or those of some partitions. */
-  async release(transport: Transport, onFailure: (reason: string) => void, signal?: AbortSignal, partitionIds?: string[]): Promise<void> {
+  /** Returns the unacknowledged messages: all, or those of some lanes. */
+  async release(transport: Transport, onFailure: (reason: string) => void, signal?: AbortSignal, lanes?: Lane[]): Promise<void> {
     const end = Math.max(this.expiry, now() + ATTEMPT_TIMEOUT_MIN_MS);
-    const call = partitionIds ? { ...this.#call(transport, "release-partitions"), isAside: true } : this.#call(transport, "release");
-    const body = JSON.stringify({ partitionIds, started: this.#started });
+    const call = lanes ? { ...this.#call(transport, "release-partitions"), isAside: true } : this.#call(transport, "release");
+    const body = JSON.stringify({ ...(lanes && selectionOf(lanes)), started: this.#started });
     try {
       await transport.send({ ...call, body, accepts: having("released"), deadline: () => end, onFailure, signal });
     } catch (error) {
-      if (!partitionIds) transport.log(`cannot release a lease, so its messages return when it expires: ${describe(error)}`);
+      if (!lanes) transport.log(`cannot release a lease, so its messages return when it expires: ${describe(error)}`);
       else transport.log(`cannot release some partitions, so they wait for the end of their lease: ${describe(error)}`);
     }
   }

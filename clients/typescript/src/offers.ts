@@ -1,6 +1,6 @@
 // The spare leases of a worker, which the thread of reserve.ts releases if a handler blocks the event loop.
 //
-// An offer is a spare lane ("LEASE PARTITION"), or the key of a pop in flight that asks for spares.
+// An offer is a spare lane ("LEASE PARTITION", and " OFFSET" for a separate job), or the key of a pop in flight that asks for spares.
 // Whichever thread changes its state first owns it, so a released job never runs.
 
 import { now } from "./time.js";
@@ -9,7 +9,7 @@ import { now } from "./time.js";
 export const SPARE_WINDOW_MS = 50;
 /** A table has the time of the event loop's last turn. Each offer then has a state, a length and a text. */
 const HEADER_BYTES = 8;
-const OFFER_BYTES = 72;
+const OFFER_BYTES = 88;
 const TEXT_AT = 8;
 const [FREE, OFFERED, RELEASED] = [0, 1, 2];
 /** The thread watches a table for twice this time after a message. */
@@ -26,11 +26,16 @@ function watchOffers(table, names, release) {
     const leases = new Map();
     for (let at = ${HEADER_BYTES}; at < bytes.length; at += ${OFFER_BYTES}) {
       if (Atomics.compareExchange(states, at / 4, ${OFFERED}, ${RELEASED}) !== ${OFFERED}) continue;
-      const [id, partition] = bytes.toString("latin1", at + ${TEXT_AT}, at + ${TEXT_AT} + states[at / 4 + 1]).split(" ");
-      if (partition) leases.set(id, [...(leases.get(id) ?? []), partition]);
-      else release("/api/v1/pops/release", { popKey: id, ...names });
+      const [id, partitionId, offset] = bytes.toString("latin1", at + ${TEXT_AT}, at + ${TEXT_AT} + states[at / 4 + 1]).split(" ");
+      if (!partitionId) {
+        release("/api/v1/pops/release", { popKey: id, ...names });
+        continue;
+      }
+      if (!leases.has(id)) leases.set(id, { partitionIds: [] });
+      if (offset) (leases.get(id).jobs ??= []).push({ partitionId, offset: Number(offset) });
+      else leases.get(id).partitionIds.push(partitionId);
     }
-    for (const [id, partitionIds] of leases) release("/api/v1/lease/" + encodeURIComponent(id) + "/release-partitions", { partitionIds });
+    for (const [id, body] of leases) release("/api/v1/lease/" + encodeURIComponent(id) + "/release-partitions", body);
   }, ${SPARE_WINDOW_MS / 4});
   return timer;
 }

@@ -7,7 +7,9 @@ import type { Slots } from "./slots.js";
 
 /** Lets a pop take an unordered partition that other leases hold (rule W23). */
 export const POP_HEADERS = { "x-queen-unordered": "true" };
-const WITH_SPARES = { ...POP_HEADERS, "queen-spare-leases": "true" };
+/** Also lets it take several jobs of a line (rule W34). Only a worker that does that takes spares. */
+export const SEPARATING = { ...POP_HEADERS, "queen-separate-jobs": "true" };
+const WITH_SPARES = { ...SEPARATING, "queen-spare-leases": "true" };
 const MAY_WAIT = { ...WITH_SPARES, "queen-ack-may-wait": "true" };
 
 /** Where the payload of a pop's first message is in the response. */
@@ -27,9 +29,9 @@ export class Pop {
   #isUnsent: boolean;
 
   /** With `mayWait`, the broker can hold the request until another one needs a sync. */
-  constructor(slots: Slots, target: string, partitions: number, replaced: Lane[], mayWait: boolean) {
+  constructor(slots: Slots, target: string, partitions: number, replaced: Lane[], { mayWait, separatesJobs }: { mayWait: boolean; separatesJobs: boolean }) {
     this.target = target;
-    this.headers = mayWait ? MAY_WAIT : slots.offers ? WITH_SPARES : POP_HEADERS;
+    this.headers = mayWait ? MAY_WAIT : slots.offers ? WITH_SPARES : separatesJobs ? SEPARATING : POP_HEADERS;
     this.replaced = replaced;
     this.#slots = slots;
     this.#partitions = partitions;
@@ -43,7 +45,7 @@ export class Pop {
   /** Its query and headers, as the fields of a part of a shared request. */
   get partFields(): { query: string; spareLeases: boolean; mayWait: boolean } {
     const { target, headers } = this;
-    return { query: target.slice(target.indexOf("?") + 1), spareLeases: headers !== POP_HEADERS, mayWait: headers === MAY_WAIT };
+    return { query: target.slice(target.indexOf("?") + 1), spareLeases: headers === WITH_SPARES || headers === MAY_WAIT, mayWait: headers === MAY_WAIT };
   }
 
   readonly sent = (): void => {
@@ -64,7 +66,8 @@ export class Pop {
   end(popped: Popped | null | undefined): boolean {
     this.sent();
     this.#slots.asked -= this.#growth;
-    if (this.replaced.length > 0) this.#slots.hasBacklog = (popped?.partitionsClaimed ?? 0) >= this.#partitions;
+    // This matters only for spares, and a worker that takes those has one message in each lane.
+    if (this.replaced.length > 0) this.#slots.hasBacklog = (popped?.messages.length ?? 0) >= this.#partitions;
     return this.#slots.offers?.takeBack(this.#offer) ?? true;
   }
 }

@@ -10,7 +10,7 @@ export interface EnqueuedJob {
   queue: string;
   /** For a plain message, the part of the partition before its first slash. */
   key?: string;
-  /** It begins with the key and a slash. For an unordered job, the rest is `spread-N`, and a broker may choose another name. */
+  /** It begins with the key and a slash. For an unordered job, the rest is a stand-in, and a broker chooses another name. */
   partition: string;
   id?: string;
   unique?: string;

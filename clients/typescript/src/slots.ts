@@ -80,7 +80,7 @@ export class Slots {
 
   /** Returns false if the lane must wait for a call to the owner. A suspect needs no slot, because it runs alone. */
   add(lane: Lane, isSuspect: boolean): boolean {
-    const { deliveryAttempt, partitionId } = lane.messages[0]!;
+    const { deliveryAttempt, partitionId, offset } = lane.messages[0]!;
     this.#occupied += 1;
     [lane.isCounted, lane.isCareful, lane.since] = [true, deliveryAttempt > 1, now()];
     if (this.#busy < this.#concurrency || isSuspect) {
@@ -92,7 +92,7 @@ export class Slots {
     }
     // A second crash must not count against a job that has not run.
     if (deliveryAttempt > 1) this.#pausedUntil = lane.since + PAUSE_MS;
-    lane.offer = this.offers?.add(`${lane.lease.id} ${partitionId}`);
+    lane.offer = this.offers?.add(`${lane.lease.id} ${partitionId}${lane.isSeparate ? ` ${offset}` : ""}`);
     this.#waiting.push(lane);
     return false;
   }

@@ -76,6 +76,7 @@ export function planOf(queue: string, group: string, options: WorkerOptions, isB
     target: withQuery(segment("queue", queue), query),
     concurrency: integer("concurrency", concurrency, 1),
     prefetch,
+    separatesJobs: prefetch === 1,
     isBatch,
     pipelineAcks,
     spareLeases: spareLeases && prefetch === 1,

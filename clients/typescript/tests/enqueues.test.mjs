@@ -76,7 +76,7 @@ describe("enqueue", limits, () => {
     await client.push(queue, 1);
     await assert.rejects(client.enqueue(kind(queue, byTenant), { tenant: "acme" }), { name: "InvalidError", message: /separator/ });
     await client.configureKeys(queue, { separator: ":" });
-    assert.match((await client.enqueue(kind(queue, byTenant), { tenant: "a/b" })).partition, /^a\/b:spread-\d+$/);
+    assert.match((await client.enqueue(kind(queue, byTenant), { tenant: "a/b" })).partition, /^a\/b:spread-/);
     await assert.rejects(client.enqueue(kind(queue, byTenant), { tenant: "a:b" }), { name: "InvalidError" });
     await assert.rejects(client.enqueue(kind(queue, byTenant), {}), /gives no key/);
   });

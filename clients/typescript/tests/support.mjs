@@ -78,7 +78,7 @@ export async function until(condition) {
 
 /** The messages that a group has not consumed. */
 export async function stored(queue, consumerGroup = crypto.randomUUID()) {
-  const query = { consumerGroup, subscriptionMode: "all", batch: 10_000, partitions: 64 };
+  const query = { consumerGroup, subscriptionMode: "all", batch: 10_000, perPartition: 10_000, partitions: 64 };
   return (await new Client(url).request("GET", `/api/v1/pop/queue/${queue}`, { query }))?.messages ?? [];
 }
 

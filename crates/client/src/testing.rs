@@ -104,6 +104,8 @@ fn delivered(message: Push, attempt: u64) -> Result<Message, Error> {
         partition_id: String::new(),
         lease_id: String::new(),
         is_unordered: false,
+        is_separate: false,
+        lane: 0,
         is_first_run: false,
         waited_us: 0,
     })

@@ -8,7 +8,7 @@ from typing import Any
 
 from ._encoding import array, encode, route
 from ._errors import QueenError
-from ._pops import POP_HEADERS
+from ._pops import POP_HEADERS, SEPARATING_HEADERS
 from ._transport import Progress, Request, Response, Transport, failure
 
 _PATH = route("ack", "parts")
@@ -28,6 +28,7 @@ class Part:
     parse: Callable[[Any, str], Any]
     on_lost_pop: Callable[[str], object]
     keeps_digits: bool
+    pops_batches: bool = False
     pop_key: str = field(default_factory=lambda: os.urandom(16).hex())
     # None after any failure.
     response: Response[Any] | None = None
@@ -63,7 +64,9 @@ async def send_parts(transport: Transport, parts: Sequence[Part]) -> QueenError 
         return [(int(it["status"]), it["body"]) for _, it in zip(parts, outcomes, strict=True)]
 
     body, timeout = b'{"parts":%s}' % array([part.encode() for part in parts]), min(part.timeout for part in parts)
-    request = Request("POST", _PATH, body, parse, timeout, headers=POP_HEADERS)
+    # They apply to every pop, and a batch must not be separated.
+    headers = POP_HEADERS if any(part.pops_batches for part in parts) else SEPARATING_HEADERS
+    request = Request("POST", _PATH, body, parse, timeout, headers=headers)
     request.keeps_digits = any(part.keeps_digits for part in parts)
     progress: Progress = Progress(lambda: progress.failure is None)
     try:

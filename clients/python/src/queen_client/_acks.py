@@ -18,7 +18,7 @@ from ._job import DeadLetter, Job, Retry, SplitBatch, UnknownKind, WaitForRoom
 from ._lease import Claim
 from ._lost_pops import LostPops
 from ._options import WorkerSettings
-from ._pops import PARTITIONS_MAX, POP_HEADERS, Popped, Pops
+from ._pops import PARTITIONS_MAX, Popped, Pops
 from ._repeats import Repeats
 from ._runtime import Tasks, Work, warn
 from ._transaction import BATCH_PATH, PATH, TRANSACTIONS_MAX
@@ -205,7 +205,9 @@ class Acks:
         query, parse = self._pops.query(slots) if slots else None, partial(self._parse_both, request)
         timeout = self._timeout(request)
         queue, keeps_digits = self._settings.queue, self._settings.keeps_digits
-        return Part(queue, query, request.body or b"", len(batch), timeout, parse, self._lost.release, keeps_digits)
+        part = Part(queue, query, request.body or b"", len(batch), timeout, parse, self._lost.release, keeps_digits)
+        part.pops_batches = query is not None and not self._pops.separates_jobs
+        return part
 
     def _request(self, batch: list[Ack]) -> Request[list[tuple[bool, bool]]]:
         # The repeats go last, and their results are not read: they share the lease of their ack.
@@ -375,7 +377,7 @@ class Acks:
 
             path = self._pops.path(kind, slots)
             # Only the first attempt pops, because each repetition could lease more.
-            attempt = Request("POST", path, request.body, parse_both, timeout, then=plain, headers=POP_HEADERS)
+            attempt = Request("POST", path, request.body, parse_both, timeout, then=plain, headers=self._pops.headers)
             attempt.on_lost_pop = self._lost.release
             attempt.keeps_digits = self._settings.keeps_digits
         attempt.version_check = plain.version_check = request.version_check

@@ -82,4 +82,4 @@ async def fail(transport: Transport, jobs: list[Overdue], length: int) -> None:
         log.warning("cannot fail the overdue jobs, so they return when their leases expire: %s", error)
         return
     for lease_id in {job.ack["leaseId"] for job in jobs}:
-        await _lease.release(transport, lease_id, monotonic() + transport.deadline, {})
+        await _lease.release(transport, lease_id, monotonic() + transport.deadline, ())

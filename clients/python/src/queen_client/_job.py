@@ -107,6 +107,8 @@ class Job(Transaction):
     _group = ""
     _partition_id = ""
     _is_unordered = False
+    # Its offset, if its lease has other jobs of its line, each in a claim of its own (rule W34).
+    _separate_offset: int | None = None
     _link: "Checkpoints | None" = None
     # The newest progress, the last that was sent, and when the next may be.
     _progress = _sent_progress = b""

@@ -154,7 +154,7 @@ class Keeper:
         def release(route: Route, leases: list[str]) -> None:
             with closing(route.transport()) as transport:
                 for lease_id in leases:
-                    _handover.run(transport, _lease.release(transport, lease_id, end, started.get(lease_id, {})))
+                    _handover.run(transport, _lease.release(transport, lease_id, end, started.get(lease_id, ())))
 
         end, failed = monotonic() + REQUEST_WAIT, {job.ack["leaseId"] for job in self._overdue}
         entries = [entry for entry in _lease_table.read(self.table) if entry.lease_id not in failed]

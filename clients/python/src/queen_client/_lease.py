@@ -7,7 +7,7 @@ sent the request, and compares no times with the broker.
 import itertools
 import math
 from collections import deque
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from time import monotonic
 from typing import Any
@@ -15,7 +15,7 @@ from typing import Any
 from ._encoding import encode, route
 from ._errors import Closed, QueenError
 from ._job import CancelCause, Job
-from ._lease_table import Slot
+from ._lease_table import ClaimKey, Slot
 from ._permits import Permit
 from ._runtime import warn
 from ._transport import Backoff, Progress, Request, Response, Transport
@@ -26,11 +26,14 @@ _CANCEL_AFTER = 0.8
 _RELEASE_AFTER = 1.0
 
 
+def _claim_key(job: Job) -> ClaimKey:
+    return job._partition_id, job._separate_offset
+
+
 @dataclass(slots=True, eq=False)
 class Claim:
-    """The messages of one partition under one lease. It occupies one of the worker's slots."""
+    """The messages of one partition under one lease, or one separate job of a line. It occupies a worker's slot."""
 
-    partition_id: str
     lease: "Lease"
     jobs: deque[Job]
     # The job whose handler is running, since when, and for how long it may.
@@ -51,12 +54,16 @@ class Claim:
     # The later claims that wait for this one, and the number of earlier ones that it waits for.
     successors: Sequence["Claim"] = ()
     predecessors: int = 0
+    partition_id: str = field(init=False)
+    key: ClaimKey = field(init=False)
     # The offsets that the pop delivered.
     first: int = field(init=False)
     last: int = field(init=False)
     is_unordered: bool = field(init=False)
 
     def __post_init__(self) -> None:
+        self.partition_id = self.jobs[0]._partition_id
+        self.key = _claim_key(self.jobs[0])
         self.first = self.jobs[0].offset
         self.last = self.jobs[-1].offset
         self.is_unordered = self.jobs[0]._is_unordered
@@ -90,23 +97,23 @@ class Lease:
         self.received_at = monotonic()
         # No job starts after this time, because one of them has expired (rule W32).
         self.start_by = math.inf
-        # By partition ID, the offset of the last job that a cancelled handler was given (rule W33).
-        self.started: dict[str, int] = {}
+        # The partition ID and the offset of the last job that each cancelled handler was given (rule W33).
+        self.started: list[tuple[str, int]] = []
         self.claims: set[Claim] = set()
         # Claims whose next handler waits for a renewal.
         self.waiting: list[Claim] = []
         # Whether a claim ended with messages that the broker may still hold under this lease.
         self.has_leftovers = False
-        # The IDs of such partitions that wait for a release, and since when.
-        self._leftovers: list[str] = []
+        # Such claims that wait for a release, and since when.
+        self._leftovers: list[Claim] = []
         self._leftovers_since = 0.0
         self.has_cancelled_handler = False
         self.is_renewing = False
         self.is_ended = False
         # The partitions and offsets of the messages that were cancelled in the broker.
         self._withdrawn: set[tuple[str, int]] = set()
-        # The IDs of the partitions that the broker has taken away.
-        self._lost: set[str] = set()
+        # The claims that the broker has taken away.
+        self._lost: set[ClaimKey] = set()
         # Under the runner: where the supervisor sees the lease, and records its own renewals.
         self.slot: Slot | None = None
         # Whether the supervisor releases it, after it has killed the process.
@@ -146,11 +153,11 @@ class Lease:
                     yield job
 
     def revoke(self, job: Job, *, is_cancelled: bool) -> None:
-        """Another request than a renewal has reported that the job is cancelled, or else that its partition is lost."""
+        """Another request than a renewal has reported that the job is cancelled, or else that its claim is lost."""
         if is_cancelled:
             self._withdrawn.add((job.partition, job.offset))
         else:
-            self._lost.add(job._partition_id)
+            self._lost.add(_claim_key(job))
         self.cancel_withdrawn()
 
     def _cause(self, job: Job | None) -> CancelCause:
@@ -158,21 +165,21 @@ class Lease:
 
     def cancel_withdrawn(self) -> None:
         for claim in self.claims if self._withdrawn or self._lost else ():
-            if claim.partition_id in self._lost:
-                # Its attempt is over, so the other partitions' messages may still be released.
+            if claim.key in self._lost:
+                # Its attempt is over, so the other claims' messages may still be released.
                 claim.is_cancelled = True
                 claim.cancel_handler(self._cause(claim.running))
             elif claim.running and self.is_withdrawn(claim.running):
                 claim.cancel_handler("cancelled")
 
-    def add_leftover(self, partition_id: str) -> None:
+    def add_leftover(self, claim: Claim) -> None:
         if not self._leftovers:
             self._leftovers_since = monotonic()
-        self._leftovers.append(partition_id)
+        self._leftovers.append(claim)
         self.has_leftovers = True
 
-    def take_due_leftovers(self) -> list[str]:
-        """The partitions that must no longer wait for the lease's other handlers."""
+    def take_due_leftovers(self) -> list[Claim]:
+        """The claims that must no longer wait for the lease's other handlers."""
         if not self._leftovers or not (self.is_ended or monotonic() >= self._leftovers_since + _RELEASE_AFTER):
             return []
         due, self._leftovers = self._leftovers, []
@@ -216,10 +223,10 @@ class Lease:
         claims = list(self.claims)
         self._withdrawn.update(withdrawn)
         if held:
-            self._lost.update(claim.partition_id for claim in claims if claim.partition_id not in held)
+            self._lost.update(it.key for it in claims if it.key not in held)
         for claim in claims if withdrawn or self._lost else ():
             # A handler that blocks the event loop can see only its event.
-            if (job := claim.running) and (self.is_withdrawn(job) or claim.partition_id in self._lost):
+            if (job := claim.running) and (self.is_withdrawn(job) or claim.key in self._lost):
                 for member in (job, *job._followers):
                     member.cancel_cause = member.cancel_cause or self._cause(job)
                     member.cancelled.set()
@@ -234,10 +241,13 @@ class Lease:
     async def release(self, transport: Transport) -> None:
         await release(transport, self.id, self._release_deadline(transport), self.started)
 
-    async def release_partitions(self, transport: Transport, partition_ids: Collection[str]) -> bool:
-        """Returns whether the broker has confirmed it. The lease keeps its other partitions."""
+    async def release_partitions(self, transport: Transport, claims: Collection[Claim]) -> bool:
+        """Returns whether the broker has confirmed it. The lease keeps its other claims."""
         path = route("lease", self.id, "release-partitions")
-        body = encode({"partitionIds": list(partition_ids), **_started_field(self.started)})
+        keys = [claim.key for claim in claims]
+        whole = [partition_id for partition_id, offset in keys if offset is None]
+        jobs = [(partition_id, offset) for partition_id, offset in keys if offset is not None]
+        body = encode({"partitionIds": whole, **_jobs_field("jobs", jobs), **_jobs_field("started", self.started)})
         request = Request("POST", path, body, lambda body: int(body["released"]))
         try:
             await transport.send(request, self._release_deadline(transport))
@@ -250,8 +260,8 @@ class Lease:
         return min(max(self._requested + self._length, monotonic() + 1), monotonic() + transport.deadline)
 
 
-# The cancelled messages, and the IDs of the renewed partitions. A lease that has ended has none.
-_Extension = tuple[set[tuple[str, int]], set[str]]
+# The cancelled messages, and the keys that a renewed claim can have. A lease that has ended has none.
+_Extension = tuple[set[tuple[str, int]], set[ClaimKey]]
 
 
 async def extend(
@@ -263,13 +273,14 @@ async def extend(
     return await transport.send(request, deadline, Backoff(longest=length / 10), progress)
 
 
-def _started_field(started: Mapping[str, int]) -> dict[str, object]:
-    jobs = [{"partitionId": partition_id, "offset": offset} for partition_id, offset in started.items()]
-    return {"started": jobs} if jobs else {}
+def _jobs_field(name: str, places: Iterable[tuple[str, int]]) -> dict[str, object]:
+    """An empty list is omitted, because a broker of 0.9.0 would warn about the field `jobs`."""
+    jobs = [{"partitionId": partition_id, "offset": offset} for partition_id, offset in places]
+    return {name: jobs} if jobs else {}
 
 
-async def release(transport: Transport, lease_id: str, deadline: float, started: Mapping[str, int]) -> None:
-    body = encode(_started_field(started))
+async def release(transport: Transport, lease_id: str, deadline: float, started: Iterable[tuple[str, int]]) -> None:
+    body = encode(_jobs_field("started", started))
     request = Request("POST", route("lease", lease_id, "release"), body, lambda body: int(body["released"]))
     try:
         await transport.send(request, deadline)
@@ -279,4 +290,6 @@ async def release(transport: Transport, lease_id: str, deadline: float, started:
 
 def _parse(body: Any) -> _Extension:
     cancelled = {(it["partition"], it["offset"]) for it in body.get("cancelled", ())}
-    return cancelled, {it["partitionId"] for it in body.get("held", ())} if body["renewed"] else set()
+    held = body.get("held", ()) if body["renewed"] else ()
+    # A job that is the lease's only one of its line has an offset here, but none in its key.
+    return cancelled, {(it["partitionId"], offset) for it in held for offset in (None, it.get("offset"))}

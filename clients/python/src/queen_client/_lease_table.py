@@ -23,6 +23,9 @@ _ID_BYTES = 36
 _JOB = struct.Struct("=B36sQQ")
 _JOB_MARK = 1
 
+# Names a claim within its lease: the ID of its partition, and for a separate job of a line its offset.
+ClaimKey = tuple[str, int | None]
+
 
 def create() -> int:
     """Returns the descriptor of an empty file without a name."""
@@ -40,8 +43,8 @@ class Slot:
         self._at = at
         self._id = lease_id
         self._running = 0
-        # The slots of its jobs, by partition ID.
-        self._jobs: dict[str, int] = {}
+        # The slots of its jobs.
+        self._jobs: dict[ClaimKey, int] = {}
 
     def renewed(self, requested: float) -> None:
         # The thread that renews for a blocked event loop can be late.
@@ -55,19 +58,19 @@ class Slot:
     def ended(self) -> None:
         self._count(-1)
 
-    def note_job(self, partition_id: str, offset: int) -> None:
-        """Shows a partition's latest job, for the release that follows if the process is killed (rule W33)."""
-        if (at := self._jobs.get(partition_id)) is None:
+    def note_job(self, claim: ClaimKey, offset: int) -> None:
+        """Shows a claim's latest job, for the release that follows if the process is killed (rule W33)."""
+        if (at := self._jobs.get(claim)) is None:
             try:
-                at = self._jobs[partition_id] = self._table.free.pop()
+                at = self._jobs[claim] = self._table.free.pop()
             except IndexError:
                 # The table has room for all slots of a worker, up to a concurrency of about 10,000.
                 return
-        _JOB.pack_into(self._table.memory, at, 0, self._id, int(partition_id), offset)
+        _JOB.pack_into(self._table.memory, at, 0, self._id, int(claim[0]), offset)
         self._table.memory[at] = _JOB_MARK
 
-    def forget_job(self, partition_id: str) -> None:
-        if (at := self._jobs.pop(partition_id, None)) is not None:
+    def forget_job(self, claim: ClaimKey) -> None:
+        if (at := self._jobs.pop(claim, None)) is not None:
             self._table.memory[at] = 0
             self._table.free.append(at)
 
@@ -81,8 +84,8 @@ class Slot:
         return float(sent_at) if lease_id[:_ID_BYTES] == self._id else 0.0
 
     def free(self) -> None:
-        for partition_id in list(self._jobs):
-            self.forget_job(partition_id)
+        for claim in list(self._jobs):
+            self.forget_job(claim)
         self._table.memory[self._at], self._id = 0, b""
         self._table.free.append(self._at)
 
@@ -134,14 +137,14 @@ def read(descriptor: int) -> Iterator[Entry]:
             yield Entry(at, name.decode(errors="replace"), worker, requested, running > 0, limit_at)
 
 
-def read_jobs(descriptor: int) -> dict[str, dict[str, int]]:
-    """The offsets of the jobs that have started, by the IDs of their leases and partitions."""
+def read_jobs(descriptor: int) -> dict[str, list[tuple[str, int]]]:
+    """The partition ID and the offset of each job that has started, by the ID of its lease."""
     data = os.pread(descriptor, os.fstat(descriptor).st_size, 0)
-    jobs: dict[str, dict[str, int]] = {}
+    jobs: dict[str, list[tuple[str, int]]] = {}
     for index, first_byte in enumerate(data[::_SIZE]):
         if first_byte == _JOB_MARK:
             _, name, partition_id, offset = _JOB.unpack_from(data, index * _SIZE)
-            jobs.setdefault(name.decode(errors="replace"), {})[str(partition_id)] = offset
+            jobs.setdefault(name.decode(errors="replace"), []).append((str(partition_id), offset))
     return jobs
 
 

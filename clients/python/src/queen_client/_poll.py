@@ -9,7 +9,7 @@ from time import monotonic
 from ._errors import QueenError
 from ._lost_pops import STOP_WAIT, LostPops, Release
 from ._options import WorkerSettings
-from ._pops import POP_HEADERS, Popped, Pops
+from ._pops import Popped, Pops
 from ._runtime import Signal, Tasks, warn
 from ._transport import Backoff, Progress, Request, Response, Transport
 
@@ -59,7 +59,7 @@ class Poll:
         timeout = self._transport.timeout + _SHORTEST
         self._wait = wait = min(wait, self._settings.poll_timeout)
         path = f"{pops.path('pop', slots)}&wait=true&timeout={max(round(wait * 1000), 1)}"
-        headers = f"{POP_HEADERS}queen-poll-id: {self._id}\r\n"
+        headers = f"{pops.headers}queen-poll-id: {self._id}\r\n"
         if self._settings.start is None:
             headers += "queen-check-group: true\r\n"
         request = Request("GET", path, None, pops.parse, timeout, headers=headers, is_poll=True, poll_length=wait)

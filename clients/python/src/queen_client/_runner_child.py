@@ -86,7 +86,7 @@ class _Process:
         self._reporter = reporter
         self._ended: set[Worker | AsyncWorker] = set()
         leases = sum(min(it._settings.concurrency + PARTITIONS_MAX, _LEASES_MAX) for it in workers)
-        # Each lease takes a slot, and so does the latest job of each of its partitions.
+        # Each lease takes a slot, and so does the latest job of each of its claims.
         table = Table(descriptor, 2 * leases)
         for index, worker in enumerate(workers):
             worker._supervision = Supervision(index, table, reporter, self._replace)

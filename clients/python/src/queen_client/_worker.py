@@ -52,7 +52,7 @@ class Consumer:
         self._settings = settings
         self._invoke = invoke
         self._supervision = supervision
-        self._pops = Pops(settings, core.settings.hooks)
+        self._pops = Pops(settings, core.settings.hooks, separates_jobs=settings.prefetch == 1)
         self._tasks = self._runtime.tasks(self._task_ended)
         self._tasks.threads_max = settings.concurrency * (2 if settings.pipeline_acks else 1)
         self._lost = LostPops(core.transport, settings, self._task_ended)
@@ -209,8 +209,8 @@ class Consumer:
             lease.cancel_withdrawn()
             if lease.is_ended or self.is_stopping():
                 self._resume(lease)
-            if self._may_release(lease) and (partition_ids := lease.take_due_leftovers()):
-                self._tasks.spawn(self._release_partitions(lease, partition_ids))
+            if self._may_release(lease) and (leftovers := lease.take_due_leftovers()):
+                self._tasks.spawn(self._release_partitions(lease, leftovers))
             for claim in lease.claims if self._settings.pipeline_acks else ():
                 self._flush(claim)
         if self._has_time_limits:
@@ -273,7 +273,7 @@ class Consumer:
             finally:
                 self._polling = None
             self._accept(response.value, response.sent_at)
-            if not (response.value and response.value.partitions):
+            if not (response.value and response.value.claims):
                 await self._runtime.sleep(response.sent_at + _POLL_INTERVAL - monotonic())
 
     def _abandon_poll(self) -> None:
@@ -293,7 +293,7 @@ class Consumer:
         if popped is None:
             return
         self._is_filtered |= popped.is_filtered
-        if not popped.partitions:
+        if not popped.claims:
             return
         if self._is_filtered and not popped.is_filtered:
             message = f"the group {self._settings.group!r} has lost its filter, or the broker does not support filters"
@@ -302,7 +302,7 @@ class Consumer:
         lease.start_by = lease.received_at + popped.start_within
         if self._supervision:
             lease.slot = self._supervision.add(self._core, self._settings.lease, lease.id, requested)
-        claims = [Claim(partition_id, lease, jobs) for partition_id, jobs in popped.partitions.items()]
+        claims = [Claim(lease, jobs) for jobs in popped.claims]
         lease.claims.update(claims)
         self.leases.add(lease)
         self._occupied += len(claims)
@@ -365,7 +365,7 @@ class Consumer:
                 self._supervision.allow_blocking()
         if claim.lease.slot:
             claim.lease.slot.started(_latest_limit(claim.lease.claims if self._settings.time_limits else [claim]))
-            claim.lease.slot.note_job(claim.partition_id, _last_offset(job))
+            claim.lease.slot.note_job(claim.key, _last_offset(job))
         RUNNING.set(job)
         outcome = await self._invoke(job)
         # Decided here, because a cancellation during the wait below does not undo a finished job.
@@ -411,7 +411,7 @@ class Consumer:
         # The handler of a cancelled batch may have returned before its last job.
         if (outcome is not None or job._followers) and (claim.is_cancelled or is_withdrawn):
             if not is_withdrawn:
-                claim.lease.started[claim.partition_id] = _last_offset(job)
+                claim.lease.started.append((claim.partition_id, _last_offset(job)))
             if is_withdrawn:
                 warn(self._runtime, "a message of the batch from %r was cancelled, so the others are released", job)
             elif self._timed_out:
@@ -585,9 +585,9 @@ class Consumer:
             self._has_room.set()
         lease.claims.discard(claim)
         if lease.slot and not lease.is_left_to_supervisor:
-            lease.slot.forget_job(claim.partition_id)
+            lease.slot.forget_job(claim.key)
         if claim.jobs:
-            lease.add_leftover(claim.partition_id)
+            lease.add_leftover(claim)
         if not lease.claims:
             lease.end()
             self.leases.discard(lease)
@@ -602,8 +602,8 @@ class Consumer:
         # A cancelled handler's lease expires instead, so that its attempt counts towards `maxDeliveries`.
         return (self.is_stopping() or not lease.has_cancelled_handler) and not lease.is_left_to_supervisor
 
-    async def _release_partitions(self, lease: Lease, partition_ids: list[str]) -> None:
-        await lease.release_partitions(self._core.transport, partition_ids)
+    async def _release_partitions(self, lease: Lease, claims: list[Claim]) -> None:
+        await lease.release_partitions(self._core.transport, claims)
 
 
 def _latest_limit(claims: Iterable[Claim]) -> float:

@@ -41,7 +41,8 @@ fn http() -> HttpTransport {
 
 /// Pops everything in a queue for a new group.
 fn stored(node: &Program, queue: &str) -> Vec<Value> {
-    let query = "consumerGroup=reader&subscriptionMode=all&partitions=64&batch=1000";
+    let query =
+        "consumerGroup=reader&subscriptionMode=all&partitions=64&batch=1000&perPartition=1000";
     let body = node.ask("GET", &format!("/api/v1/pop/queue/{queue}?{query}"), "");
     let popped: Value = serde_json::from_str(&body).unwrap_or_default();
     popped["messages"].as_array().cloned().unwrap_or_default()

@@ -78,6 +78,10 @@ async fn attempt(connection: &Connection, parts: &[Part]) -> Result<Vec<Outcome>
     let body = serde_json::to_string(&Parts { parts: parts.iter().map(Part::fields).collect() });
     let mut request = Request::post(&["ack", "parts"]).text(body.map_err(|it| not_json(&it))?);
     request.headers.push((poll::UNORDERED_HEADER, "true".to_owned()));
+    // The header applies to every pop, and a batch must not be separated.
+    if parts.iter().all(|part| part.pop.is_none() || poll::separates_jobs(&part.batch.worker)) {
+        request.headers.push((poll::SEPARATE_JOBS_HEADER, "true".to_owned()));
+    }
     let timeouts = parts.iter().map(|part| attempt_timeout(&part.batch.worker));
     let timeout = timeouts.fold(connection.options.timeout, Duration::min);
     let is_complete = |(part, outcome): (&Part, &Outcome)| {

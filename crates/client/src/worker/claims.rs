@@ -35,6 +35,7 @@ impl Extent {
 
 struct Holder {
     lease: Arc<Lease>,
+    lane: usize,
     extent: Extent,
 }
 
@@ -48,24 +49,25 @@ impl Partitions {
     /// Cancels the lanes that this one replaces, and waits for them. Returns `None` if this job is
     /// cancelled or the worker stops first.
     pub(super) async fn claim(&self, job: &Job, extent: Extent) -> Option<Claim<'_>> {
-        let partition = job.partition();
+        let (partition, lane) = (job.partition(), job.lane());
         loop {
             let mut is_free = true;
             // Nobody waits for an insertion.
             self.0.send_if_modified(|all| {
                 let holders = all.entry(partition.to_owned()).or_default();
                 for holder in holders.iter().filter(|it| it.extent.excludes(extent)) {
-                    holder.lease.lose(partition);
+                    holder.lease.lose(holder.lane);
                     is_free = false;
                 }
                 if is_free {
-                    holders.push(Holder { lease: Arc::clone(job.lease()), extent });
+                    holders.push(Holder { lease: Arc::clone(job.lease()), lane, extent });
                 }
                 false
             });
             if is_free {
                 let lease = Arc::clone(job.lease());
-                return Some(Claim { partitions: self, partition: partition.to_owned(), lease });
+                let partition = partition.to_owned();
+                return Some(Claim { partitions: self, partition, lease, lane });
             }
             Box::pin(self.wait_until_free(job, extent)).await?;
         }
@@ -83,18 +85,19 @@ impl Partitions {
     }
 }
 
-/// Frees a lane's messages when it is dropped. A lease has at most one lane of a partition.
+/// Frees a lane's messages when it is dropped.
 pub(super) struct Claim<'a> {
     partitions: &'a Partitions,
     partition: String,
     lease: Arc<Lease>,
+    lane: usize,
 }
 
 impl Drop for Claim<'_> {
     fn drop(&mut self) {
         self.partitions.0.send_modify(|all| {
             let Some(holders) = all.get_mut(&self.partition) else { return };
-            holders.retain(|holder| !Arc::ptr_eq(&holder.lease, &self.lease));
+            holders.retain(|it| !(it.lane == self.lane && Arc::ptr_eq(&it.lease, &self.lease)));
             if holders.is_empty() {
                 all.remove(&self.partition);
             }

@@ -66,6 +66,12 @@ pub struct Message {
     /// Other leases may hold other messages of its partition (rule W23).
     #[serde(default, rename = "unordered")]
     pub(crate) is_unordered: bool,
+    /// Its lease has other jobs of its line, each in a lane of its own (rule W34).
+    #[serde(skip)]
+    pub(crate) is_separate: bool,
+    /// The index of its lane in its lease.
+    #[serde(skip)]
+    pub(crate) lane: usize,
     /// The worker knows that no handler has started it before (rule W22).
     #[serde(skip)]
     pub(crate) is_first_run: bool,
@@ -203,6 +209,10 @@ impl Job {
         &self.message().partition
     }
 
+    pub(super) fn lane(&self) -> usize {
+        self.0.first.lane
+    }
+
     pub(crate) fn group(&self) -> &str {
         &self.0.lease.group
     }
@@ -248,7 +258,7 @@ impl Job {
     /// its grace period.
     /// It moves into the past if the broker has ended the lease.
     pub fn deadline(&self) -> Moment {
-        let deadline = self.0.lease.deadline(self.partition());
+        let deadline = self.0.lease.deadline(self.lane());
         let deadline =
             self.withdrawn_at().map_or(deadline, |at| at.plus(self.0.lease.grace()).min(deadline));
         let deadline =
@@ -258,7 +268,7 @@ impl Job {
 
     /// The time at which to begin stopping, shortly before [`Job::deadline`], or when the worker learned that the message is cancelled.
     pub fn cancel_at(&self) -> Moment {
-        let cancel_at = self.0.lease.cancel_at(self.partition());
+        let cancel_at = self.0.lease.cancel_at(self.lane());
         let cancel_at = self.withdrawn_at().map_or(cancel_at, |at| at.min(cancel_at));
         let cancel_at = self.control().timeout_at().map_or(cancel_at, |at| at.min(cancel_at));
         self.0.time_limit.get().map_or(cancel_at, |limit| limit.cancel_at.min(cancel_at))
@@ -405,7 +415,7 @@ impl Job {
 
     /// Whether the job is cancelled for another reason than its time limit.
     pub(super) fn is_lease_ending(&self) -> bool {
-        self.control().has_cancelled_jobs() || self.0.lease.cancel_at(self.partition()).has_passed()
+        self.control().has_cancelled_jobs() || self.0.lease.cancel_at(self.lane()).has_passed()
     }
 
     pub(crate) fn take_writes(&self) -> Transaction {

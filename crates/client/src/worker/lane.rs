@@ -1,6 +1,7 @@
-//! Runs the messages of a pop: its partitions side by side, each in order.
+//! Runs the messages of a pop: its lanes side by side, each in order. A lane has the messages of
+//! one partition, or one separate job of a line.
 //!
-//! A lane's future is allocated and copied for every partition of every pop, so its rare waits are boxed.
+//! A lane's future is allocated and copied for every lane of every pop, so its rare waits are boxed.
 
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
@@ -16,18 +17,18 @@ use super::claims::{Claim, Extent};
 use super::event::Event;
 use super::handler::JobError;
 use super::job::{Job, Message};
-use super::lease::Lease;
+use super::lease::{Held, Lease};
 use super::leftovers::{self, Leftover};
 use super::notes::Notes;
 use super::pipeline::Pipeline;
-use super::poll::Popped;
+use super::poll::{self, Popped};
 use super::settle::{self, Settled};
 use super::slots::Slot;
 use super::{Running, Style, invoke, stop, wait_for};
 use crate::clock::Moment;
 use crate::error::{Error, ErrorKind};
 
-/// Starts the tasks for a pop's response. Each partition takes one of the slots.
+/// Starts the tasks for a pop's response. Each lane takes one of the slots.
 pub(super) fn start(
     worker: &Arc<Running>,
     popped: Popped,
@@ -36,17 +37,10 @@ pub(super) fn start(
 ) {
     let lacks_filter = worker.expects_filter.fetch_or(popped.filtered, SeqCst) && !popped.filtered;
     let Some(id) = popped.messages.first().map(|first| first.lease_id.clone()) else { return };
-    let mut partitions = BTreeMap::<String, Vec<Message>>::new();
-    // In the other styles, a message can have run before the previous one's ack (rule W22).
-    let waits_for_acks = !matches!(worker.options.style, Style::Batch | Style::Pipelined);
-    for mut message in popped.messages {
-        let earlier = partitions.entry(message.partition.clone()).or_default();
-        message.is_first_run = waits_for_acks && !earlier.is_empty();
-        earlier.push(message);
-    }
-    let names = partitions.keys().cloned().collect();
+    let lanes = split_into_lanes(worker, popped.messages);
+    let held = lanes.iter().filter_map(|messages| messages.first()).map(Held::of).collect();
     let group = worker.options.group.clone();
-    let mut lease = Lease::new(id, group, (requested, worker.options.lease), names, lacks_filter);
+    let mut lease = Lease::new(id, group, (requested, worker.options.lease), held, lacks_filter);
     lease.start_by = popped.start_within_ms.map(|ms| Moment::now().plus(Duration::from_millis(ms)));
     let lease = Arc::new(lease);
     let is_admitted = worker.gate.admit(popped.suspect);
@@ -55,11 +49,12 @@ pub(super) fn start(
     }
     let is_suspect = popped.suspect && is_admitted;
     worker.slots.received(slots, popped.allows_spares && is_admitted && !is_suspect);
-    let lanes = partitions.into_iter().map(|(partition, messages)| {
-        let is_redelivered = messages.first().is_some_and(|first| first.delivery_attempt > 1);
+    let lanes = lanes.into_iter().filter_map(|messages| {
+        let first = messages.first()?;
+        let (index, is_redelivered) = (first.lane, first.delivery_attempt > 1);
         let slot = slots.pop().unwrap_or_else(|| worker.slots.one());
-        let watched = Watched::new(&worker.source, &lease, partition.clone(), &messages);
-        (partition, Lane { messages, slot: slot.enter(is_redelivered, is_suspect), watched })
+        let watched = Watched::new(&worker.source, &lease, first.partition.clone(), &messages);
+        Some((index, Lane { messages, slot: slot.enter(is_redelivered, is_suspect), watched }))
     });
     let lanes = lanes.collect();
     worker.leases.send_modify(|count| *count += 1);
@@ -83,6 +78,31 @@ pub(super) fn start(
     });
 }
 
+/// The messages of each lane, in the order of the response (rule W34).
+fn split_into_lanes(worker: &Running, messages: Vec<Message>) -> Vec<Vec<Message>> {
+    // In the other styles, a message can have run before the previous one's ack (rule W22).
+    let waits_for_acks = !matches!(worker.options.style, Style::Batch | Style::Pipelined);
+    let mut lanes = Vec::<Vec<Message>>::new();
+    let mut first_lanes = BTreeMap::<String, usize>::new();
+    for mut message in messages {
+        let first_lane = *first_lanes.entry(message.partition.clone()).or_insert(lanes.len());
+        if let Some(earlier) = lanes.get_mut(first_lane) {
+            if !(message.is_unordered && poll::separates_jobs(worker)) {
+                message.lane = first_lane;
+                message.is_first_run = waits_for_acks;
+                earlier.push(message);
+                continue;
+            }
+            for job in earlier.iter_mut().chain([&mut message]) {
+                job.is_separate = true;
+            }
+        }
+        message.lane = lanes.len();
+        lanes.push(vec![message]);
+    }
+    lanes
+}
+
 /// Renews a suspect's lease until the worker has no other. It returns earlier only if the suspect will not start.
 async fn wait_until_alone(worker: &Running, lease: &Lease) {
     let alone = async {
@@ -96,16 +116,16 @@ async fn wait_until_alone(worker: &Running, lease: &Lease) {
     }
 }
 
-/// The messages of one partition.
+/// The messages of one partition, or one separate job of a line.
 struct Lane {
     messages: Vec<Message>,
     slot: Slot,
     watched: Watched,
 }
 
-async fn run_lease(worker: &Arc<Running>, lease: &Arc<Lease>, lanes: Vec<(String, Lane)>) {
+async fn run_lease(worker: &Arc<Running>, lease: &Arc<Lease>, lanes: Vec<(usize, Lane)>) {
     let mut tasks = tokio::task::JoinSet::new();
-    for (partition, lane) in lanes {
+    for (index, lane) in lanes {
         let (worker, lease) = (Arc::clone(worker), Arc::clone(lease));
         tasks.spawn(async move {
             let mut holdings = Holdings::default();
@@ -116,7 +136,7 @@ async fn run_lease(worker: &Arc<Running>, lease: &Arc<Lease>, lanes: Vec<(String
             let Some(leftover) = ended else {
                 return holdings.latest_job.take().map(|job| Leftover::new(job, None));
             };
-            lease.leave(&partition);
+            lease.leave(index);
             let leftover = leftover.inspect(|it| {
                 if !it.is_spare {
                     lease.close();
@@ -319,7 +339,7 @@ async fn process<'a>(
                       which can repeat or skip messages";
         return Err(JobError::Fault(reason.to_owned()));
     }
-    lease.confirm(job.partition()).await;
+    lease.confirm(job.lane()).await;
     if claim.is_none() && !job.is_cancelled() {
         *claim = worker.partitions.claim(job, extent).await;
     }

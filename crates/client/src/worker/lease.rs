@@ -1,4 +1,4 @@
-//! A lease as the worker knows it, and its renewal. One lease covers all partitions of a pop.
+//! A lease as the worker knows it, and its renewal. One lease covers all lanes of a pop.
 //!
 //! The broker starts a lease at some time between a request and its response. The worker therefore counts from before it
 //! sent the request, and compares no times with the broker. For a lease of 30 seconds:
@@ -16,6 +16,7 @@ use serde::Deserialize;
 use serde_json::json;
 use tokio::sync::watch;
 
+use super::job::Message;
 use super::{LEASE_MAX, Running, wait_for};
 use crate::clock::Moment;
 use crate::connection::{Backoff, RETRY_AFTER_MIN};
@@ -34,11 +35,33 @@ pub(crate) struct Lease {
     pub(super) id: String,
     pub(super) group: String,
     length: Duration,
+    /// The other fields know a lane by its index here.
+    lanes: Vec<Held>,
     /// The group should have a filter, but the broker has applied none.
     pub(super) lacks_filter: bool,
     /// No job starts after this time, because one of them has expired (rule W32).
     pub(super) start_by: Option<Moment>,
     state: watch::Sender<State>,
+}
+
+/// A partition under a lease, or one separate job of a line.
+#[derive(Debug, Deserialize)]
+pub(super) struct Held {
+    partition: String,
+    offset: Option<u64>,
+}
+
+impl Held {
+    /// That of the lane which begins with this message.
+    pub(super) fn of(first: &Message) -> Self {
+        let offset = first.is_separate.then_some(first.offset);
+        Self { partition: first.partition.clone(), offset }
+    }
+
+    fn overlaps(&self, other: &Self) -> bool {
+        self.offset.zip(other.offset).is_none_or(|(one, other)| one == other)
+            && self.partition == other.partition
+    }
 }
 
 #[derive(Debug)]
@@ -47,13 +70,13 @@ struct State {
     requested: Moment,
     /// The number of renewals that have succeeded or failed.
     attempts: u64,
-    /// The partitions that still need the lease.
-    held: BTreeSet<String>,
-    /// The partitions that the broker may have taken away.
-    lost: BTreeSet<String>,
+    /// The lanes that still need the lease.
+    held: BTreeSet<usize>,
+    /// The lanes that the broker may have taken away.
+    lost: BTreeSet<usize>,
     /// The messages that were cancelled in the broker, by partition and offset, each with the time at which that became known.
     cancelled: BTreeMap<String, BTreeMap<u64, Moment>>,
-    /// A partition waits for the release, so the others start no more jobs.
+    /// A lane waits for the release, so the others start no more jobs.
     is_closing: bool,
 }
 
@@ -69,17 +92,19 @@ impl Lease {
         id: String,
         group: String,
         (requested, length): (Moment, Duration),
-        held: BTreeSet<String>,
+        lanes: Vec<Held>,
         lacks_filter: bool,
     ) -> Self {
         let (lost, cancelled) = Default::default();
+        let held = (0..lanes.len()).collect();
         let state = State { requested, attempts: 0, held, lost, cancelled, is_closing: false };
-        Self { id, group, length, lacks_filter, start_by: None, state: watch::Sender::new(state) }
+        let state = watch::Sender::new(state);
+        Self { id, group, length, lanes, lacks_filter, start_by: None, state }
     }
 
     /// A lease that no broker has granted, for a test.
     pub(crate) fn endless() -> Self {
-        Self::new(String::new(), String::new(), (Moment::now(), LEASE_MAX), BTreeSet::new(), false)
+        Self::new(String::new(), String::new(), (Moment::now(), LEASE_MAX), Vec::new(), false)
     }
 
     /// The earliest time at which the broker can let the lease expire.
@@ -87,15 +112,15 @@ impl Lease {
         self.state.borrow().requested.plus(self.length)
     }
 
-    pub(super) fn deadline(&self, partition: &str) -> Moment {
-        if self.state.borrow().lost.contains(partition) {
+    pub(super) fn deadline(&self, lane: usize) -> Moment {
+        if self.state.borrow().lost.contains(&lane) {
             return Moment::PAST;
         }
         self.expiry().minus((self.length / 10).min(MARGIN_MAX))
     }
 
-    pub(super) fn cancel_at(&self, partition: &str) -> Moment {
-        self.deadline(partition).minus(self.grace())
+    pub(super) fn cancel_at(&self, lane: usize) -> Moment {
+        self.deadline(lane).minus(self.grace())
     }
 
     pub(super) fn grace(&self) -> Duration {
@@ -115,16 +140,14 @@ impl Lease {
         self.state.borrow().requested.plus(self.length / 3)
     }
 
-    /// Called before the ack that ends the partition's part of the lease is sent.
-    pub(super) fn leave(&self, partition: &str) {
-        self.state.send_if_modified(|state| state.held.remove(partition));
+    /// Called before the ack that ends the lane's part of the lease is sent.
+    pub(super) fn leave(&self, lane: usize) {
+        self.state.send_if_modified(|state| state.held.remove(&lane));
     }
 
-    /// Cancels the partition's job, if it has one.
-    pub(super) fn lose(&self, partition: &str) {
-        self.state.send_if_modified(|state| {
-            state.held.remove(partition) && state.lost.insert(partition.to_owned())
-        });
+    /// Cancels the lane's job, if it has one.
+    pub(super) fn lose(&self, lane: usize) {
+        self.state.send_if_modified(|state| state.held.remove(&lane) && state.lost.insert(lane));
     }
 
     /// Cancels the job of a message that was cancelled in the broker.
@@ -149,15 +172,15 @@ impl Lease {
     }
 
     /// Waits for the renewal if one is due. A long poll or a slow response can use up much of a lease.
-    pub(super) async fn confirm(&self, partition: &str) {
+    pub(super) async fn confirm(&self, lane: usize) {
         let attempts = self.state.borrow().attempts;
         if self.renew_at().has_passed() {
-            let is_over = |now: &State| now.attempts > attempts || !now.held.contains(partition);
+            let is_over = |now: &State| now.attempts > attempts || !now.held.contains(&lane);
             Box::pin(wait_for(&self.state, is_over)).await;
         }
     }
 
-    /// Renews the lease until no partition needs it. It does not wait long for a `Retry-After`, which would cancel jobs.
+    /// Renews the lease until no lane needs it. It does not wait long for a `Retry-After`, which would cancel jobs.
     pub(super) async fn keep(&self, worker: &Running) {
         #[derive(Deserialize)]
         struct Response {
@@ -168,10 +191,6 @@ impl Lease {
             /// Empty if the lease has ended.
             #[serde(default)]
             held: Vec<Held>,
-        }
-        #[derive(Deserialize)]
-        struct Held {
-            partition: String,
         }
         #[derive(Deserialize)]
         struct Place {
@@ -196,7 +215,8 @@ impl Lease {
                     state.withdraw(partition, *offset);
                 }
                 if let Ok(Response { held, .. }) = &result {
-                    let is_lost = |name: &String| held.iter().all(|it| it.partition != *name);
+                    let is_held = |own: &Held| held.iter().any(|it| it.overlaps(own));
+                    let is_lost = |lane: &usize| !self.lanes.get(*lane).is_some_and(is_held);
                     state.lost.extend(state.held.extract_if(.., is_lost));
                     if !held.is_empty() {
                         state.requested = requested;
@@ -236,7 +256,7 @@ mod tests {
     }
 
     fn lose(job: &Job, notifies: bool) {
-        job.lease().state.send_if_modified(|state| state.lost.insert("p".to_owned()) && notifies);
+        job.lease().state.send_if_modified(|state| state.lost.insert(job.lane()) && notifies);
     }
 
     #[tokio::test]

@@ -68,7 +68,8 @@ impl NextPop {
         slots: &mut Vec<Slot>,
     ) -> Result<T, Error> {
         let popped = response.as_ref().ok().and_then(|it| it.next.as_ref());
-        worker.slots.end_ack(popped.is_some_and(|it| it.partitions >= self.partitions));
+        // This matters only for spares, and a worker that takes those has one message in each lane.
+        worker.slots.end_ack(popped.is_some_and(|it| it.messages.len() >= self.partitions));
         let Response { result, next, next_error } = match response {
             Ok(response) => response,
             Err(error) => {

@@ -104,7 +104,7 @@ impl Job {
             return Ok(());
         };
         match error.code.as_deref() {
-            Some("rejected_ack") => self.lease().lose(self.partition()),
+            Some("rejected_ack") => self.lease().lose(self.lane()),
             Some("job_cancelled") => self.lease().withdraw(self.partition(), self.message().offset),
             _ if error.kind == ErrorKind::Full => {
                 notes.no_room.get_or_init(|| Box::new(error.clone()));

@@ -56,7 +56,7 @@ impl Pipeline {
         // Boxed, because the future of every lane would otherwise have room for it.
         match Box::pin(settle::settle(worker, &last, Ok(()), false, &mut None)).await {
             Ok(Settled::Completed) => drop(worker.control.0.completed.fetch_add(count - 1, SeqCst)),
-            Ok(_) => last.lease().lose(last.partition()),
+            Ok(_) => last.lease().lose(last.lane()),
             Err(error) => worker.fail(error),
         }
     }

@@ -40,6 +40,8 @@ const MESSAGES_MAX: usize = 10_000;
 const CHECK_GROUP_HEADER: &str = "queen-check-group";
 /// Lets a pop take an unordered partition that other leases hold.
 pub(super) const UNORDERED_HEADER: &str = "x-queen-unordered";
+/// Lets it take several jobs of a line, each of which needs its own ack.
+pub(super) const SEPARATE_JOBS_HEADER: &str = "queen-separate-jobs";
 const SPARE_LEASES_HEADER: &str = "queen-spare-leases";
 
 #[derive(Debug, Default, Deserialize)]
@@ -55,8 +57,6 @@ pub(super) struct Popped {
     pub(super) allows_spares: bool,
     #[serde(rename = "startWithinMs")]
     pub(super) start_within_ms: Option<u64>,
-    #[serde(default, rename = "partitionsClaimed")]
-    pub(super) partitions: usize,
     /// The group's filter has not seen every message, so its lag may be incomplete.
     #[serde(default)]
     scanning: bool,
@@ -252,11 +252,19 @@ pub(super) fn takes_spares(worker: &Running) -> bool {
     options.spare_leases && options.partition.is_none() && options.prefetch() == 1
 }
 
+/// Whether each unordered job of the worker's pops is a lane of its own (rule W34).
+pub(super) fn separates_jobs(worker: &Running) -> bool {
+    worker.options.prefetch() == 1
+}
+
 /// Adds the parameters of a pop for this many slots.
 pub(super) fn popping(worker: &Running, mut request: Request, slots: usize) -> Request {
     let (options, partitions) = (&worker.options, slots.min(partitions_max(worker)));
     request.headers.push((CONSUMER_HEADER, options.consumer_name.clone()));
     request.headers.push((UNORDERED_HEADER, "true".to_owned()));
+    if separates_jobs(worker) {
+        request.headers.push((SEPARATE_JOBS_HEADER, "true".to_owned()));
+    }
     if options.start.is_none() {
         request.headers.push((CHECK_GROUP_HEADER, "true".to_owned()));
     }

@@ -15,7 +15,7 @@ use super::ack_pool::{self, AckPool};
 use super::commit::{self, Uncommitted};
 use super::event::Event;
 use super::handler::JobError;
-use super::job::Job;
+use super::job::{Job, Message};
 use super::leftovers::Leftover;
 use super::line::{self, Item, Line};
 use super::routes::Route;
@@ -69,7 +69,7 @@ pub(super) async fn settle(
 ) -> Result<Settled, Error> {
     let (message, counts) = (job.message(), &worker.control.0);
     if is_last {
-        job.lease().leave(job.partition());
+        job.lease().leave(job.lane());
     }
     let mut no_room = None;
     if let (Err(JobError::Failed(_)), Some(error)) = (&result, job.notes().no_room.get()) {
@@ -105,7 +105,7 @@ pub(super) async fn settle(
             Err(JobError::retry(Duration::ZERO).caused_by(format!("its batch failed: {error}")));
     }
     if result.is_err() {
-        job.lease().leave(job.partition());
+        job.lease().leave(job.lane());
     }
     let mut ack = Ack::new(job, &result);
     if no_room.is_some() {
@@ -185,19 +185,20 @@ pub(super) async fn pass_cancelled(
 ) -> bool {
     worker.emit(&Event::Cancelled { message: job.message() });
     if is_last {
-        job.lease().leave(job.partition());
+        job.lease().leave(job.lane());
     }
     let acked = send(worker, (job, &Ack::new(job, &Ok(()))), is_last, slot).await;
     acked.map_err(|error| worker.fail(error)).is_ok_and(|acked| acked.is_some_and(|it| it.success))
 }
 
+/// Names a message in a release.
+fn place(message: &Message) -> serde_json::Value {
+    json!({"partitionId": message.partition_id, "offset": message.offset})
+}
+
 /// The field `started` of a release.
 fn started<'l>(leftovers: impl Iterator<Item = &'l Leftover>) -> Vec<serde_json::Value> {
-    let place = |job: Job| {
-        let message = job.message();
-        json!({"partitionId": message.partition_id, "offset": message.offset})
-    };
-    leftovers.filter(|it| it.is_interrupted).map(|it| place(it.job.last())).collect()
+    leftovers.filter(|it| it.is_interrupted).map(|it| place(it.job.last().message())).collect()
 }
 
 /// Ends the lease of these jobs. Returns whether the broker has confirmed that.
@@ -219,11 +220,19 @@ pub(super) async fn release(worker: &Running, leftovers: &[&Leftover]) -> Result
     }
 }
 
-/// Releases only the partitions of these jobs. Returns whether the broker has confirmed that.
+/// Releases only the lanes of these jobs. Returns whether the broker has confirmed that.
 pub(super) async fn release_partitions(worker: &Running, leftovers: &[Leftover]) -> bool {
     let Some(lease) = leftovers.first().map(|it| &it.job.lease().id) else { return false };
-    let ids: Vec<_> = leftovers.iter().map(|it| &it.job.message().partition_id).collect();
-    let body = json!({"partitionIds": ids, "started": started(leftovers.iter())});
+    let messages = || leftovers.iter().map(|it| it.job.message());
+    let ids: Vec<_> = messages().filter(|it| !it.is_separate).map(|it| &it.partition_id).collect();
+    let jobs: Vec<_> = messages().filter(|it| it.is_separate).map(place).collect();
+    let started = started(leftovers.iter());
+    // A broker of 0.9.0 has no separate jobs, and would warn about the field.
+    let body = if jobs.is_empty() {
+        json!({"partitionIds": ids, "started": started})
+    } else {
+        json!({"partitionIds": ids, "jobs": jobs, "started": started})
+    };
     let request = Request::post(&["lease", lease, "release-partitions"]).json(&body);
     let mut backoff = Backoff::default();
     loop {

@@ -166,9 +166,9 @@ class Feed:
         self.wake()
 
     def receive(self, popped: Popped | None, requested: float) -> None:
-        if popped and popped.partitions:
+        if popped and popped.claims:
             lease = Lease(popped.lease_id, self._settings.lease, requested)
-            claims = [Claim(partition, lease, jobs) for partition, jobs in popped.partitions.items()]
+            claims = [Claim(lease, jobs) for jobs in popped.claims]
             lease.claims.update(claims)
             self._leases[lease] = None
             deliveries = [self._admit(claim, popped.is_suspect) for claim in claims]
@@ -252,7 +252,7 @@ class Feed:
             finally:
                 self._polling = None
             self.receive(response.value, response.sent_at)
-            if not (self._is_stopped or (response.value and response.value.partitions)):
+            if not (self._is_stopped or (response.value and response.value.claims)):
                 await self._core.runtime.sleep(response.sent_at + POLL_INTERVAL - monotonic())
 
     def _admit(self, claim: Claim, is_suspect: bool) -> Delivery:
@@ -416,8 +416,7 @@ class Feed:
         """If the broker cannot release a part of a lease, the tasks get an uncounted `retry`."""
 
         async def release() -> None:
-            partitions = [it.claim.partition_id for it in leaving]
-            is_released = await lease.release_partitions(self._core.transport, partitions)
+            is_released = await lease.release_partitions(self._core.transport, [it.claim for it in leaving])
             for delivery in leaving:
                 if is_released:
                     self._finish(delivery, is_acked=True)

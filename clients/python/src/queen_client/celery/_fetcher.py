@@ -56,8 +56,8 @@ class Fetcher:
         core = broker.client._cores.available()
         pops = Pops(WorkerSettings(queue, GROUP, lease=self._settings.lease), core.settings.hooks)
         request = Request("GET", pops.path("pop", 1), None, pops.parse, headers=POP_HEADERS)
-        while (popped := core.runtime.run(core.transport.call(request))) and popped.partitions:
-            [[job]] = popped.partitions.values()
+        while (popped := core.runtime.run(core.transport.call(request))) and popped.claims:
+            [[job]] = popped.claims
             fetched = _Fetched(broker, job, popped.lease_id, self._held)
             try:
                 fetched.envelope = _envelope.unpack(job.data)

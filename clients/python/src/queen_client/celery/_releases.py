@@ -9,23 +9,23 @@ class Releases:
     def __init__(self, transport: Transport, tasks: Tasks) -> None:
         self._transport = transport
         self._tasks = tasks
-        self._waiting: dict[Lease, list[str]] = {}
+        self._waiting: dict[Lease, list[Claim]] = {}
 
     def abandon(self, claim: Claim) -> None:
         """If the release of its partition fails, the task returns with the rest."""
         if _must_stay(lease := claim.lease):
             if lease not in self._waiting:
                 self._tasks.spawn(self._release_waiting(lease))
-            self._waiting.setdefault(lease, []).append(claim.partition_id)
+            self._waiting.setdefault(lease, []).append(claim)
 
     def finish(self, lease: Lease) -> None:
         if lease.has_leftovers and not _must_stay(lease):
             self._tasks.spawn(lease.release(self._transport))
 
     async def _release_waiting(self, lease: Lease) -> None:
-        partitions = self._waiting.pop(lease)
+        claims = self._waiting.pop(lease)
         if _must_stay(lease):
-            await lease.release_partitions(self._transport, partitions)
+            await lease.release_partitions(self._transport, claims)
 
 
 def _must_stay(lease: Lease) -> bool:
