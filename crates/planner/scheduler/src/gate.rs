@@ -9,7 +9,10 @@ const EPSILON: f64 = 1e-6;
 const WAKE_SECONDS: f64 = 0.01;
 
 /// What has been used of a [`Limit`]. The limit is not stored, so it can change at any time.
+///
+/// It is packed, because its padding would make every key larger.
 #[derive(Clone, Copy, Debug, Default)]
+#[repr(Rust, packed(4))]
 pub(super) struct Gate {
     /// Partitions that are leased or reserved.
     pub(super) in_flight: u32,

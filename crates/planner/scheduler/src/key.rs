@@ -5,9 +5,9 @@ use std::cmp::Reverse;
 use queen_model::{Limit, Priority};
 use queen_record::ids::{Micros, TxHash};
 
+use super::chains::Chain;
 use super::gate::Gate;
 use super::levels::Rotation;
-use super::lines::Line;
 use super::usage::Usage;
 
 /// The hash of a key's name.
@@ -94,11 +94,11 @@ pub(super) enum Demand {
 #[derive(Clone, Copy)]
 pub(super) struct Rare {
     /// Of [`Lane::Named`].
-    line: Line,
+    chain: Chain,
     position: u32,
     /// Of [`Lane::Any`], for the partitions with a high and a low priority.
-    high: Line,
-    low: Line,
+    high: Chain,
+    low: Chain,
     pub(super) not_before: Micros,
     /// The first expiry since one of its leases was acknowledged; the latest time without one.
     pub(super) first_expiry: Micros,
@@ -108,11 +108,11 @@ pub(super) struct Rare {
 
 impl Rare {
     pub(super) const NONE: Self = Self {
-        line: Line::EMPTY,
+        chain: Chain::EMPTY,
         position: 0,
         not_before: Micros(0),
-        high: Line::EMPTY,
-        low: Line::EMPTY,
+        high: Chain::EMPTY,
+        low: Chain::EMPTY,
         first_expiry: Micros(i64::MAX),
         is_counted: false,
     };
@@ -121,7 +121,7 @@ impl Rare {
 pub(super) struct Key {
     pub(super) id: KeyId,
     /// Of [`Lane::Any`].
-    line: Line,
+    chain: Chain,
     /// In the turns of that lane, or else in the wakes or the expiries.
     position: u32,
     pub(super) listed: Listed,
@@ -136,7 +136,9 @@ pub(super) struct Key {
     /// Whether its last lease was wholly free, and it has taken none since.
     pub(super) skips_estimate: bool,
     pub(super) usage: Usage,
-    /// Chooses among its lines.
+    /// A bit for each level at which it has a queued line (`kinds.rs`).
+    line_levels: u8,
+    /// Chooses among its levels.
     pub(super) rotation: Rotation,
     /// For a key that is one partition, the level of that. It selects the index of its turn.
     pub(super) level: Priority,
@@ -147,7 +149,7 @@ impl Key {
     pub(super) fn new(id: KeyId, tag: i64, usage: Usage) -> Self {
         Self {
             id,
-            line: Line::EMPTY,
+            chain: Chain::EMPTY,
             position: 0,
             listed: Listed::Nowhere,
             gate: Gate::default(),
@@ -157,6 +159,7 @@ impl Key {
             waits_ms: 0,
             skips_estimate: false,
             usage,
+            line_levels: 0,
             rotation: Rotation::default(),
             level: Priority::Normal,
             rare: None,
@@ -182,7 +185,7 @@ impl Key {
     pub(super) fn trim(&mut self, now: Micros, count: &mut usize) {
         *count -= usize::from(self.is_rare_counted());
         self.rare.take_if(|rare| {
-            [rare.line, rare.high, rare.low].iter().all(|line| line.is_empty())
+            [rare.chain, rare.high, rare.low].iter().all(|chain| chain.is_empty())
                 && rare.not_before <= now
                 && rare.first_expiry == Rare::NONE.first_expiry
         });
@@ -202,40 +205,53 @@ impl Key {
         }
     }
 
-    /// The lines of a lane, by the numbers of their levels. [`Lane::Named`] has only the first.
-    pub(super) fn lines(&self, lane: Lane) -> [Line; 3] {
+    /// The chains of a lane, by the numbers of their levels. [`Lane::Named`] has only the first.
+    pub(super) fn chains(&self, lane: Lane) -> [Chain; 3] {
         let rare = self.rare();
         if lane == Lane::Any {
-            [self.line, rare.high, rare.low]
+            [self.chain, rare.high, rare.low]
         } else {
-            [rare.line, Line::EMPTY, Line::EMPTY]
+            [rare.chain, Chain::EMPTY, Chain::EMPTY]
         }
     }
 
-    pub(super) fn line_mut(&mut self, lane: Lane, level: Priority) -> &mut Line {
+    pub(super) fn chain_mut(&mut self, lane: Lane, level: Priority) -> &mut Chain {
         match (lane, level) {
-            (Lane::Any, Priority::Normal) => &mut self.line,
+            (Lane::Any, Priority::Normal) => &mut self.chain,
             (Lane::Any, Priority::High) => &mut self.rare_mut().high,
             (Lane::Any, Priority::Low) => &mut self.rare_mut().low,
-            (Lane::Named, _) => &mut self.rare_mut().line,
+            (Lane::Named, _) => &mut self.rare_mut().chain,
         }
+    }
+
+    /// Whether it has a line queued at a level.
+    pub(super) fn has_lines(&self, level: Priority) -> bool {
+        self.line_levels & 1 << level as u8 != 0
+    }
+
+    pub(super) fn set_has_lines(&mut self, level: Priority, has_lines: bool) {
+        let bit = 1 << level as u8;
+        self.line_levels = if has_lines { self.line_levels | bit } else { self.line_levels & !bit };
+    }
+
+    /// Whether the chain of [`Lane::Any`] at a level has a partition.
+    pub(super) fn has_chain(&self, level: Priority) -> bool {
+        self.chains(Lane::Any).get(level as usize).is_some_and(|chain| !chain.is_empty())
     }
 
     fn has_levels(&self) -> bool {
-        self.rare.as_ref().is_some_and(|rare| !(rare.high.is_empty() && rare.low.is_empty()))
+        self.line_levels & !(1 << Priority::Normal as u8) != 0
+            || self.rare.as_ref().is_some_and(|rare| !(rare.high.is_empty() && rare.low.is_empty()))
     }
 
-    /// The line from which the next partition of a lane is taken.
-    pub(super) fn take_turn(&mut self, lane: Lane) -> &mut Line {
-        let mut level = Priority::Normal;
-        if lane == Lane::Any && self.has_levels() {
-            let (lines, mut order) = (self.lines(lane), self.rotation.order().into_iter());
-            level = order
-                .find(|it| lines.get(*it as usize).is_some_and(|line| !line.is_empty()))
-                .unwrap_or(level);
-            self.rotation.advance();
+    /// The level from which the next partition of a lane is taken.
+    pub(super) fn take_turn(&mut self, lane: Lane) -> Priority {
+        if lane == Lane::Named || !self.has_levels() {
+            return Priority::Normal;
         }
-        self.line_mut(lane, level)
+        let mut order = self.rotation.order().into_iter();
+        self.rotation.advance();
+        order.find(|level| self.has_lines(*level) || self.has_chain(*level)).unwrap_or_default()
     }
 
     pub(super) fn position(&self, lane: Lane) -> u32 {
@@ -251,8 +267,8 @@ impl Key {
 
     pub(super) fn waiting(&self) -> ByLane<bool> {
         ByLane {
-            any: !self.line.is_empty() || self.has_levels(),
-            named: !self.rare().line.is_empty(),
+            any: !self.chain.is_empty() || self.line_levels != 0 || self.has_levels(),
+            named: !self.rare().chain.is_empty(),
         }
     }
 

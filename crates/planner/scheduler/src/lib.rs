@@ -6,13 +6,14 @@
 //! the end of each lease.
 #![forbid(unsafe_code)]
 
+mod chains;
 mod gate;
 mod groups;
 mod heap;
 mod key;
 mod keys;
+mod kinds;
 mod levels;
-mod lines;
 mod paged;
 mod ready_list;
 mod scheduler;

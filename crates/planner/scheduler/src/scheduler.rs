@@ -9,6 +9,7 @@
 //!
 //! Within a key, the levels of its partitions take turns (`levels.rs`). Keys that are single
 //! partitions belong to no customer, so their levels take turns among all such keys instead.
+//! Within a level, the kind with the fewest running jobs goes first (`kinds.rs`).
 //!
 //! - S1: a key has a turn only while its own limits allow a delivery. Other keys therefore never wait for it.
 //! - S2: a key leaves `keys` once it has no partitions, no leases, no delay and a full bucket.
@@ -19,25 +20,28 @@ mod changes;
 mod charges;
 mod check;
 pub(super) mod overflow;
+mod partitions;
 mod rate_share;
 
 use std::cmp::Reverse;
 
-use queen_model::{DeliveryLimits, KeyLimits, Limit, Priority, Share};
+use queen_model::{DeliveryLimits, KeyLimits, Limit, Share};
 use queen_ops::consume::Throttle;
 use queen_record::hash::tx_hash;
 use queen_record::ids::{Micros, PartitionId};
 
+use super::chains::Chains;
 use super::gate::Gate;
 use super::key::{ByLane, Demand, Key, KeyId, LANES, Lane, Place, Slot, Turn};
 use super::keys::Keys;
-use super::lines::{Line, Lines};
+use super::kinds::{End, Kinds};
 use super::time_share::{Clock, Durations, cost};
 use super::usage::{IdleKey, IdleKeys, Load, Usage};
 use crate::ReadyList;
 use crate::Table;
 use charges::{PartId, Taken};
 pub(crate) use check::same;
+pub(crate) use partitions::Offer;
 use rate_share::Shortage;
 
 /// What one message adds to the tag of a key with weight 1.
@@ -60,7 +64,12 @@ pub(crate) struct Scheduler {
     gated: usize,
     total: Gate,
     keys: Keys,
-    lines: ByLane<Lines>,
+    /// The keys in memory that are lines without a customer. `unnamed` does not apply to them.
+    keyless: Table<KeyId, ()>,
+    /// The queued partitions, apart from the customers' lines in [`Lane::Any`].
+    chains: ByLane<Chains>,
+    /// `None` until it has met a customer's line.
+    kinds: Option<Box<Kinds>>,
     taken: Table<PartId, Taken>,
     /// Ready partitions that have not joined their keys (`overflow.rs`).
     pub(crate) overflow: ReadyList,
@@ -78,25 +87,6 @@ pub(crate) struct Scheduler {
     announced: ByLane<bool>,
 }
 
-/// A ready partition.
-#[derive(Clone, Copy)]
-pub(crate) struct Offer {
-    /// The hash of its customer key.
-    pub(crate) key: KeyId,
-    /// Its number.
-    pub(crate) partition: PartitionId,
-    /// Its level among the partitions of its key.
-    level: Priority,
-    /// Its level among other keys, if it is the only partition of its key.
-    key_level: Priority,
-}
-
-impl From<(KeyId, PartitionId)> for Offer {
-    fn from((key, partition): (KeyId, PartitionId)) -> Self {
-        Self { key, partition, level: Priority::Normal, key_level: Priority::Normal }
-    }
-}
-
 fn is_gated(limit: &Limit) -> bool {
     limit.rate_per_second.is_some() || limit.max_in_flight.is_some()
 }
@@ -107,35 +97,12 @@ impl Scheduler {
         tx_hash(self.limits.key_of(partition))
     }
 
-    /// A partition with its key and its level.
-    pub(crate) fn offer_of(&self, partition: PartitionId, name: &str, level: Priority) -> Offer {
-        let key = self.limits.key_of(name);
-        let plain = Offer::from((tx_hash(key), partition));
-        if key.len() == name.len() {
-            Offer { key_level: level, ..plain }
-        } else {
-            Offer { level, ..plain }
-        }
-    }
-
-    /// Adds a partition to its line with `push`, unless it is in that lane. The caller places its key.
-    fn line_up(
-        &mut self,
-        lane: Lane,
-        offer: Offer,
-        push: impl FnOnce(&mut Lines, &mut Line, PartitionId),
-    ) -> Slot {
-        let slot = self.keys.find(offer.key).unwrap_or_else(|| self.add_key(offer.key));
-        self.keys.set_level(slot, offer.key_level);
-        let (key, lines) = (&mut self.keys[slot], &mut self.lines[lane]);
-        if !lines.contains(key.lines(lane), offer.partition) {
-            push(lines, key.line_mut(lane, offer.level), offer.partition);
-        }
-        slot
-    }
-
     fn terms(&self, id: KeyId) -> KeyLimits {
-        self.named.get(&id).copied().unwrap_or(self.unnamed)
+        match self.named.get(&id) {
+            Some(own) => *own,
+            None if self.keyless.contains_key(&id) => KeyLimits::default(),
+            None => self.unnamed,
+        }
     }
 
     fn shares_time(&self) -> bool {
@@ -245,13 +212,13 @@ impl Scheduler {
         if lane == Lane::Named {
             self.announced.named = false;
         }
-        let slot = self.line_up(lane, offer.into(), Lines::push_back);
+        let slot = self.queue_up(lane, offer.into(), End::Back);
         self.place(slot, now);
     }
 
     /// Queues a partition before the others of its key.
     pub(crate) fn offer_first(&mut self, offer: impl Into<Offer>, now: Micros) {
-        let slot = self.line_up(Lane::Any, offer.into(), Lines::push_front);
+        let slot = self.queue_up(Lane::Any, offer.into(), End::Front);
         self.place(slot, now);
     }
 
@@ -260,7 +227,7 @@ impl Scheduler {
         let offer @ Offer { key: id, .. } = offer.into();
         // With shared time, the refund of its reservation restores the tag.
         let tag = (!self.shares_time()).then(|| clock_of(&self.clocks, &self.terms(id)));
-        let slot = self.line_up(Lane::Any, offer, Lines::push_front);
+        let slot = self.queue_up(Lane::Any, offer, End::Front);
         self.keys.rotation().step_back();
         let key = &mut self.keys[slot];
         key.tag = tag.unwrap_or(key.tag);
@@ -298,9 +265,7 @@ impl Scheduler {
         {
             // Its limits may have been lowered since it was placed.
             let is_allowed = self.allowance(self.keys[slot].id, now) > 0;
-            let taken = is_allowed
-                .then(|| self.lines[lane].pop_front(self.keys[slot].take_turn(lane)))
-                .flatten();
+            let taken = is_allowed.then(|| self.take_from(slot, lane)).flatten();
             if is_allowed && lane == Lane::Any {
                 self.keys.rotation().advance();
             }
@@ -357,6 +322,10 @@ impl Scheduler {
         if key.rested_at(&self.terms(id).limit) <= now {
             let idle = IdleKey { tag: key.tag, usage: key.usage };
             self.keys.remove(slot);
+            if !self.keyless.is_empty() {
+                self.keyless.remove(&id);
+                crate::shrink(&mut self.keyless);
+            }
             if idle.usage.is_known() && (self.shares_time() || self.limits.separator.is_some()) {
                 self.idle.insert(id, idle, now);
             }
@@ -464,7 +433,8 @@ impl Scheduler {
 
     /// The partitions that are queued for any pop.
     pub(crate) fn ready_count(&self) -> usize {
-        self.lines.any.len() + self.overflow.iter().len()
+        let lines = self.kinds.as_ref().map_or(0, |kinds| kinds.queued().len());
+        self.chains.any.len() + lines + self.overflow.iter().len()
     }
 
     /// The most partitions that can be leased at once.
@@ -474,8 +444,11 @@ impl Scheduler {
 
     /// The memory that it has allocated.
     pub(crate) fn bytes(&self) -> usize {
-        let partitions = self.lines.any.bytes() + self.lines.named.bytes() + self.overflow.bytes();
+        let partitions =
+            self.chains.any.bytes() + self.chains.named.bytes() + self.overflow.bytes();
         let tables = self.named.allocation_size()
+            + self.keyless.allocation_size()
+            + self.kinds.as_ref().map_or(0, |kinds| kinds.bytes())
             + self.taken.allocation_size()
             + self.clocks.allocation_size();
         size_of::<Self>() + self.keys.bytes() + self.idle.bytes() + partitions + tables

@@ -1,5 +1,6 @@
 //! The scheduler alone, with a clock that the tests move.
 
+mod kinds;
 mod loads;
 mod memory;
 mod time_share;
@@ -9,7 +10,7 @@ use queen_record::hash::tx_hash;
 use queen_record::ids::{Micros, Offset, PartitionId};
 use queen_state::NO_END;
 
-use super::{Ended, Lane, Scheduler};
+use super::{Ended, Lane, Offer, Scheduler};
 
 const SECOND: i64 = 1_000_000;
 /// Factors for all weights, which must not change a result.
@@ -25,10 +26,8 @@ fn key(partition: PartitionId) -> (super::key::KeyId, PartitionId) {
     (tx_hash(&(partition.0 / 1000).to_string()), partition)
 }
 
-fn whole(
-    (id, partition): (super::key::KeyId, PartitionId),
-) -> (super::key::KeyId, (PartitionId, Offset)) {
-    (id, (partition, NO_END))
+fn whole(key: (super::key::KeyId, PartitionId)) -> (Offer, Offset) {
+    (key.into(), NO_END)
 }
 
 fn limits(total: Limit, per_key: Limit, keys: &[(u64, KeyLimits)]) -> DeliveryLimits {

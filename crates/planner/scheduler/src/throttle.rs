@@ -14,6 +14,7 @@ mod tests;
 
 use std::collections::BTreeSet;
 
+use queen_model::PartitionTraits;
 use queen_ops::consume::Throttle;
 use queen_record::ids::{Micros, Offset, PartitionId};
 use queen_state::{Queue, State};
@@ -83,7 +84,7 @@ pub struct Throttles {
 
 fn key_of(scheduler: &Scheduler, state: &State, id: PartitionId) -> Option<Offer> {
     let row = state.partition(id)?;
-    Some(scheduler.offer_of(id, state.partition_name(row), row.traits().priority))
+    Some(scheduler.offer_of(id, state.partition_name(row), row.traits()))
 }
 
 impl Throttles {
@@ -184,9 +185,17 @@ impl Throttles {
 
     /// Counts a lease or a reservation that a partition of this name had before
     /// [`Throttles::read_limits`].
-    pub fn count_taken(&mut self, (partition, group, end): PartKey, name: &str, messages: u32) {
+    pub fn count_taken(
+        &mut self,
+        (partition, group, end): PartKey,
+        name: &str,
+        traits: PartitionTraits,
+        messages: u32,
+    ) {
         if let Some((scheduler, now)) = self.scheduler_mut(group) {
-            scheduler.charge((scheduler.key_of(name), (partition, end)), 0, now);
+            let offer = scheduler.offer_of(partition, name, traits);
+            scheduler.note_keyless(offer, now);
+            scheduler.charge((offer, end), 0, now);
             scheduler.delivered((partition, end), messages, now);
         }
     }
@@ -312,13 +321,21 @@ impl Throttles {
     /// Counts a partition that is about to be reserved or leased, and returns how many of `messages` it may deliver.
     /// `None` if a limit refuses it.
     #[inline]
-    pub fn admit(&mut self, part: PartKey, name: &str, messages: u32) -> Option<u32> {
+    pub fn admit(
+        &mut self,
+        part: PartKey,
+        name: &str,
+        traits: PartitionTraits,
+        messages: u32,
+    ) -> Option<u32> {
         let Some((scheduler, now)) = self.scheduler_mut(part.1) else { return Some(messages) };
-        let key = (scheduler.key_of(name), (part.0, part.2));
+        let offer = scheduler.offer_of(part.0, name, traits);
+        scheduler.note_keyless(offer, now);
         // Its lease may just have expired.
-        scheduler.release(key.1, Ended::Unmeasured, now);
-        let messages = Some(scheduler.allowance(key.0, now)).filter(|it| *it > 0)?.min(messages);
-        scheduler.charge(key, messages, now);
+        scheduler.release((part.0, part.2), Ended::Unmeasured, now);
+        let messages =
+            Some(scheduler.allowance(offer.key, now)).filter(|it| *it > 0)?.min(messages);
+        scheduler.charge((offer, part.2), messages, now);
         Some(messages)
     }
 

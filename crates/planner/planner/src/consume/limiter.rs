@@ -8,7 +8,7 @@ use queen_record::ids::{Micros, Offset, PartitionId, Tenant};
 use queen_scheduler::{
     ChangeOutcome, Ended, LimitScan, LimitsChange, NextPartition, Throttles, has_many_named_keys,
 };
-use queen_state::State;
+use queen_state::{Partition, State};
 
 use super::pace::Pace;
 use super::readiness::Readiness;
@@ -56,6 +56,11 @@ pub(super) fn scheduler_bytes(
         queues.entry((*tenant, queue.clone())).or_default().push((name.clone(), bytes));
     }
     queues
+}
+
+/// The row of a partition that is applied, or that a plan in flight creates.
+fn row_of<'a>(state: &'a State, log: &'a LogChanges, id: PartitionId) -> Option<&'a Partition> {
+    state.partition(id).or_else(|| log.created(id).map(Arc::as_ref))
 }
 
 /// The limits, with what they may read and call during one operation.
@@ -106,8 +111,8 @@ impl Limiter<'_> {
                 Some(view.log(part).count(part.lease_low..Offset(part.lease?.batch_end.0 + 1)))
             });
             let messages = u32::try_from(leased.unwrap_or(0)).unwrap_or(u32::MAX);
-            if let Some(name) = self.log.name(state, key.0) {
-                self.throttles.count_taken(key, name, messages);
+            if let Some(row) = row_of(state, self.log, key.0) {
+                self.throttles.count_taken(key, state.partition_name(row), row.traits(), messages);
             }
         }
         self.readiness.restart_sorting(group);
@@ -211,13 +216,16 @@ impl Limiter<'_> {
     /// a limit refuses it.
     pub(crate) fn admit(&mut self, key: PartKey, messages: u32) -> Option<u32> {
         self.load(key.1);
-        self.throttles.admit(key, self.log.name(self.state, key.0)?, messages)
+        let row = row_of(self.state, self.log, key.0)?;
+        self.throttles.admit(key, self.state.partition_name(row), row.traits(), messages)
     }
 
     /// Delays the key of a partition, unless it is already delayed for longer.
     pub(crate) fn delay_key(&mut self, part: PartKey, until: Micros) {
         if !self.throttles.is_limited(part.1) {
-            self.read(part.1, true);
+            // Without limits there is no separator, so a line has no key to delay.
+            let is_line = self.state.partition(part.0).is_some_and(Partition::is_line);
+            self.read(part.1, !is_line);
         }
         self.throttles.delay_key(self.state, part, until);
     }

@@ -6,7 +6,7 @@ use queen_record::ids::{Micros, PartitionId};
 
 use super::{Demand, KeyId, LANES, Scheduler, clock_of, priority, weight};
 use crate::Table;
-use crate::lines::Line;
+use crate::chains::Chain;
 use crate::shrink;
 use crate::usage::{IdleKeys, Load, Usage};
 
@@ -118,6 +118,7 @@ impl Scheduler {
         let unsorted = regroups.then(|| self.take_partitions());
         if regroups {
             (self.taken, self.total.in_flight) = (Table::default(), 0);
+            self.keyless = Table::default();
             (self.idle, self.load) = (IdleKeys::default(), Load::default());
             for key in self.keys.iter_mut() {
                 key.gate.in_flight = 0;
@@ -135,17 +136,26 @@ impl Scheduler {
         unsorted
     }
 
-    /// Removes the queued partitions, oldest first. The places of the keys are invalid afterwards.
+    /// Removes the queued partitions, oldest first. The places of the keys, and the counts of their
+    /// kinds, are invalid afterwards.
     pub(crate) fn take_partitions(&mut self) -> Vec<PartitionId> {
-        let lines = std::mem::take(&mut self.lines);
+        let chains = std::mem::take(&mut self.chains);
         let mut partitions: Vec<_> = std::mem::take(&mut self.overflow).iter().collect();
+        if let Some(kinds) = self.kinds.take() {
+            partitions.extend(kinds.queued());
+            for key in self.keys.iter_mut() {
+                for level in Priority::ALL {
+                    key.set_has_lines(level, false);
+                }
+            }
+        }
         for lane in LANES {
             for key in self.keys.iter_mut() {
-                for (line, level) in
-                    key.lines(lane).into_iter().zip(Priority::ALL).filter(|it| !it.0.is_empty())
+                for (chain, level) in
+                    key.chains(lane).into_iter().zip(Priority::ALL).filter(|it| !it.0.is_empty())
                 {
-                    *key.line_mut(lane, level) = Line::EMPTY;
-                    partitions.extend(lines[lane].partitions(line));
+                    *key.chain_mut(lane, level) = Chain::EMPTY;
+                    partitions.extend(chains[lane].partitions(chain));
                 }
             }
         }

@@ -4,7 +4,8 @@
 
 use queen_record::ids::{Micros, Offset, PartitionId};
 
-use super::{KeyId, LANES, Scheduler, priority, stride, weight};
+use super::{KeyId, LANES, Offer, Scheduler, priority, stride, weight};
+use crate::kinds::Kind;
 use crate::time_share::{CHARGE_MIN_US, Lease, Mark, cost};
 use crate::{Ended, shrink};
 
@@ -14,6 +15,7 @@ pub(super) type PartId = (PartitionId, Offset);
 /// A part that is leased or reserved.
 pub(super) struct Taken {
     pub(super) key: KeyId,
+    pub(super) kind: Kind,
     /// Tokens that were taken for messages that have not been granted yet.
     advance: u32,
     /// The messages that were granted.
@@ -32,8 +34,13 @@ fn times(message_us: f32, messages: u32) -> f32 {
 
 impl Scheduler {
     /// Counts a part as in flight, and takes the tokens for the messages that it may deliver.
-    pub(crate) fn charge(&mut self, (id, part): (KeyId, PartId), messages: u32, now: Micros) {
+    pub(crate) fn charge(&mut self, (offer, end): (Offer, Offset), messages: u32, now: Micros) {
+        let Offer { key: id, partition, kind, .. } = offer;
+        let part = (partition, end);
         self.release(part, Ended::Unmeasured, now);
+        if kind.is_line || self.kinds.is_some() {
+            self.kinds_mut().count(id, kind, partition, 1);
+        }
         let (terms, shares_time) = (self.terms(id), self.shares_time());
         let message_us = self.message_us();
         let (mut served, mut charged, mut refilled) = (0, 0, Micros(0));
@@ -56,7 +63,8 @@ impl Scheduler {
         });
         let clock = self.clocks.entry(priority(&terms)).or_default();
         let start = clock.mark(&self.keys[slot], now);
-        let taken = Taken { key: id, advance: messages, messages: 0, charged, message_us, start };
+        let taken =
+            Taken { key: id, kind, advance: messages, messages: 0, charged, message_us, start };
         self.taken.insert(part, taken);
         if messages > 0 {
             let counts_time = shares_time && message_us.is_none();
@@ -107,6 +115,9 @@ impl Scheduler {
         self.delivered(part, 0, now);
         let Some(taken) = self.taken.remove(&part) else { return false };
         shrink(&mut self.taken);
+        if let Some(kinds) = &mut self.kinds {
+            kinds.count(taken.key, taken.kind, part.0, -1);
+        }
         let message_us = self.message_us();
         self.load.update(self.total.in_flight, now);
         self.total.in_flight -= 1;

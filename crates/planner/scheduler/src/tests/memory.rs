@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use proptest::prelude::*;
 use queen_model::Share;
 
+use super::super::chains::Chains;
 use super::super::key::{Key, LANES, Place, Turn};
 use super::super::keys::Keys;
-use super::super::lines::Lines;
 use super::super::scheduler::overflow::WINDOW;
 use super::super::usage::Usage;
 use super::*;
@@ -102,7 +102,7 @@ proptest! {
             let (id, partition) = key(PartitionId(number * 1000));
             let slot = keys.find(id).unwrap_or_else(|| {
                 let mut key = Key::new(id, 0, Usage::default());
-                Lines::default().push_back(key.line_mut(Lane::Named, queen_model::Priority::Normal), partition);
+                Chains::default().push_back(key.chain_mut(Lane::Named, queen_model::Priority::Normal), partition);
                 keys.insert(key)
             });
             let turn = Turn { priority: Reverse(0), leases: 0, tag: order.into(), arrival: 0 };

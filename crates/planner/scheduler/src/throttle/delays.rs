@@ -19,9 +19,10 @@ pub struct KeyDelay {
 
 impl Throttles {
     /// Delays the key of a partition, unless it is already delayed for longer. The group needs a
-    /// scheduler.
+    /// scheduler. A keyless line is not delayed, because its other jobs belong to no such customer.
     pub fn delay_key(&mut self, state: &State, part: PartKey, until: Micros) {
-        if let Some((scheduler, Offer { key, .. }, now)) = self.keyed(state, part)
+        if let Some((scheduler, Offer { key, is_keyless: false, .. }, now)) =
+            self.keyed(state, part)
             && scheduler.delay_of(key, now).unwrap_or(now) < until
         {
             scheduler.delay(key, until, now);

@@ -28,7 +28,7 @@ fn the_bound_on_idle_keys_spares_delays_buckets_and_small_groups() {
         for (group, count) in groups.into_iter().zip([2, 300, 300]) {
             for name in round * count..(round + 1) * count {
                 let part = (PartitionId(1), group, NO_END);
-                throttles.admit(part, &name.to_string(), 1);
+                throttles.admit(part, &name.to_string(), PartitionTraits::default(), 1);
                 throttles.count_delivered(part, 1);
                 throttles.release(part, Ended::After { lease_us: 3000 });
             }
