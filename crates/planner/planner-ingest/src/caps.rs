@@ -28,7 +28,7 @@ use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use queen_model::{
     DeliveryEffect, Effect, Entry, ExtensionEffect, INTERNAL_TENANT, KvPut, OpenTransactionId,
-    Refusal, TransactionEffect,
+    PartitionTraits, Refusal, TransactionEffect,
 };
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant, TxHash, Uuid};
 use queen_state::internal::{LimitChunkTable, LimitTable, ListedTable, QuotaTable};
@@ -48,6 +48,10 @@ pub(crate) struct Addition<'a> {
     /// `None` if the queue does not exist.
     pub(crate) queue: Option<Uuid>,
     pub(crate) partition: &'a str,
+    /// `None` if the partition does not exist.
+    pub(crate) id: Option<PartitionId>,
+    /// Those that the partition has with these messages.
+    pub(crate) traits: PartitionTraits,
     pub(crate) is_new_partition: bool,
     pub(crate) messages: u64,
     /// What the messages count as retained.
@@ -92,6 +96,8 @@ pub struct Earlier {
     partitions: u64,
     /// What the transaction's acks take off the backlogs.
     freed: Counts,
+    /// The partitions whose backlogs they lower.
+    relieved: Vec<PartitionId>,
     exemption: Exemption,
 }
 
@@ -131,7 +137,11 @@ impl Caps {
         is_balanced: bool,
     ) -> Earlier {
         let exemption = if is_balanced { Exemption::BalancedJob } else { Exemption::None };
-        Earlier { freed: self.sum_by_cap(state, freed), exemption, ..Earlier::default() }
+        let mut relieved = Vec::new();
+        let freed =
+            freed.into_iter().inspect(|(id, count)| relieved.extend((*count > 0).then_some(*id)));
+        let freed = self.sum_by_cap(state, freed);
+        Earlier { freed, relieved, exemption, ..Earlier::default() }
     }
 
     /// For one Kafka batch, which may exceed a nonzero `maxBacklog` on an empty backlog. If it

@@ -537,8 +537,7 @@ impl PushContext<'_> {
             self.overlay.caps.add_bytes(self.plan, part.tenant, append.retained().into());
         } else {
             let size = (append.count().into(), 0);
-            let mut added =
-                caps::addition((Some(*queue), Some(id)), (part.tenant, &part.partition), size);
+            let mut added = self.addition_of((Some(*queue), Some(id)), part, size);
             added.bytes = append.retained().into();
             self.overlay.caps.add_messages(self.plan, id, &added);
         }

@@ -1,14 +1,15 @@
 //! The backlogs of capped queues and their keys: for each partition that of its slowest group.
+//! A conflating partition counts as one job, because a newer job replaces the waiting one.
 //!
 //! A push only adds its messages. Any other change of a partition counts that partition again, and a change of the groups all of them.
 
 use std::collections::BTreeMap;
 
-use queen_model::{DeliveryLimits, KeyLimits, Refusal};
+use queen_model::{DeliveryLimits, KeyLimits, PartitionKey, PartitionTraits, Refusal};
 use queen_record::hash::tx_hash;
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant, TxHash, Uuid};
 use queen_state::internal::{ChunkKey, LimitChunkTable, LimitKey, LimitTable, Prefix};
-use queen_state::{Group, Partition, Queue, QueueNumber, State};
+use queen_state::{Group, Partition, QUEUE_MODE, Queue, QueueNumber, State};
 use smallvec::SmallVec;
 
 use super::{Addition, Earlier, Exemption, Table};
@@ -124,17 +125,30 @@ impl Cap {
 }
 
 impl Capped {
-    fn add(&mut self, (id, name): (PartitionId, &str), count: u64) {
+    fn add(&mut self, id: PartitionId, name: &str, traits: PartitionTraits, count: u64) {
         if count > 0 {
-            let key_of =
-                || if self.caps_keys { tx_hash(self.limits.key_of(name)) } else { TxHash([0; 16]) };
+            let hash = || tx_hash(self.limits.partition_key(name, traits).name);
+            let key_of = || if self.caps_keys { hash() } else { TxHash([0; 16]) };
             let (key, sum) = self.partitions.entry(id).or_insert_with(|| (key_of(), 0));
+            let count = if traits.conflates { u64::from(*sum == 0) } else { count };
             *sum += count;
             self.total += count;
             if self.caps_keys {
                 *self.keys.entry(*key).or_default() += count;
             }
         }
+    }
+
+    /// By how much a push raises the backlog.
+    fn growth(&self, addition: &Addition<'_>, earlier: Option<&Earlier>) -> u64 {
+        if !addition.traits.conflates {
+            return addition.messages;
+        }
+        // A job that the same transaction completes has already been taken off the backlog.
+        let is_relieved = |id| earlier.is_some_and(|it| it.relieved.contains(&id));
+        let replaces =
+            addition.id.is_some_and(|id| self.partitions.contains_key(&id) && !is_relieved(id));
+        if replaces { 0 } else { addition.messages.min(1) }
     }
 
     fn remove(&mut self, id: PartitionId) {
@@ -173,7 +187,10 @@ impl Capped {
             }
         }
         let done_by = |group: &Group| done_by((state, queue), group, partition, &starts);
-        let pending = state.counts_with(queue, partition, Micros(0), done_by).0.pending;
+        // The counts of the state would also visit every span, for its lease.
+        let of = |group: &str, done| state.group_backlog(group, partition, done, None).pending;
+        let backlogs = queue.groups().filter_map(|group| Some(of(&group.name, done_by(group)?)));
+        let pending = backlogs.max().unwrap_or_else(|| of(QUEUE_MODE, -1));
         if !starts.is_empty() {
             self.starts.insert(id, starts);
         }
@@ -201,22 +218,26 @@ impl Backlogs {
             return Ok(());
         };
         let limits = &capped.limits;
+        let growth = capped.growth(addition, earlier.as_deref());
+        // A cap of 0 closes a queue or a key, also for a job that replaces another.
+        let adding = |max: u64| if max == 0 { addition.messages } else { growth };
         if capped.caps_keys {
-            let name = limits.key_of(addition.partition);
+            let PartitionKey { name, is_keyless } =
+                limits.partition_key(addition.partition, addition.traits);
             let key = tx_hash(name);
             let own = capped
                 .key_caps
                 .get(&LimitChunkTable::chunk_of(key))
                 .and_then(|caps| caps.get(&key));
-            if let Some(max) = own.copied().or(limits.per_key.max_backlog) {
+            if let Some(max) = own.copied().or(limits.per_key.max_backlog.filter(|_| !is_keyless)) {
                 let backlog = capped.keys.get(&key).copied().unwrap_or(0);
                 let cap = Cap { counter: (id, Some(key)), backlog, max };
-                cap.check(addition.messages, earlier.as_deref_mut(), Some(name))?;
+                cap.check(adding(max), earlier.as_deref_mut(), Some(name))?;
             }
         }
         let Some(max) = limits.total.max_backlog else { return Ok(()) };
         let cap = Cap { counter: (id, None), backlog: capped.total, max };
-        cap.check(addition.messages, earlier, None)
+        cap.check(adding(max), earlier, None)
     }
 
     pub(super) fn limits_of(&self, queue: &Queue) -> Option<&DeliveryLimits> {
@@ -235,13 +256,14 @@ impl Backlogs {
     ) -> Option<[(Uuid, Option<TxHash>); 2]> {
         let row = state.partition(id)?;
         let queue = state.queue_by_number(row.queue)?.id;
-        let key = tx_hash(self.queues.get(&queue)?.limits.key_of(state.partition_name(row)));
+        let limits = &self.queues.get(&queue)?.limits;
+        let key = tx_hash(limits.partition_key(state.partition_name(row), row.traits()).name);
         Some([(queue, None), (queue, Some(key))])
     }
 
     pub(super) fn add(&mut self, id: PartitionId, addition: &Addition<'_>) {
         if let Some(capped) = addition.queue.and_then(|queue| self.queues.get_mut(&queue)) {
-            capped.add((id, addition.partition), addition.messages);
+            capped.add(id, addition.partition, addition.traits, addition.messages);
         }
     }
 
@@ -393,7 +415,7 @@ impl Backlogs {
             count = count.max(capped.partitions.get(&id).map_or(0, |it| it.1));
         }
         capped.remove(id);
-        capped.add((id, state.partition_name(row)), count);
+        capped.add(id, state.partition_name(row), row.traits(), count);
         if capped.partitions.capacity() > 4096
             && capped.partitions.len() < capped.partitions.capacity() / 8
         {

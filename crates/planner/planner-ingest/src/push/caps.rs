@@ -1,6 +1,6 @@
 //! Measures what a push would add, and asks the caps.
 
-use queen_model::Refusal;
+use queen_model::{PartitionTraits, Refusal};
 use queen_record::ids::Tenant;
 
 use super::{Omissions, Place, PushContext, PushPart};
@@ -40,7 +40,7 @@ impl PushContext<'_> {
         if messages == 0 {
             return Ok(());
         }
-        let addition = addition(place, (part.tenant, &part.partition), (messages, bytes));
+        let addition = self.addition_of(place, part, (messages, bytes));
         self.overlay.caps.check(self.state, &addition, earlier)
     }
 
@@ -55,7 +55,7 @@ impl PushContext<'_> {
         earlier: &mut Earlier,
     ) -> Result<(), Refusal> {
         let mut addition =
-            addition(self.place_of(tenant, queue, partition), (tenant, partition), (0, bytes));
+            self.addition(self.place_of(tenant, queue, partition), (tenant, partition), (0, bytes));
         addition.is_new_partition &= may_create;
         self.overlay.caps.check(self.state, &addition, Some(earlier))
     }
@@ -71,7 +71,7 @@ impl PushContext<'_> {
     ) -> Result<(), Refusal> {
         let place = self.place_of(tenant, queue, partition);
         let addition =
-            Addition { queue: None, bytes: 0, ..addition(place, (tenant, partition), (0, 0)) };
+            Addition { queue: None, bytes: 0, ..self.addition(place, (tenant, partition), (0, 0)) };
         if addition.is_new_partition {
             self.overlay.caps.check(self.state, &addition, Some(earlier))
         } else {
@@ -92,18 +92,33 @@ impl PushContext<'_> {
         if self.overlay.caps.is_empty() {
             return Ok(());
         }
-        let addition = addition(self.place_of(tenant, queue, partition), (tenant, partition), size);
+        let addition =
+            self.addition(self.place_of(tenant, queue, partition), (tenant, partition), size);
         self.overlay.caps.check(self.state, &addition, None)
     }
-}
 
-pub(super) fn addition(
-    (queue, id): Place,
-    (tenant, partition): (Tenant, &str),
-    (messages, frame_bytes): (u64, u64),
-) -> Addition<'_> {
-    // As `Append::retained` counts them.
-    let bytes = 40 + 16 * messages + frame_bytes;
-    let (queue, is_new_partition) = (queue.map(|view| view.id), id.is_none());
-    Addition { tenant, queue, partition, is_new_partition, messages, bytes }
+    /// For so many messages of a part, whose frames have so many bytes.
+    pub(super) fn addition_of<'p>(
+        &self,
+        place: Place,
+        part: &'p PushPart,
+        size: (u64, u64),
+    ) -> Addition<'p> {
+        let addition = self.addition(place, (part.tenant, &part.partition), size);
+        Addition { traits: addition.traits.with(part.traits), ..addition }
+    }
+
+    fn addition<'p>(
+        &self,
+        (queue, id): Place,
+        (tenant, partition): (Tenant, &'p str),
+        (messages, frame_bytes): (u64, u64),
+    ) -> Addition<'p> {
+        // As `Append::retained` counts them.
+        let bytes = 40 + 16 * messages + frame_bytes;
+        let (queue, is_new_partition) = (queue.map(|view| view.id), id.is_none());
+        let row = id.and_then(|id| self.state.partition(id));
+        let traits = row.map_or_else(PartitionTraits::default, queen_state::Partition::traits);
+        Addition { tenant, queue, partition, id, traits, is_new_partition, messages, bytes }
+    }
 }
