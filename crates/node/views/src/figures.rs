@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::ops::ControlFlow;
 
-use queen_api::{CallError, Counts, Demand};
+use queen_api::{CallError, Counts, Demand, LagReason};
 use queen_record::ids::{Micros, Offset, PartitionId};
 use queen_state::{Group, GroupNumber, Partition, QUEUE_MODE, Queue, Terms};
 
@@ -34,6 +34,8 @@ pub(crate) struct QueueFigures {
     pub(crate) subscriptions: Option<u64>,
     /// Groups that read any partition, by number.
     pub(crate) groups: Vec<GroupFigures>,
+    /// Whether time alone can change them, as by the end of a lease, a backoff or a delay.
+    pub(crate) is_timed: bool,
     /// When this was summed up.
     pub(crate) taken: Micros,
 }
@@ -110,6 +112,7 @@ pub(crate) struct Gathering {
     key_rule: KeyRule,
     keys: KeyNumbers,
     visited: u64,
+    is_timed: bool,
     subscriptions: Option<u64>,
     counts: Counts,
     oldest: Oldest,
@@ -205,7 +208,12 @@ impl Gathering {
             if let Some(parts) = parts {
                 let head = Head::new(group, left.first);
                 let mut is_unexcused = false;
+                self.is_timed |= terms.delay_us > 0 || terms.window_us > 0;
                 self.reasons.each(views, (at, head), parts, |offset, wait| {
+                    self.is_timed |= !matches!(
+                        wait.reason,
+                        LagReason::Ready | LagReason::Held | LagReason::Paused
+                    );
                     sum.waits.visit(at, offset, wait, &mut self.key_rule);
                     let is_plain = !wait.is_excused() && wait.freed_since.is_none();
                     if !(is_unexcused || is_plain && offset == left.first) {
@@ -295,6 +303,7 @@ impl Gathering {
             writes: self.writes,
             subscriptions: self.subscriptions,
             groups,
+            is_timed: self.is_timed,
             taken: self.now,
         })
     }

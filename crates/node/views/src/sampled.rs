@@ -6,6 +6,9 @@
 //!
 //! Figures are as old as the start of their walk. A walker with many groups to look at therefore
 //! saves CPU time by pausing between rounds, and not by walking more slowly.
+//!
+//! While no entry is applied, figures that time alone cannot change stay true. The walker then
+//! only renews their time, so an idle node visits next to nothing.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -13,7 +16,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use queen_api::CallError;
-use queen_record::ids::{Micros, PartitionId, Tenant, Uuid};
+use queen_record::ids::{EntryIndex, Micros, PartitionId, Tenant, Uuid};
 use tokio::time::Instant;
 
 use super::figures::{self, Gathering, QueueFigures};
@@ -32,6 +35,8 @@ const WALKED_PER_S: u32 = 20_000;
 const LOOKS_PER_S: u32 = 125_000;
 /// No pause lets figures become older than this, if the next round takes as long as the last.
 const AGE_MAX: Duration = Duration::from_secs(42);
+/// Figures are renewed without a walk for so long, because they count the writes of the last hour.
+const RENEWED_S_MAX: i64 = 300;
 /// How often a pause is computed again, because reads add queues.
 const PAUSE_STEP: Duration = Duration::from_secs(1);
 /// Partitions of a queue that the first read walks whole, and with how many groups over all of them; that takes a fraction of a
@@ -119,6 +124,8 @@ struct Large {
     target: Target,
     /// Of its last walk.
     figures: Option<Arc<QueueFigures>>,
+    /// The last entry and the time at the start of the walker's last walk.
+    walked: Option<(EntryIndex, Micros)>,
     /// From some of its partitions, until the next walk ends.
     estimate: Option<Arc<QueueFigures>>,
 }
@@ -221,7 +228,7 @@ fn remembered(views: &Arc<Views>, id: Uuid, target: &Target) -> Option<Arc<Queue
         let mut inner = views.sampled.inner.lock();
         let now = views.clock.now();
         inner.read = now;
-        let new = || Large { target: target.clone(), figures: None, estimate: None };
+        let new = || Large { target: target.clone(), figures: None, walked: None, estimate: None };
         let known = inner.queues.entry(id).or_insert_with(new).known(now, subscriptions);
         (known, std::mem::replace(&mut inner.is_walking, true))
     };
@@ -256,13 +263,41 @@ async fn walk(walking: Walking) {
             continue;
         }
         began = Instant::now();
+        let mut has_walked = false;
         for (id, target) in queues {
+            if walking.0.upgrade().is_some_and(|views| renew(&views, id)) {
+                continue;
+            }
             if walk_queue(&walking.0, id, &target).await.is_none() {
                 return;
             }
+            has_walked = true;
         }
-        last_round = Some(began.elapsed());
+        if has_walked {
+            last_round = Some(began.elapsed());
+        } else {
+            tokio::time::sleep(PAUSE_STEP).await;
+        }
     }
+}
+
+/// Gives a queue's figures the current time if another walk would find the same. Returns whether
+/// it would.
+fn renew(views: &Views, id: Uuid) -> bool {
+    let _fatal = queen_api::panic::fatal();
+    let (applied, now) = (views.state.read().applied(), views.clock.now());
+    let mut inner = views.sampled.inner.lock();
+    let Some(large) = inner.queues.get_mut(&id).filter(|it| it.estimate.is_none()) else {
+        return false;
+    };
+    let is_unchanged = large.walked.is_some_and(|(entry, began)| {
+        entry == applied && (began..began.plus_seconds(RENEWED_S_MAX)).contains(&now)
+    });
+    let Some(figures) = large.figures.as_mut().filter(|it| is_unchanged && !it.is_timed) else {
+        return false;
+    };
+    Arc::make_mut(figures).taken = now;
+    true
 }
 
 /// The [`period`] of the large queues; zero while one of them shows an estimate.
@@ -296,7 +331,8 @@ fn wanted(views: &Views) -> Option<Vec<(Uuid, Target)>> {
 
 /// Walks one queue; `None` when the node is gone.
 async fn walk_queue(views: &Weak<Views>, id: Uuid, target: &Target) -> Option<()> {
-    let mut gathering = Gathering::new(views.upgrade()?.clock.now());
+    let began = views.upgrade().map(|views| (views.state.read().applied(), views.clock.now()))?;
+    let mut gathering = Gathering::new(began.1);
     let mut from = Some(PartitionId(0));
     while let Some(next) = from {
         let before = gathering.visited();
@@ -329,6 +365,7 @@ async fn walk_queue(views: &Weak<Views>, id: Uuid, target: &Target) -> Option<()
                 .is_none_or(|known| known.taken <= figures.taken || known.taken > node.clock.now())
         {
             large.figures = Some(Arc::new(figures));
+            large.walked = Some(began);
             large.estimate = None;
         }
     };

@@ -216,6 +216,30 @@ fn the_walker_does_not_repeat_a_costly_walk_at_once() {
     });
 }
 
+#[test]
+fn the_walker_rests_until_an_entry_is_applied() {
+    let _turn = TURN.lock();
+    let (views, _) = node(backlog_of(10_002, 1));
+    let mut runtime = tokio::runtime::Builder::new_current_thread();
+    runtime.enable_time().start_paused(true).build().unwrap().block_on(async {
+        // A walk makes new figures, and a renewal changes those that nobody else has.
+        let figures = || sampled::all(&views, TENANT).unwrap().remove(0).figures;
+        let mut scrapes = tokio::time::interval(Duration::from_millis(100));
+        let mut walks = Vec::new();
+        for _ in 0..100 {
+            scrapes.tick().await;
+            walks.push(Arc::as_ptr(&figures()));
+        }
+        walks.dedup();
+        assert_eq!(walks.len(), 2);
+        apply(&mut views.state.write(), vec![append(1, 1, Micros(CREATED.0 + 1))]);
+        for _ in 0..30 {
+            scrapes.tick().await;
+        }
+        assert_eq!(figures().counts.pending, 10_003);
+    });
+}
+
 /// A dead letter without a message.
 fn letter(partition: u64, number: u64, payload_bytes: usize) -> Effect {
     Effect::DlqInsert(DlqInsert {

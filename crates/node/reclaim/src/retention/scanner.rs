@@ -1,4 +1,7 @@
 //! The walk over all partitions, and what the logs say to it.
+//!
+//! A round also finds when the first message or partition reaches an age limit. Until then, rounds
+//! are left out for as long as no entry is applied, so an idle node visits nothing.
 
 use std::collections::BTreeSet;
 
@@ -6,15 +9,17 @@ use foldhash::fast::FixedState;
 use hashbrown::{HashMap, HashSet};
 use queen_planner::retention::{Boundary, Cutoffs, Expiry, Proposal, RetentionTerms};
 use queen_qlog::{Place, Qlog, ReadError};
-use queen_record::ids::{LogId, Micros, Offset, PartitionId};
+use queen_record::ids::{EntryIndex, LogId, Micros, Offset, PartitionId};
 use queen_state::{QueueNumber, State};
 
-use super::visit::{Look, Visit, visit};
+use super::visit::{Look, Visit, time_left_us, visit};
 
 /// A partition with more to remove than one step may is looked at again after this long.
 const AGAIN_US: i64 = 40_000;
 /// Partitions whose next hashes are known to be young: 32 bytes each.
 const KNOWN_MAX: usize = 1 << 20;
+/// Rounds are left out for no longer, because a corrected clock makes ages only approximate.
+const QUIET_MAX_S: i64 = 300;
 
 /// How the scanner walks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,6 +42,8 @@ pub struct Scanner {
     round_began: Micros,
     /// How long the last round took, until somebody asks.
     round_us: Option<i64>,
+    /// The last entry when the latest round began. Without another, nothing is due before this time.
+    quiet: (EntryIndex, Micros),
     /// When the walk may go on.
     paced: Micros,
     /// The time at the last [`Scanner::follow_clock`].
@@ -57,6 +64,7 @@ impl Scanner {
             next: None,
             round_began: longest_ago,
             round_us: None,
+            quiet: (EntryIndex(0), longest_ago),
             paced: longest_ago,
             last_seen: longest_ago,
             again: BTreeSet::new(),
@@ -69,6 +77,7 @@ impl Scanner {
     pub fn follow_clock(&mut self, now: Micros) {
         if now < std::mem::replace(&mut self.last_seen, now) {
             (self.round_began, self.paced) = (now, now);
+            self.quiet.1 = now;
             self.again.clear();
             self.is_again.clear();
         }
@@ -105,7 +114,10 @@ impl Scanner {
         let round_due = self.round_began.0.saturating_add(self.options.interval_us);
         if self.next.is_none() && now.0 >= round_due {
             self.round_began = now;
-            self.next = Some(PartitionId(0));
+            if state.applied() != self.quiet.0 || now >= self.quiet.1 {
+                self.next = Some(PartitionId(0));
+                self.quiet = (state.applied(), now.plus_seconds(QUIET_MAX_S));
+            }
         }
         if now < self.paced {
             return visits;
@@ -130,7 +142,7 @@ impl Scanner {
     }
 
     fn visit(
-        &self,
+        &mut self,
         state: &State,
         id: PartitionId,
         now: Micros,
@@ -156,7 +168,15 @@ impl Scanner {
         let cutoffs = cutoffs.in_partition(row, &queue.options);
         let known = self.known.get(&id).filter(|(at, _)| *at == row.hashes_start());
         let row_made = known.map(|(_, made)| *made);
-        visit(state, (queue, id, row), (&cutoffs, terms, now), row_made)
+        let found = visit(state, (queue, id, row), (&cutoffs, terms, now), row_made);
+        if self.quiet.1 > now {
+            let cleanup = terms.cleanup_before(row, &queue.options, now);
+            let cleanup = cleanup.map(|time| state.timestamp_at(time));
+            let left_us =
+                if found.is_some() { 0 } else { time_left_us(row, &cutoffs, cleanup, row_made) };
+            self.quiet.1 = self.quiet.1.min(Micros(now.0.saturating_add(left_us)));
+        }
+        found
     }
 
     /// Asks the log what a visit is about; `None` when nothing is due after all.
@@ -304,6 +324,32 @@ mod tests {
             Visit::Look(look) => panic!("{look:?} holds nothing"),
         };
         visits.iter().map(number).collect()
+    }
+
+    #[test]
+    fn rounds_are_left_out_until_an_entry_is_applied_or_an_age_is_reached() {
+        let terms = RetentionTerms { hash_window_min_s: 0, cleanup_s: Some(100) };
+        let options = ScannerOptions {
+            interval_us: 1_000_000,
+            partitions_per_s: 1000,
+            appends_max: 1,
+            terms,
+        };
+        let (mut scanner, mut state) = (Scanner::new(options), state(3));
+        let mut round_at = |state: &State, seconds: i64| {
+            let visits = scanner.walk(state, Micros(seconds * 1_000_000), 100);
+            scanner.take_round_us().map(|_| disused(&visits))
+        };
+        assert_eq!([10, 20].map(|seconds| round_at(&state, seconds)), [Some(vec![]), None]);
+        let queue = vec![fixtures::queue(Uuid([1; 16]), Micros(1))];
+        let entry =
+            Entry { pid_base: state.next_partition(), ..fixtures::first_entry(Micros(3), queue) };
+        state.apply(EntryIndex(2), 1, &entry).unwrap();
+        assert_eq!([30, 99].map(|seconds| round_at(&state, seconds)), [Some(vec![]), None]);
+        assert_eq!(
+            [101, 102].map(|seconds| round_at(&state, seconds)),
+            [(); 2].map(|()| Some(vec![1, 2, 3]))
+        );
     }
 
     #[test]

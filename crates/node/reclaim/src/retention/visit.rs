@@ -72,6 +72,28 @@ pub(super) fn visit(
     is_disused(state, (queue, id), row, cutoff).then_some(Visit::Disused(id))
 }
 
+/// For how long time alone makes nothing of a partition due. It is 0 if an age limit has passed,
+/// whatever holds the partition then. `cleanup` is the cutoff of a disused partition.
+pub(super) fn time_left_us(
+    row: &Partition,
+    cutoffs: &Cutoffs,
+    cleanup: Option<Micros>,
+    row_made: Option<Micros>,
+) -> i64 {
+    let left = |time: Micros, cutoff: Option<Micros>| {
+        cutoff.map_or(i64::MAX, |cutoff| time.0.saturating_sub(cutoff.0).max(0))
+    };
+    let has_hashes = row.hashes_start() < row.log_start();
+    let hashes = left(row_made.unwrap_or(cutoffs.rows), has_hashes.then_some(cutoffs.rows));
+    if row.retained_count() > 0 {
+        hashes.min(left(oldest_at_least(row), cutoffs.latest()))
+    } else if has_hashes {
+        hashes
+    } else {
+        left(row.last_created, cleanup)
+    }
+}
+
 /// No retained message of the partition is older.
 fn oldest_at_least(row: &Partition) -> Micros {
     row.marks.as_deref().and_then(|marks| marks.oldest).unwrap_or(row.created)
