@@ -7,6 +7,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use queen_api::{HeldGroup, Pause, QueueWork, StuckPartition};
+use queen_model::PartitionName;
 use queen_record::ids::Micros;
 use queen_shell::command_line;
 use queen_time::span;
@@ -75,9 +76,10 @@ fn named(mut findings: impl ExactSizeIterator<Item = Finding>, noun: &str) -> Ve
     first
 }
 
-/// A partition's key, which is the partition itself without a separator.
+/// A partition's key, which is the partition itself without a separator, and for a keyless line.
 fn key_of<'a>(queue: &QueueWork, partition: &'a str) -> &'a str {
-    let separator = queue.separator.as_deref();
+    let is_keyless_line = PartitionName::new(partition).prefix_of_line() == Some("");
+    let separator = queue.separator.as_deref().filter(|_| !is_keyless_line);
     separator.and_then(|it| partition.split_once(it)).map_or(partition, |(key, _)| key)
 }
 

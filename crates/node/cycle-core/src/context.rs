@@ -149,7 +149,7 @@ impl Context {
                     ExtensionEffect::Pause { tenant, queue, scope, since: None } => {
                         self.engine.pause_ended(*tenant, queue, scope);
                     }
-                    ExtensionEffect::Compaction(step) => self.engine.appended(state, step.id),
+                    ExtensionEffect::Compaction(step) => self.engine.compacted(state, step.id),
                     ExtensionEffect::Traits { id, traits }
                         if traits.priority != Priority::Normal =>
                     {

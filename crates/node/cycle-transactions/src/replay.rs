@@ -368,10 +368,9 @@ fn earlier_copy(
         let (status, _) = state.delivery_status((queue, id), reader, (offset, created), Micros(0));
         matches!(status, Pending | Processing | Completed | DeadLetter | Replayed)
     };
+    let is_retained = offset >= row.log_start() && !(row.is_line() && state.is_removed(id, offset));
     match reader {
-        _ if offset >= row.log_start() && reader.is_none_or(has_arrived) => {
-            Earlier::Suffices(found)
-        }
+        _ if is_retained && reader.is_none_or(has_arrived) => Earlier::Suffices(found),
         Some(_) => Earlier::Missed,
         None => Earlier::None,
     }

@@ -1,8 +1,10 @@
-//! Finds superseded messages, expired tombstones and partitions above their size limit. The cycle decides what is removed.
+//! Finds superseded messages, expired tombstones, finished jobs behind open ones, and partitions
+//! above their size limit. The cycle decides what is removed.
 //!
 //! [`Cleaner`] has no thread and no clock. Its caller runs one bounded step at a time, and passes each [`Task`] to the cycle.
 
 mod compactor;
+mod finished;
 mod pass;
 mod removal;
 mod segment;
@@ -18,6 +20,7 @@ use queen_record::frame::Frame;
 use queen_record::ids::Micros;
 
 use compactor::Compactor;
+use finished::FinishedWalk;
 pub use source::{CleanupError, Source};
 use walk::Walk;
 
@@ -71,11 +74,14 @@ pub struct Progress {
     pub backlog: u64,
 }
 
-/// The leader's work on compaction and size-based retention.
+/// The leader's work on compaction, and on the retention that is not that of a prefix by its age.
 pub struct Cleaner {
     compactor: Compactor,
     sizes: Walk,
     trims_next: bool,
+    finished: FinishedWalk,
+    /// Whether the last step has proposed to remove finished jobs. The next is then another's.
+    proposed_finished: bool,
 }
 
 impl Cleaner {
@@ -83,7 +89,14 @@ impl Cleaner {
     pub fn new(interval: Duration, terms: RetentionTerms) -> Self {
         let interval_us = i64::try_from(interval.as_micros()).unwrap_or(i64::MAX);
         let compactor = Compactor::new(Walk::new(interval_us), terms, (KEYS_MAX, REMOVALS_MAX));
-        Self { compactor, sizes: Walk::new(interval_us), trims_next: false }
+        let finished = FinishedWalk::new(interval_us, terms);
+        Self {
+            compactor,
+            sizes: Walk::new(interval_us),
+            trims_next: false,
+            finished,
+            proposed_finished: false,
+        }
     }
 
     /// Sets the keys of one pass and the removals of one entry, so that tests reach both limits.
@@ -97,11 +110,12 @@ impl Cleaner {
     pub fn reset(&mut self) {
         self.compactor.reset();
         self.sizes.reset();
+        self.finished.reset();
     }
 
     /// When [`Cleaner::step`] has work next.
     pub fn next_due(&self) -> Micros {
-        self.compactor.next_due().min(self.sizes.next_due())
+        self.compactor.next_due().min(self.sizes.next_due()).min(self.finished.next_due())
     }
 
     /// Does a bounded amount of work.
@@ -116,6 +130,13 @@ impl Cleaner {
     ) -> Result<Option<Task>, CleanupError> {
         self.sizes.follow_clock(now);
         self.compactor.follow_clock(now);
+        self.finished.follow_clock(now);
+        if !std::mem::take(&mut self.proposed_finished)
+            && let Some(step) = self.finished.step(source, self.compactor.limits.1, now)?
+        {
+            self.proposed_finished = true;
+            return Ok(Some(Task::Compact(Box::new(step))));
+        }
         self.trims_next = !self.trims_next;
         if self.sizes.next_due() <= now && (self.trims_next || self.compactor.next_due() > now) {
             let trims = trim::oversized(source, &mut self.sizes, now)?;
@@ -126,7 +147,11 @@ impl Cleaner {
 
     /// Takes the cycle's reply to the last [`Task::Compact`]. If there was no reply, call [`Cleaner::reset`] instead.
     pub fn compacted(&mut self, result: Option<Compacted>, now: Micros) {
-        self.compactor.judged(result, now);
+        if !self.proposed_finished {
+            self.compactor.judged(result, now);
+        } else if result.is_none() {
+            self.finished.leave_line();
+        }
     }
 
     /// The counts since the last call, and the current backlog.

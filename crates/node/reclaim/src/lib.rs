@@ -10,7 +10,7 @@
 //! copy       rewrites and merges, in space from the volume's account
 //! sweep      rewrites every file that has a dead byte, for an erasure
 //! retention  finds expired messages and unused partitions
-//! cleanup    finds superseded messages, and partitions above their size limit
+//! cleanup    finds superseded messages, finished jobs behind open ones, and partitions above their size limit
 //! ```
 //!
 //! Node-local and not replicated: nodes that hold the same entries may hold different files. `qlog` keeps the order of

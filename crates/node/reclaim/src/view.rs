@@ -90,7 +90,7 @@ impl Partitions for StateView {
     }
 
     fn gaps(&self, id: PartitionId, offsets: Range<Offset>, max: usize) -> Vec<Range<Offset>> {
-        self.state.read().removals().gaps_in(id, offsets).take(max).collect()
+        self.state.read().dead_gaps_in(id, offsets).take(max).collect()
     }
 
     fn in_use(&self, logs: &BTreeSet<LogId>) -> BTreeSet<LogId> {

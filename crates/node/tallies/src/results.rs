@@ -211,7 +211,8 @@ impl Results {
             let Some((id, row)) = partition.and_then(|id| Some((id, state.partition(id)?))) else {
                 continue;
             };
-            let key = key_hash(queue, name, group.rule.0.key_of(state.partition_name(row)));
+            let key = group.rule.0.partition_key(state.partition_name(row), row.traits());
+            let key = key_hash(queue, name, key.name);
             if has_all || counts.failed > 0 || self.keys.get(key).is_some() {
                 group.add_attempt((key, id), self.keys.entry(key, period), counts, now);
             }

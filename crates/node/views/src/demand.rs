@@ -202,14 +202,24 @@ impl DemandSum {
                 leases
             });
         }
-        // A stopped partition starts one trial. Its demand counts during the pause between two trials too.
+        // A stopped partition starts trials. Its demand counts during the pause between two trials too.
         let may_try = stop == Some(Stop::Failing)
             && parts.is_unordered
             && intake.makes_trials(at.queue)
-            && !parts.iter().any(|part| part.live_lease(now).is_some());
-        let is_new = |part: &CursorPart<'_>| part.obeys(Stop::Failing, now) && part.has_jobs();
-        if let Some(part) = may_try.then(|| parts.iter().find(is_new)).flatten() {
-            self.add_part(at, numbers, &part, &terms, |_| 1);
+            && (at.row.is_line() || !parts.iter().any(|part| part.live_lease(now).is_some()));
+        if !may_try {
+            return;
+        }
+        let mut trials = intake.room_for_trials() as u64;
+        let is_new = |part: &CursorPart<'_>| {
+            part.obeys(Stop::Failing, now) && part.has_jobs() && part.live_lease(now).is_none()
+        };
+        for part in parts.iter().filter(is_new).take(intake.room_for_trials()) {
+            self.add_part(at, numbers, &part, &terms, |offsets| {
+                let leases = part.log.count(offsets).min(trials);
+                trials -= leases;
+                leases
+            });
         }
     }
 
@@ -239,7 +249,7 @@ impl DemandSum {
             return;
         }
         let is_leased = matches!(verdict.next, Next::Leased(_));
-        let hash = || tx_hash(self.limits.key_of(at.name()));
+        let hash = || tx_hash(at.key(&self.limits).name);
         let is_delayed = !is_leased
             && self.has_delays
             && at.state.key_delay(at.queue, &self.group, hash()) > Some(now);

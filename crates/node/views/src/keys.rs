@@ -11,7 +11,7 @@ use std::sync::Arc;
 pub(crate) use cache::KeyCache;
 use count::{KeyCount, KeySum, Worst};
 use queen_api::{CallError, KeyOrder, KeyPage, KeyQuery, KeyRow, LaggingCursor, RecentAttempts};
-use queen_model::{DeliveryLimits, PartitionName, Partitions};
+use queen_model::{DeliveryLimits, PartitionKey, PartitionName, Partitions};
 use queen_planner::consume::WorkerUsage;
 use queen_record::ids::Micros;
 use queen_state::{Group, QUEUE_MODE, Queue, State};
@@ -174,7 +174,7 @@ impl KeyedQueue {
         for (_, name, time) in
             refused.partitions.iter().filter(|it| it.0 == target.name && shows(&it.1))
         {
-            let last = named.entry(limits.key_of(name).to_owned()).or_default();
+            let last = named.entry(key_by_name(&limits, name).to_owned()).or_default();
             *last = Some(*time).max(*last);
         }
         let failing = failing_keys(views, &target, &limits, query);
@@ -208,7 +208,7 @@ impl KeyedQueue {
         let mut keyless = self.count.keys.iter().filter(|(key, _)| is_keyless(key));
         self.limits.separator.is_some()
             && keyless.any(|(key, sum)| sum.backlog > 0 || self.workers.has_served(key))
-            && self.count.keys.keys().any(|key| !is_keyless(key))
+            && self.count.keys.iter().any(|(key, sum)| !is_keyless(key) && !sum.is_keyless)
     }
 
     fn refused_at(&self, key: &str) -> Option<Micros> {
@@ -245,6 +245,12 @@ fn shows_group(query: &KeyQuery, queue: &str, partition: &str, group: &str) -> b
         && query.filter.as_ref().is_none_or(|it| it.may_consume(queue, Some(partition), group))
 }
 
+/// The key of a partition that may not exist, so that only its name can show a keyless line.
+pub(crate) fn key_by_name<'a>(limits: &DeliveryLimits, partition: &'a str) -> &'a str {
+    let is_keyless_line = PartitionName::new(partition).prefix_of_line() == Some("");
+    if is_keyless_line { partition } else { limits.key_of(partition) }
+}
+
 pub(crate) fn is_recent(refusal: Micros, now: Micros) -> bool {
     seconds_since(refusal, now) < REFUSING_S
 }
@@ -263,8 +269,10 @@ impl<'a> Entry<'a> {
         };
         // A cap of 0 closes a key on purpose.
         let is_full = |cap: u64| (1..=sum.backlog).contains(&cap);
-        let lacks_room = queue.is_refusing(key, now)
-            || queue.limits.of_key(key).limit.max_backlog.is_some_and(is_full);
+        let limits =
+            queue.limits.of_partition(PartitionKey { name: key, is_keyless: sum.is_keyless });
+        let lacks_room =
+            queue.is_refusing(key, now) || limits.limit.max_backlog.is_some_and(is_full);
         let urgencies = [
             match sum.urgency() {
                 Some(Urgency::Retrying) if mostly_succeeds() => Some(Urgency::Waiting),
@@ -318,7 +326,7 @@ impl<'a> Entry<'a> {
             in_flight: sum.in_flight,
             wait_seconds: sum.oldest.map_or(0, |oldest| seconds_since(oldest, now)),
             needs_attention: self.needs_attention(),
-            limits: limits.of_key(key),
+            limits: limits.of_partition(PartitionKey { name: key, is_keyless: sum.is_keyless }),
             failure: sum.failure.as_deref().map(|it| views.shown_failure(it)),
             refused_at: keyed.refused_at(key),
             queue_filled_by: keyed
@@ -359,8 +367,11 @@ impl<'a> Entry<'a> {
                     .or_insert_with(|| state.own_limits(queue, group))
             {
                 let cap = row.limits.limit.max_backlog;
-                row.limits =
-                    own.of_key(cursor.as_ref().map_or(key, |it| own.key_of(&it.partition)));
+                let worst = sum.worst.and_then(|worst| state.partition(worst.id));
+                let own_key =
+                    worst.map(|it| own.partition_key(state.partition_name(it), it.traits()));
+                let listed = PartitionKey { name: key, is_keyless: sum.is_keyless };
+                row.limits = own.of_partition(own_key.unwrap_or(listed));
                 row.limits.limit.max_backlog = cap;
             }
             cursor

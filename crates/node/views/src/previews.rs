@@ -22,7 +22,7 @@ pub fn keys_in(views: &Views, selection: &Selection) -> Limited<Vec<String>> {
             target.queue(&state).and_then(|queue| state.own_limits(queue, "")).unwrap_or_default()
         };
         walk::all(views, &target, |at| {
-            let key = limits.key_of(at.name());
+            let key = at.key(&limits).name;
             let fits = keys.len() <= KEYS_MAX || keys.last().is_some_and(|last| key < &**last);
             if fits && selection.partitions.covers(at.name()) && !keys.contains(key) {
                 keys.insert(key.to_owned());

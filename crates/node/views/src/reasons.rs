@@ -261,7 +261,7 @@ impl Throttles {
         let GroupReleases { resumed, keys } = &self.releases;
         let resumed = resumed.iter().filter(|(it, _)| it.covers(at.name())).map(|(_, at)| at);
         let limits = self.limits.as_ref().filter(|_| !keys.is_empty());
-        let delayed = limits.and_then(|it| keys.get(&tx_hash(it.key_of(at.name())).0));
+        let delayed = limits.and_then(|it| keys.get(&tx_hash(at.key(it).name).0));
         resumed.chain(delayed).copied().filter(|end| *end <= now).max()
     }
 
@@ -269,7 +269,7 @@ impl Throttles {
         let Some(limits) = &self.limits else {
             return self.reached.total;
         };
-        let key = tx_hash(limits.key_of(at.name()));
+        let key = tx_hash(at.key(limits).name);
         let delay = self.delays.get(&key.0).copied().map(Throttle::KeyDelay);
         delay.or_else(|| self.reached.keys.get(&key).copied()).or(self.reached.total)
     }

@@ -194,6 +194,11 @@ fn newest_completed(at: At<'_>, group: &Group, now: Micros) -> Option<Offset> {
         while let Some((_, span)) = spans.next_if(|(end, _)| *end > offset) {
             offset = retained(span.committed)?.min(offset);
         }
+        if row.is_line() && state.is_removed(id, offset) {
+            let gap_start = state.removals().skip_gap_back(id, offset);
+            offset = retained(gap_start.0.cast_signed() - 1)?;
+            continue;
+        }
         let message = (offset, row.last_created);
         let (status, _) = state.delivery_status((queue, id), (group, done), message, now);
         // Completed messages are unknown after an import.

@@ -230,20 +230,34 @@ fn message_holders(
 
 fn add_partition(backlogs: Backlogs<'_>, now: Micros, holders: &mut BTreeMap<HeldBy, u64>) {
     let at @ At { state, queue, id, row } = backlogs.at;
-    let (bytes, count) = (u64::try_from(row.retained_bytes).unwrap_or(0), row.retained_count());
+    let bytes = u64::try_from(row.retained_bytes).unwrap_or(0);
+    // The jobs that retention has removed behind an open one hold nothing.
+    let stored = |offsets: std::ops::Range<Offset>| {
+        let removed =
+            if row.is_line() { state.removals().gap_count(id, offsets.clone()) } else { 0 };
+        offsets.end.0.saturating_sub(offsets.start.0) - removed
+    };
+    let count = stored(row.log_start()..row.next_offset());
     let first_of = |group: &queen_state::Group| -> Option<Offset> {
         Some(state.group_backlog(&group.name, (id, row), backlogs.done(group)?, None).first)
     };
     let slowest = queue.groups().filter_map(|group| Some((first_of(group)?, &group.name))).min();
-    let unconsumed = slowest.map_or(0, |(first, _)| {
-        share(bytes, row.next_offset().0.saturating_sub(first.0).min(count), count)
-    });
+    let unconsumed = slowest
+        .map_or(0, |(first, _)| share(bytes, stored(first..row.next_offset()).min(count), count));
+    let options = &queue.options;
+    let completed_s = options.own_completed_retention();
+    let default_s = queue.options.cleanup.consumed_retention_seconds;
+    let has_retention = completed_s.is_some() || default_s > 0;
+    let mut finished = bytes - unconsumed;
     if let Some((first, group)) = slowest.filter(|_| unconsumed > 0) {
         let spans = queue.group(group).and_then(|group| state.progress().spans(id, group.number));
         let settled = spans.into_iter().flat_map(|it| it.settled_in(first..row.next_offset()));
-        let settled = share(bytes, settled.map(|it| it.end.0 - it.start.0).sum(), count);
+        let settled = share(bytes, settled.map(stored).sum(), count);
         let settled = settled.min(unconsumed);
-        if settled > 0 {
+        if row.is_line() {
+            // Retention does not wait for the open job.
+            finished += settled;
+        } else if settled > 0 {
             *holders.entry(HeldBy::OpenJob(group.to_string())).or_default() += settled;
         }
         let pause =
@@ -258,15 +272,11 @@ fn add_partition(backlogs: Backlogs<'_>, now: Micros, holders: &mut BTreeMap<Hel
         let holder = pause.filter(has_room).unwrap_or_else(|| HeldBy::Group(group.to_string()));
         *holders.entry(holder).or_default() += unconsumed - settled;
     }
-    let options = &queue.options;
     let ages = [
         if options.retention_enabled { options.retention_seconds } else { 0 },
         options.max_wait_time_seconds,
     ];
     let age_limit = ages.into_iter().filter(|seconds| *seconds > 0).min();
-    let completed_s = options.own_completed_retention();
-    let default_s = queue.options.cleanup.consumed_retention_seconds;
-    let has_retention = completed_s.is_some() || default_s > 0;
     let hold = has_retention.then(|| UnreadHold::of(state, (queue, id), options, now)).flatten();
     let holder = match slowest {
         _ if options.retention_enabled && !options.retention_sink_hold.is_empty() => {
@@ -285,5 +295,5 @@ fn add_partition(backlogs: Backlogs<'_>, now: Micros, holders: &mut BTreeMap<Hel
         Some(_) if hold.is_none() => HeldBy::NoRetention,
         _ => HeldBy::NoGroup,
     };
-    *holders.entry(holder).or_default() += bytes - unconsumed;
+    *holders.entry(holder).or_default() += finished;
 }

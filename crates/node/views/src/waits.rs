@@ -20,7 +20,7 @@ pub(crate) struct KeyRule(Option<DeliveryLimits>);
 
 impl KeyRule {
     fn key_of<'s>(&mut self, at: At<'s>) -> &'s str {
-        self.0.get_or_insert_with(|| at.state.key_rule(at.queue)).key_of(at.name())
+        at.key(self.0.get_or_insert_with(|| at.state.key_rule(at.queue))).name
     }
 }
 

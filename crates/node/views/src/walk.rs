@@ -3,6 +3,7 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
+use queen_model::{DeliveryLimits, PartitionKey};
 use queen_record::hash::queue_id;
 use queen_record::ids::{PartitionId, QueueId, Tenant};
 use queen_state::{Partition, Queue, QueueNumber, State};
@@ -80,6 +81,11 @@ impl<'s> At<'s> {
     /// The partition's name.
     pub fn name(&self) -> &'s str {
         self.state.partition_name(self.row)
+    }
+
+    /// The partition's key under these limits.
+    pub(crate) fn key(&self, limits: &DeliveryLimits) -> PartitionKey<'s> {
+        limits.partition_key(self.name(), self.row.traits())
     }
 }
 

@@ -206,7 +206,7 @@ impl Subject<'_> {
         if failure.is_some_and(|it| it.is_held) || queue.pauses.covers(&group.name, Some(name)) {
             return None;
         }
-        let (key, results) = (rule.key_of(name), views.results.get());
+        let (key, results) = (rule.partition_key(name, row.traits()).name, views.results.get());
         let attempts = results.map(|it| it.of_key(queue.number, &group.name, key));
         let mut letters = queue.letters().before(None).take(LETTERS_MAX);
         let letter = letters.find(|it| it.group == group.number && it.letter.partition == id);

@@ -138,13 +138,18 @@ impl<'a> Roster<'a> {
         worker.is_reporting = true;
         let shown: Vec<_> = report.jobs.iter().filter(|job| shows(Some(&job.partition))).collect();
         worker.running += if shows(None) { report.running } else { shown.len() as u64 };
-        worker.jobs.extend(shown.into_iter().map(|job| RunningJob {
-            partition: job.partition.clone(),
-            key: rule.separator.as_ref().map(|_| rule.key_of(&job.partition).to_owned()),
-            offset: job.offset,
-            messages: 1,
-            started: Micros(at.0 - job.elapsed_us),
-            is_acknowledged: job.is_acknowledged,
+        worker.jobs.extend(shown.into_iter().map(|job| {
+            RunningJob {
+                partition: job.partition.clone(),
+                key: rule
+                    .separator
+                    .as_ref()
+                    .map(|_| crate::keys::key_by_name(rule, &job.partition).to_owned()),
+                offset: job.offset,
+                messages: 1,
+                started: Micros(at.0 - job.elapsed_us),
+                is_acknowledged: job.is_acknowledged,
+            }
         }));
     }
 
@@ -179,7 +184,10 @@ impl<'a> Roster<'a> {
                     let offset = if lease.conflated { lease.batch_end } else { cursor.wanted() };
                     let job = RunningJob {
                         partition: name.to_owned(),
-                        key: rule.separator.as_ref().map(|_| rule.key_of(name).to_owned()),
+                        key: rule
+                            .separator
+                            .as_ref()
+                            .map(|_| rule.partition_key(name, row.traits()).name.to_owned()),
                         offset: log.first(offset).min(lease.batch_end),
                         messages: log.count(offset..Offset(lease.batch_end.0 + 1)),
                         started: lease.acquired,

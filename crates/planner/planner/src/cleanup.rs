@@ -11,9 +11,9 @@ use std::ops::Range;
 use queen_model::{Compaction, CompactionMarks, Effect, ExtensionEffect, QueueOptions, Watermark};
 use queen_planner_ingest::draft::{Draft, Route};
 use queen_record::ids::{Micros, Offset, PartitionId};
-use queen_state::State;
+use queen_state::{Partition, Queue, State};
 
-use crate::retention::RetentionContext;
+use crate::retention::{FinishedJobs, RetentionContext};
 
 /// A message that compaction wants to remove.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,7 +22,7 @@ pub struct Removal {
     pub offset: Offset,
     /// What it counts as retained.
     pub bytes: u64,
-    /// The newer message with its key; `None` for an expired tombstone.
+    /// The newer message with its key; `None` for an expired tombstone or a finished job.
     pub superseded_by: Option<Offset>,
 }
 
@@ -30,6 +30,17 @@ impl Removal {
     /// The arguments are the fields of the same names.
     pub fn new(offset: Offset, bytes: u64, superseded_by: Option<Offset>) -> Self {
         Self { offset, bytes, superseded_by }
+    }
+
+    /// Its offset must be above those that the effect has.
+    pub(crate) fn add_to(self, effect: &mut Compaction, done: &mut Compacted) {
+        effect.freed += self.bytes;
+        done.messages += 1;
+        done.bytes += self.bytes;
+        match effect.removed.last_mut() {
+            Some(run) if run.end == self.offset => run.end.0 += 1,
+            _ => effect.removed.push(self.offset..Offset(self.offset.0 + 1)),
+        }
     }
 }
 
@@ -56,6 +67,25 @@ pub struct CompactionStep {
     pub leaves_tombstones: bool,
     /// Whether it removes messages for an erasure, so that the queue need not be compacted.
     pub is_erasure: bool,
+    /// Set if it removes the finished jobs of a line, for completed retention.
+    pub finished: Option<FinishedJobs>,
+}
+
+impl CompactionStep {
+    /// Whether all that it has assumed still holds.
+    pub(crate) fn is_current(
+        &self,
+        state: &State,
+        row: &Partition,
+        options: &QueueOptions,
+        now: Micros,
+    ) -> bool {
+        *options == self.options
+            && self.now <= now
+            && self.seen == state.removals().compaction(self.partition)
+            && row.log_start() <= self.from
+            && self.marks.counted <= state.stable_end(self.partition, row)
+    }
 }
 
 /// The result of a [`CompactionStep`] that took effect.
@@ -94,22 +124,32 @@ impl Trim {
     /// Changes whenever compaction changes what these offsets count as retained.
     pub fn basis(state: &State, id: PartitionId, offsets: &Range<Offset>) -> (Offset, u64) {
         let counted = state.removals().compaction(id).counted.min(offsets.end);
-        (counted, state.removals().gap_count(id, offsets.start..counted.max(offsets.start)))
+        let below = offsets.start..counted.max(offsets.start);
+        let mut gaps = state.removals().gap_count(id, below.clone());
+        if state.partition(id).is_some_and(Partition::is_line) {
+            // The cancelled jobs of a line count as retained.
+            gaps -= state.cancelled_in(id, below).count() as u64;
+        }
+        (counted, gaps)
     }
+}
+
+/// The `retentionBytes` of one partition; 0 without a limit. A line has those of all the partitions
+/// that it stands for.
+pub fn size_limit(options: &QueueOptions, row: &Partition) -> i64 {
+    options.cleanup.retention_bytes.saturating_mul(row.traits().width().into())
 }
 
 impl RetentionContext<'_> {
     /// Adds the effect of a step, without the messages that are in use. `None` if the step is out of date.
     pub fn compact(&mut self, draft: &mut Draft<'_>, step: &CompactionStep) -> Option<Compacted> {
+        if let Some(ages) = step.finished {
+            return self.remove_finished(draft, step, ages);
+        }
         let (id, now) = (step.partition, draft.now());
         let (queue, row, options) = self.live(id).ok()?;
-        let is_current = (options.cleanup.compaction || step.is_erasure)
-            && options == step.options
-            && step.now <= now
-            && step.seen == self.state.removals().compaction(id)
-            && row.log_start() <= step.from
-            && step.marks.counted <= self.state.stable_end(id, row);
-        if !is_current {
+        let applies = options.cleanup.compaction || step.is_erasure;
+        if !applies || !step.is_current(self.state, row, &options, now) {
             return None;
         }
         let mut used = self.engine.holders(self.state).in_use(queue, id, now);
@@ -117,18 +157,13 @@ impl RetentionContext<'_> {
         let mut used = used.into_iter().peekable();
         let (mut effect, mut done) = (Compaction::default(), Compacted::default());
         (effect.id, effect.marks, effect.freed) = (id, step.marks, step.uncounted);
-        for &Removal { offset, bytes, superseded_by } in &step.removals {
+        for removal @ &Removal { offset, superseded_by, .. } in &step.removals {
             while used.next_if(|range| range.end <= offset).is_some() {}
             if used.peek().is_some_and(|range| range.start <= offset) {
                 done.blocked_at = done.blocked_at.into_iter().chain(superseded_by).min();
                 done.kept_tombstone |= superseded_by.is_none();
             } else if !self.state.removals().is_gap(id, offset) {
-                effect.freed += bytes;
-                (done.messages, done.bytes) = (done.messages + 1, done.bytes + bytes);
-                match effect.removed.last_mut() {
-                    Some(run) if run.end == offset => run.end.0 += 1,
-                    _ => effect.removed.push(offset..Offset(offset.0 + 1)),
-                }
+                removal.add_to(&mut effect, &mut done);
             }
         }
         let marks = &mut effect.marks;
@@ -137,13 +172,24 @@ impl RetentionContext<'_> {
         if step.leaves_tombstones || done.kept_tombstone {
             marks.tombstones.get_or_insert((marks.clean, now));
         }
-        if effect.marks != step.seen || !effect.removed.is_empty() {
-            let bytes = 80 + 12 * effect.removed.len();
+        self.add_compaction(draft, queue, step.seen, effect);
+        Some(done)
+    }
+
+    /// Adds an effect, unless it changes nothing in a partition that has the marks `seen`.
+    pub(crate) fn add_compaction(
+        &mut self,
+        draft: &mut Draft<'_>,
+        queue: &Queue,
+        seen: CompactionMarks,
+        effect: Compaction,
+    ) {
+        if effect.marks != seen || !effect.removed.is_empty() {
+            let (id, bytes) = (effect.id, 80 + 12 * effect.removed.len());
             let effect = ExtensionEffect::Compaction(Box::new(effect));
             draft.add(effect.into(), Route::Partition(queue.route, id), bytes);
             self.overlay.note_retention(self.plan, id);
         }
-        Some(done)
     }
 
     /// Adds the watermark of a trim. `None` if the trim is out of date.
@@ -152,7 +198,7 @@ impl RetentionContext<'_> {
         let (queue, row, options) = self.live(id).ok()?;
         let rest = row.retained_bytes.saturating_sub_unsigned(trim.freed);
         let is_due = |seen: &QueueOptions| {
-            *seen == options && (1..=rest).contains(&options.cleanup.retention_bytes)
+            *seen == options && (1..=rest).contains(&size_limit(&options, row))
         };
         let tip = self.overlay.tip(self.state, id)?.last_offset;
         let is_current = trim.offsets.start == row.log_start()

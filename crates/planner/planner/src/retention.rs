@@ -9,7 +9,9 @@
 //! T4. What somebody holds under a live lease keeps its bytes, though readers do not see it any more: it can be
 //!     acknowledged and filed.
 //! T5. One effect of retention per partition is in flight; a partition goes only when nothing that touches it is.
+//! T6. A line also loses the finished jobs behind an open one (`finished.rs`).
 
+mod finished;
 mod unread;
 
 use queen_model::{
@@ -22,6 +24,7 @@ use queen_planner_ingest::overlay::Overlay;
 use queen_record::ids::{Micros, Offset, PartitionId};
 use queen_state::{Partition, Queue, State};
 
+pub use self::finished::{FinishedJobs, Unfinished};
 pub use self::unread::UnreadHold;
 use crate::consume::Engine;
 

@@ -83,6 +83,7 @@ impl Client {
             "find" => self.find(words),
             "letters" => self.letters(words),
             "timers" => Ok(self.timers(words)),
+            "demand" => self.demand(words),
             "stalls" => Ok(self.stalls()),
             _ => return self.request(line).await,
         };

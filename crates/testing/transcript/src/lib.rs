@@ -8,6 +8,7 @@ mod commands;
 mod host;
 mod names;
 mod node;
+mod retention;
 mod words;
 
 use std::fmt::Write;

@@ -22,6 +22,7 @@ use crate::client::Client;
 use crate::commands::{Caller, Sender};
 use crate::host::Host;
 use crate::names::{Names, START, time};
+use crate::retention;
 use crate::words::{Words, micros};
 
 /// The time between two plans.
@@ -133,6 +134,14 @@ impl Node {
             "wait" => self.pass_time(micros(&words.next())),
             "jump" => self.now.0 += micros(&words.next()),
             "doubt" => self.doubted_us = micros(&words.next()),
+            "retain" => {
+                let said = retention::retain(self);
+                self.output.push(said);
+            }
+            "reclaim" => {
+                let said = retention::reclaim(&self.state, self.reader.qlog(), self.now);
+                self.output.push(said.to_owned());
+            }
             "leave" => drop(self.callers.pop().unwrap()),
             verb => {
                 let number = self.host.next_number();
@@ -144,6 +153,20 @@ impl Node {
             }
         }
         words.finish();
+    }
+
+    pub(crate) fn storage(&self) -> (Arc<RwLock<State>>, Qlog) {
+        (self.state.clone(), self.reader.qlog().clone())
+    }
+
+    pub(crate) fn now(&self) -> Micros {
+        self.now
+    }
+
+    /// Plans the command of a background job, and all that follows from it.
+    pub(crate) fn run(&mut self, command: Command) {
+        self.inputs.push(command);
+        self.output = self.settle();
     }
 
     /// Runs the task of a line until it has ended, or has sent its first command.

@@ -36,6 +36,13 @@ impl Upkeep {
                 }
                 Cleanup::Compact(step, reply) => {
                     let done = context.compact(&mut round.draft, &step);
+                    if let Some(done) = done.filter(|it| step.finished.is_some() && it.messages > 0)
+                        && let Some(row) = state.partition(step.partition)
+                    {
+                        retention.messages += done.messages;
+                        retention.bytes += done.bytes;
+                        round.tallies.removed(row.queue, Cause::Completed, done.messages);
+                    }
                     Ready::done(reply, Ok(done))
                 }
                 Cleanup::Trim(trims, reply) => {

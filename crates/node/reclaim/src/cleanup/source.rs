@@ -2,7 +2,7 @@
 //!
 //! A message counts its hash and its frame. The first message of an append also counts the append's overhead. Below the
 //! `counted` mark of compaction, gaps and that overhead count nothing, so the result is the same on every node, whichever
-//! records it has split or dropped.
+//! records it has split or dropped. A cancelled job of a line is no gap here (`State::dead_gaps_in`).
 
 use std::borrow::Cow;
 use std::ops::{ControlFlow, Range};
@@ -94,7 +94,14 @@ impl<'a> Source<'a> {
         let (counted, mut next) = {
             let state = self.state.read();
             let counted = state.removals().compaction(id).counted;
-            (counted, state.removals().skip_gap(id, offsets.start).min(counted).max(offsets.start))
+            let mut next = offsets.start;
+            for gap in state.dead_gaps_in(id, next..counted.max(next)) {
+                if gap.start > next {
+                    break;
+                }
+                next = gap.end;
+            }
+            (counted, next)
         };
         if next >= end {
             return Ok(end);
@@ -113,7 +120,7 @@ impl<'a> Source<'a> {
                 .ok_or(CleanupError::Overtaken)?;
             let addressed = state.progress().addressed_from(id, next).map(|(offset, _)| offset);
             let addressed: Vec<_> = addressed.take_while(|offset| *offset < read_end).collect();
-            (state.removals().gaps_in(id, next..read_end).collect::<Vec<_>>(), addressed)
+            (state.dead_gaps_in(id, next..read_end).collect::<Vec<_>>(), addressed)
         };
         let broken = |offset, reason: &str| CleanupError::Message(id, offset, reason.to_owned());
         let (records, mut gaps) = (records?, gaps.into_iter().peekable());

@@ -1,6 +1,6 @@
 //! Prepares the removal of a partition's first messages: up to an offset, or down to `retentionBytes`.
 
-use queen_planner::cleanup::Trim;
+use queen_planner::cleanup::{Trim, size_limit};
 use queen_record::ids::{Micros, Offset, PartitionId};
 use queen_state::{Partition, Queue};
 
@@ -45,9 +45,8 @@ pub(super) fn oversized(
     walk: &mut Walk,
     now: Micros,
 ) -> Result<Vec<Trim>, CleanupError> {
-    let is_due = |queue: &Queue, _, row: &Partition| {
-        row.retained_bytes > queue.options.cleanup.retention_bytes
-    };
+    let is_due =
+        |queue: &Queue, _, row: &Partition| row.retained_bytes > size_limit(&queue.options, row);
     let due = walk.next(
         &source.state.read(),
         (now, PARTITIONS_MAX),
@@ -81,7 +80,7 @@ fn down_to_limit(
         let state = source.state.read();
         let row = state.partition(id).ok_or(CleanupError::Overtaken)?;
         let queue = state.queue_by_number(row.queue).ok_or(CleanupError::Overtaken)?;
-        let excess = row.retained_bytes - queue.options.cleanup.retention_bytes;
+        let excess = row.retained_bytes - size_limit(&queue.options, row);
         let options = queue.options.clone();
         let excess = u64::try_from(excess).unwrap_or(0);
         (options, row.log_start(), state.stable_end(id, row), excess, held_seconds(queue))

@@ -200,7 +200,12 @@ impl<'a> Search<'a> {
         Some(Log {
             id: self.views.reader().qlog().log_of(queue.route, Some(id)),
             known: Known::of(&state, id),
-            removed: row.hashes_start()..row.log_start(),
+            // A line also loses finished jobs above its log start.
+            removed: row.hashes_start()..if row.is_line() {
+                state.removals().compaction(id).counted.max(row.log_start())
+            } else {
+                row.log_start()
+            },
             retained: row.log_start()..row.next_offset(),
         })
     }
@@ -326,8 +331,9 @@ impl<'a> Search<'a> {
     fn removed_state(&self, log: Option<&Log>) -> Result<Option<JobState>, CallError> {
         let Some(log) = log else { return Ok(None) };
         let offsets = narrowed(&log.removed, self.job.offset);
-        let hit = if offsets.is_empty() { None } else { self.hashes(log, offsets)?.pop() };
+        let hits = if offsets.is_empty() { Vec::new() } else { self.hashes(log, offsets)? };
         let state = self.views.read_state();
+        let hit = hits.into_iter().rfind(|hit| state.is_removed(log.known.partition, hit.offset));
         let was_cancelled = |hit: FoundHash| {
             state
                 .removals()

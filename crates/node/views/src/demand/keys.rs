@@ -32,9 +32,11 @@ impl KeyNumbers {
         {
             return *number;
         }
-        let key = limits.key_of(at.name());
-        let is_counted = (limits.separator.is_some() || PartitionName::new(key).is_spread())
-            && limits.of_key(key).limit != Limit::default();
+        let own = at.key(limits);
+        let key = own.name;
+        let has_several_leases =
+            limits.separator.is_some() || at.row.is_line() || PartitionName::new(key).is_spread();
+        let is_counted = has_several_leases && limits.of_partition(own).limit != Limit::default();
         let number = is_counted.then(|| {
             let next = self.by_hash.len();
             *self.by_hash.entry(u128::from_le_bytes(tx_hash(key).0)).or_insert(next)

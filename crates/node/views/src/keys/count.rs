@@ -36,6 +36,8 @@ pub(super) struct KeyCount {
 
 #[derive(Default)]
 pub(super) struct KeySum {
+    /// See [`queen_model::PartitionKey::is_keyless`].
+    pub(super) is_keyless: bool,
     pub(super) partitions: u64,
     pub(super) held: u64,
     pub(super) dead_letters: u64,
@@ -171,8 +173,10 @@ impl Walk<'_> {
         if self.query.partitions != Partitions::All && !self.query.partitions.covers(name) {
             return;
         }
-        let Some(sum) = self.sum_of(backlogs) else { return };
-        let key = self.limits.key_of(name);
+        let Some(mut sum) = self.sum_of(backlogs) else { return };
+        let own = backlogs.at.key(self.limits);
+        let key = own.name;
+        sum.is_keyless = own.is_keyless;
         let is_urgent = sum.worst.is_some_and(|worst| worst.urgency < Urgency::Waiting);
         if !is_urgent && self.limits.separator.is_none() {
             return;

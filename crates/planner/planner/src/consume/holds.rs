@@ -10,12 +10,12 @@ use queen_model::{Failures, Lease, PassReason, RetryState};
 use queen_planner_ingest::caps::Caps;
 use queen_planner_ingest::overlay::{Overlay, Subscription};
 use queen_record::ids::{Micros, Offset, PartitionId, Tenant, Uuid};
-use queen_state::{NO_END, Partition, QUEUE_MODE, Queue, Skip, State};
+use queen_state::{Cursor, GroupLog, NO_END, Partition, QUEUE_MODE, Queue, Skip, Spans, State};
 use smallvec::SmallVec;
 
 use super::polls::Polls;
 use super::{CursorKey, CursorParts, Cursors, EngineGroup, Groups, Part, PartKey, View, queue_of};
-use crate::retention::Holds;
+use crate::retention::{Holds, Unfinished};
 
 /// The most messages of one partition whose sizes count for a commit.
 const MEASURED_MAX: usize = 10_000;
@@ -31,74 +31,129 @@ pub(crate) struct Holders<'a> {
     pub(super) polls: &'a Polls,
 }
 
-impl Holders<'_> {
+/// What a group has of a partition.
+enum Position<'a> {
+    /// A cursor that is loaded.
+    Planned(&'a CursorParts),
+    Stored(&'a Cursor),
+    /// No cursor. The group starts at this time, or else at the oldest message.
+    Start(Option<Micros>),
+}
+
+impl<'a> Holders<'a> {
     /// Adds what every group of a partition has yet to do, until that is everything.
     pub(crate) fn add_holds(
         &self,
         overlay: &Overlay,
-        queue: &Queue,
+        queue: &'a Queue,
         id: PartitionId,
         holds: &mut Holds,
     ) {
         let Some(row) = self.state.partition(id) else { return };
-        for group in queue.groups() {
-            self.add_hold(overlay, queue, id, row, &group.name, holds);
+        for (log, position) in self.positions(overlay, queue, (id, row)) {
+            let (wanted, since) = match position {
+                Position::Planned(parts) => {
+                    let is_open = |span: &&Part| log.first(span.wanted()) < span.end;
+                    let oldest = parts.spans().find(is_open).unwrap_or(&parts.head);
+                    (oldest.wanted(), parts.head.cursor().since())
+                }
+                Position::Stored(cursor) => (cursor.wanted(), None),
+                Position::Start(since) => (Offset(0), since),
+            };
+            match since.filter(|time| !row.is_all_since(*time)) {
+                Some(time) => holds.from(time),
+                None => holds.at(log.first(wanted)),
+            }
             if holds.is_all(row) {
                 return;
             }
         }
-        let planned = self.groups.on(queue).map(|group| &self.groups.get(group).name);
-        for name in planned.filter(|name| queue.group(name).is_none()) {
-            self.add_hold(overlay, queue, id, row, name, holds);
-        }
     }
 
-    fn add_hold(
+    /// What the groups have yet to do in a range of a line. `None` if no group reads it.
+    ///
+    /// A span keeps all its offsets, and so does a head that is taken.
+    pub(crate) fn unfinished(
+        &self,
+        overlay: &Overlay,
+        (queue, id): (&'a Queue, PartitionId),
+        offsets: Range<Offset>,
+    ) -> Option<Unfinished> {
+        let row = self.state.partition(id)?;
+        let mut all = None;
+        for (log, position) in self.positions(overlay, queue, (id, row)) {
+            let found = all.get_or_insert_with(|| Unfinished::new(offsets.clone()));
+            let (wanted, is_taken, since) = match position {
+                Position::Planned(parts) => {
+                    found.add_spans(parts.spans_in(offsets.clone()).map(|it| it.wanted()..it.end));
+                    (parts.head.wanted(), parts.head.is_taken(), parts.head.cursor().since())
+                }
+                Position::Stored(cursor) => {
+                    let spans = self.state.progress().spans(id, cursor.group);
+                    let open = spans.into_iter().flat_map(|it| it.overlapping(offsets.clone()));
+                    found.add_spans(open.map(|(end, span)| span.wanted()..end));
+                    let wanted = spans.map_or(cursor.wanted(), Spans::frontier);
+                    (wanted, cursor.lease().is_some(), None)
+                }
+                Position::Start(since) => (Offset(0), false, since),
+            };
+            match since.filter(|time| !row.is_all_since(*time)) {
+                Some(time) => found.add_since(time),
+                None if is_taken => found.end_at(wanted),
+                None => found.end_at(log.first(wanted)),
+            }
+        }
+        all
+    }
+
+    /// The view and the position of each group that reads a partition, applied or not.
+    fn positions(
+        &self,
+        overlay: &Overlay,
+        queue: &'a Queue,
+        partition: (PartitionId, &'a Partition),
+    ) -> impl Iterator<Item = (GroupLog<'a>, Position<'a>)> {
+        let planned = self.groups.on(queue).map(|group| &self.groups.get(group).name);
+        let planned = planned.filter(|name| queue.group(name).is_none());
+        let names = queue.groups().map(|group| &group.name).chain(planned);
+        names.filter_map(move |name| self.position(overlay, queue, partition, name))
+    }
+
+    fn position(
         &self,
         overlay: &Overlay,
         queue: &Queue,
-        id: PartitionId,
-        row: &Partition,
-        name: &Arc<str>,
-        holds: &mut Holds,
-    ) {
+        (id, row): (PartitionId, &'a Partition),
+        name: &'a Arc<str>,
+    ) -> Option<(GroupLog<'a>, Position<'a>)> {
         let group = self.groups.find(queue.tenant, &queue.name, name);
         let is_deleted = group.is_some_and(|group| self.cursors.is_group_deleted(group));
         let is_forgotten = group.is_some_and(|group| self.cursors.is_deleted((id, group)));
         let stored = queue.group(name).filter(|_| !is_deleted);
         let cursor = stored.and_then(|group| self.state.cursor(id, group.number));
         let subscription = || overlay.subscription(self.state, queue.tenant, &queue.name, name);
-        let mut log = self.state.group_log(name, (id, row));
-        let (wanted, since) =
-            if let Some(parts) = group.and_then(|group| self.cursors.of((id, group))) {
-                // A seek may have opened the jobs between the stored spans again.
-                log = log.until(NO_END);
-                let is_open = |span: &&Part| log.first(span.wanted()) < span.end;
-                (
-                    parts.spans().find(is_open).unwrap_or(&parts.head).wanted(),
-                    parts.head.cursor().since(),
-                )
-            } else if let Some(cursor) = cursor.filter(|_| !is_forgotten) {
-                (cursor.wanted(), None)
-            } else if &**name == QUEUE_MODE {
-                // Data of earlier releases has no subscription for queue mode, so any trace of it counts.
-                let has_parts = group.is_some_and(|group| self.cursors.has_any(group));
-                if stored.is_none() && !has_parts && subscription().is_none() {
-                    return;
-                }
-                (Offset(0), None)
-            } else {
-                match subscription() {
-                    Some(Subscription::All) => (Offset(0), None),
-                    Some(Subscription::From(time)) => (Offset(0), Some(time)),
-                    None => return,
-                }
-            };
-        let log = if is_forgotten { log.until(NO_END) } else { log };
-        match since.filter(|time| !row.is_all_since(*time)) {
-            Some(time) => holds.from(time),
-            None => holds.at(log.first(wanted)),
+        let log = self.state.group_log(name, (id, row));
+        if let Some(parts) = group.and_then(|group| self.cursors.of((id, group))) {
+            // A seek may have opened the jobs between the stored spans again.
+            return Some((log.until(NO_END), Position::Planned(parts)));
         }
+        if let Some(cursor) = cursor.filter(|_| !is_forgotten) {
+            return Some((log, Position::Stored(cursor)));
+        }
+        let since = if &**name == QUEUE_MODE {
+            // Data of earlier releases has no subscription for queue mode, so any trace of it counts.
+            let has_parts = group.is_some_and(|group| self.cursors.has_any(group));
+            if stored.is_none() && !has_parts && subscription().is_none() {
+                return None;
+            }
+            None
+        } else {
+            match subscription()? {
+                Subscription::All => None,
+                Subscription::From(time) => Some(time),
+            }
+        };
+        Some((if is_forgotten { log.until(NO_END) } else { log }, Position::Start(since)))
     }
 
     /// The first message that is under a live lease, or is being read for a pop.
@@ -209,7 +264,9 @@ impl Holders<'_> {
                 (before, after) = (before.max(old), after.max(old.saturating_sub(less)));
                 passed += less;
             }
-            freed.insert(id, before.saturating_sub(after));
+            // The caps count a conflating partition as one job.
+            let most = if row.traits().conflates { 1 } else { u64::MAX };
+            freed.insert(id, before.min(most).saturating_sub(after.min(most)));
         }
         (freed, passed)
     }

@@ -74,6 +74,17 @@ impl Client {
         stalled_batches(self.views(), TENANT).into_iter().map(show).collect()
     }
 
+    /// The group's backlog, and the leases that its workers could hold.
+    pub(super) fn demand(&self, words: &mut Words) -> Response {
+        let (queue, group) = (queue_of(words), group_of(words));
+        let depth = queen_views::depth(self.views(), TENANT, &queue, Some(&group), 0)?.unwrap();
+        let demand = queen_views::demand(self.views(), TENANT, &queue, &group)?.unwrap();
+        Ok(vec![format!(
+            "backlog {}: {} leased, {} ready, {} limited",
+            depth.total.pending, demand.leased, demand.ready, demand.limited
+        )])
+    }
+
     /// What the worker of a job is told about it.
     pub(super) fn running(&self, words: &mut Words) -> Response {
         let job = self.labels.borrow().delivery(&group_of(words), &words.next());

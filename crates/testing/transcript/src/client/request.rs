@@ -118,6 +118,7 @@ impl Client {
         let error = words.value("error");
         let delay_ms = words.micros("delay").map(|us| u32::try_from(us / 1000).unwrap());
         let lacks_handler = words.flag("unknown-kind");
+        let delays_key = words.flag("delay-key");
         let result = words.value("result");
         let ttl_s = words.micros("ttl").map_or(RESULT_TTL_S, |us| us / 1_000_000);
         for label in words.labels() {
@@ -126,6 +127,7 @@ impl Client {
             ack.item.error.clone_from(&error);
             ack.item.delay_ms = delay_ms;
             ack.item.lacks_handler = lacks_handler;
+            ack.item.delays_key = delays_key;
             request.acks.push(ack);
             request.results.extend(result.as_deref().map(|value| job.result(value, ttl_s)));
         }

@@ -61,6 +61,18 @@ impl Engine {
         }
     }
 
+    /// A step of compaction is applied, so the claims that have waited for it can start.
+    pub fn compacted(&mut self, state: &State, id: PartitionId) {
+        self.appended(state, id);
+        // An append offers only the head, and the spans of a line have waited too.
+        let is_line = state.partition(id).is_some_and(Partition::is_line);
+        let groups =
+            queue_of(state, id).filter(|_| is_line).into_iter().flat_map(|it| self.groups.on(it));
+        for group in groups {
+            self.readiness.offer_rest(state, &self.cursors, head((id, group)));
+        }
+    }
+
     /// The filter of one group, which has this number in its queue, has evaluated messages.
     pub fn evaluated(&mut self, state: &State, partition: PartitionId, number: u32) {
         if let Some(queue) = queue_of(state, partition)
