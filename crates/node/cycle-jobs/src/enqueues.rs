@@ -17,9 +17,10 @@ use std::collections::BTreeMap;
 
 use queen_api::CallError;
 use queen_cycle_core::{Round, Table};
-use queen_model::{Flag, Refusal};
+use queen_model::{Flag, Refusal, RefusalKind};
 use queen_ops::enqueue::{Home, JobStart, JobTerms, TimerVerdict};
 use queen_planner::consume::Passes;
+use queen_planner_ingest::caps::Earlier;
 use queen_planner_ingest::overlay::Original;
 use queen_planner_ingest::push::{HashQuestion, PushFacts, PushJudged, PushPart, PushVerdict};
 use queen_planner_ingest::push::{Namesakes, Omission, Omissions, Place};
@@ -179,20 +180,55 @@ impl JudgedPart {
         verdicts
     }
 
-    /// For a part whose messages a cap has refused. Stores its timers, and returns the results of
-    /// the items that need no room.
-    pub fn carry_out_without_messages(
+    /// For a part whose messages a cap has refused. Stores its timers, and as many jobs of a line as
+    /// have room, because those do not depend on each other. Returns the results of the items that
+    /// are not refused, and the refusal of the others.
+    pub fn carry_out_capped(
         &self,
         round: &mut Round<'_>,
         timers: &mut Timers,
-        part: &PushPart,
-    ) -> BTreeMap<usize, PushVerdict> {
+        (part, place): (&PushPart, Place),
+        mut refusal: Refusal,
+    ) -> (BTreeMap<usize, PushVerdict>, Refusal) {
         let mut verdicts = BTreeMap::new();
+        if part.traits.is_line()
+            && let Some(omitted) = self.without_excess(round, part)
+        {
+            let (mut context, draft) = round.ingest();
+            #[expect(clippy::disallowed_methods, reason = "the caps have room for these")]
+            let all = context.carry_out_in(place, draft, part, &omitted);
+            verdicts
+                .extend(all.into_iter().enumerate().filter(|(at, _)| omitted.get(*at).is_none()));
+            // The first refusal reports room that these jobs have taken.
+            let mut settled = self.omitted.clone();
+            verdicts.keys().for_each(|at| settled.set(*at, Omission::Job));
+            let rest = context.check_caps(part, &settled, &mut Earlier::default());
+            refusal = rest.err().unwrap_or(refusal);
+        }
         for decision in &self.decisions {
             let verdict = decision.carry_out(round, timers, part, |at| verdicts.get(&at).cloned());
             verdicts.extend(verdict.map(|it| (decision.item, it)));
         }
-        verdicts
+        (verdicts, refusal)
+    }
+
+    /// The omissions that leave only the messages for which the caps have room. `None` if no message
+    /// is left.
+    fn without_excess(&self, round: &mut Round<'_>, part: &PushPart) -> Option<Omissions> {
+        let mut omitted = self.omitted.clone();
+        let mut new: Vec<_> =
+            (0..part.items.len()).filter(|at| omitted.get(*at).is_none()).collect();
+        // The caps of the customer and of the queue can refuse one after the other.
+        while let Err(refusal) =
+            round.push_context().check_caps(part, &omitted, &mut Earlier::default())
+        {
+            let RefusalKind::BacklogFull { room: Some(room), .. } = refusal.kind() else {
+                return None;
+            };
+            let room = usize::try_from(room).ok().filter(|room| (1..new.len()).contains(room))?;
+            new.drain(room..).for_each(|at| omitted.set(at, Omission::Job));
+        }
+        Some(omitted)
     }
 }
 

@@ -28,8 +28,8 @@ pub type PartAnswer = Result<Vec<PushVerdict>, Refusal>;
 pub struct Pushed {
     /// One per part.
     pub parts: Vec<PartAnswer>,
-    /// The items that need no room in the parts that a cap has refused, by part and item. Those are
-    /// duplicates and delayed jobs.
+    /// The accepted items of the parts that a cap has refused, by part and item. Those are
+    /// duplicates, delayed jobs, and the jobs of a line that had room.
     pub exempt: BTreeMap<(u32, u32), PushVerdict>,
 }
 
@@ -337,7 +337,9 @@ fn plan_jobs(
             match round.push_context().check_caps(part, &judged.omitted, &mut Earlier::default()) {
                 Ok(()) => PushPlan::Done(judged.carry_out(round, timers, (part, place))),
                 Err(refusal) => {
-                    for (item, verdict) in judged.carry_out_without_messages(round, timers, part) {
+                    let (verdicts, refusal) =
+                        judged.carry_out_capped(round, timers, (part, place), refusal);
+                    for (item, verdict) in verdicts {
                         exempt(item, verdict);
                     }
                     PushPlan::Refused(refusal)
