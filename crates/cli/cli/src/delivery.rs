@@ -290,12 +290,9 @@ fn unblock_all(args: &Unblock, node: &Node) -> Result<(), Failure> {
     ))?;
     sent?;
     // Each request gives up one job, and an unordered partition can hold several.
-    if args.action == "dlq"
-        && held
-            .partitions
-            .iter()
-            .any(|row| queen_model::PartitionName::new(&row.partition).is_spread())
-    {
+    let mut names =
+        held.partitions.iter().map(|row| queen_model::PartitionName::new(&row.partition));
+    if args.action == "dlq" && names.any(|name| name.is_spread() || name.looks_like_line()) {
         let again = listing.query("consumerGroup", group).query("limit", 1);
         if node.call(&again)?.read::<Held>()?.total > 0 {
             note("further jobs are held: run the command again to give up the next ones");

@@ -204,7 +204,10 @@ fn summary(control: &Control) -> String {
 /// Fails for a wrong address, certificate or token, and warns about names and flags. A node that is only unavailable is
 /// not checked further, because the worker waits for it.
 fn check(args: &Args, node: &Node) -> Result<(), Failure> {
-    let is_ordered = |name: &str| !queen_model::PartitionName::new(name).is_spread();
+    let is_ordered = |name: &str| {
+        let name = queen_model::PartitionName::new(name);
+        !(name.is_spread() || name.looks_like_line())
+    };
     if args.partition.as_deref().is_some_and(is_ordered) && args.concurrency > 1 {
         note(
             "warning: --concurrency has no effect with --partition, because a partition is processed in order",
