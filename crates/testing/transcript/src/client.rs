@@ -6,6 +6,7 @@ mod operator;
 mod producer;
 mod reads;
 mod request;
+mod transfer;
 mod worker;
 
 use std::cell::RefCell;
@@ -77,6 +78,10 @@ impl Client {
             "purge" => self.purge(words).await,
             "seek" => self.seek(words).await,
             "remove" => self.remove(words).await,
+            "copy" => self.copy(words).await,
+            "partitions" => Ok(self.partitions(words)),
+            "limits" => Ok(self.limits(words)),
+            "visit" => Ok(self.visit(words)),
             "read" => self.read(words),
             "read-batch" => Ok(self.read_batch(words)),
             "running" => self.running(words),

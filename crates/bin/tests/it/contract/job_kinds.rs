@@ -11,6 +11,7 @@ mod failures;
 mod identity;
 mod interruptions;
 mod limits;
+mod lines;
 mod losses;
 mod priorities;
 mod reads;

@@ -169,6 +169,30 @@ fn an_enqueue_needs_produce_on_the_partition_that_the_broker_names() {
 }
 
 #[test]
+fn a_grant_for_spread_partitions_covers_lines() {
+    let node = start(&[]);
+    let enqueue = |caller: &Caller, job: &serde_json::Value| {
+        let request = format!("POST /api/v1/jobs/enqueue {}", json!({"jobs": [job]}));
+        caller.ok(&request)["jobs"][0]["partition"].take()
+    };
+    let acme = Caller::granted(node.address(), "produce,read queue=q partition=acme/spread-*");
+    for (id, delay_ms) in [("now", None), ("later", Some(3_600_000))] {
+        let name = json!({"queue": "q", "kind": "a/b", "key": "acme", "transactionId": id});
+        let (mut job, mut read) = (name.clone(), name.clone());
+        (job["payload"], job["delayMs"]) = (json!(1), json!(delay_ms));
+        assert_eq!(enqueue(&acme, &job), "acme/spread-normal-a%2Fb");
+        acme.ok(&format!("POST /api/v1/jobs/cancel {name}"));
+        read["consumerGroup"] = json!("g");
+        let read = acme.ok(&format!("POST /api/v1/jobs/read {}", json!({"jobs": [read]})));
+        assert_eq!(read["jobs"][0]["state"], "cancelled", "{read}");
+    }
+    // A grant for a single one covers no line, so the job stays where the token may put it.
+    let narrow = Caller::granted(node.address(), "produce queue=q partition=acme/spread-7");
+    let job = json!({"queue": "q", "kind": "bill", "partition": "acme/spread-7", "payload": 1});
+    assert_eq!(enqueue(&narrow, &job), "acme/spread-7");
+}
+
+#[test]
 fn a_read_of_a_job_needs_its_partition_and_a_result_needs_the_group_s_keys() {
     let node = start(&[]);
     let job =

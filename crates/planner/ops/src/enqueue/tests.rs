@@ -132,8 +132,8 @@ fn a_batch_of_cluster_version_15_still_recognizes_its_parts() {
         let (identity, stored) =
             (identity(partition, Priority::Normal), queen_record::hash::tx_hash(stored));
         assert_eq!(identity.before_version_16.unwrap_or(identity.digest), stored);
-        assert_eq!(identity.stored(queen_model::Features::of(15)), stored);
-        assert_eq!(identity.stored(queen_model::Features::of(16)), identity.digest);
+        assert_eq!(identity.stored(Features::of(15)), stored);
+        assert_eq!(identity.stored(Features::of(16)), identity.digest);
     }
 }
 

@@ -45,7 +45,8 @@ impl Client {
             words.number("backlog").map(|it| LimitField::MaxBacklog(Some(it))),
         ];
         let share = words.flag("share-messages").then_some(Share::Messages);
-        let mut patch = Box::new(LimitsPatch { share, ..LimitsPatch::default() });
+        let separator = words.value("separator").map(Some);
+        let mut patch = Box::new(LimitsPatch { separator, share, ..LimitsPatch::default() });
         let limit = if words.flag("per-key") { &mut patch.per_key } else { &mut patch.total };
         limit.extend(fields.into_iter().flatten());
         self.service.call(DEADLINE, |reply| Command::PatchLimits(scope, patch, reply)).await?;
@@ -84,14 +85,16 @@ impl Client {
         Ok(done())
     }
 
-    /// Replays the newest dead letter of a job, for the group that has failed it.
+    /// Replays the newest dead letter of a job, for the group that has failed it or to another place.
     pub(super) async fn replay(&self, words: &mut Words) -> Response {
         let (queue, label) = (queue_of(words), words.next());
         let letters = self.dead_letters(queue)?.rows;
         let letter = letters.iter().find(|it| label_in(&it.payload).as_ref() == Some(&label));
         let letter = LetterRef::Id(letter.unwrap().id);
-        let mut request = ReplayRequest::new(TENANT, letter, ReplayTo::default());
-        request.is_group_only = true;
+        let to = ReplayTo { queue: words.value("to-queue"), partition: words.value("to") };
+        let is_moved = to.queue.is_some() || to.partition.is_some();
+        let mut request = ReplayRequest::new(TENANT, letter, to);
+        request.is_group_only = !is_moved;
         request.is_fresh = words.flag("fresh");
         let keep = |_: &mut ReplayRequest, _: &LetterOrigin| {};
         Ok(match self.service.replay_one(request, keep, DEADLINE).await?.unwrap().end {

@@ -25,6 +25,8 @@ pub(super) struct JobOptions {
     /// Whether the idempotency key is the ID, as for a producer that gives none.
     lacks_id: bool,
     key: Option<String>,
+    /// Whether the label is the customer key.
+    has_own_key: bool,
     partition: Option<String>,
     unique: Option<String>,
     debounce: Option<String>,
@@ -77,6 +79,7 @@ impl JobOptions {
             id: words.value("id"),
             lacks_id: words.flag("no-id"),
             key: (!words.flag("no-key")).then_some(key),
+            has_own_key: words.flag("own-key"),
             partition: words.value("partition"),
             unique: words.value("unique"),
             debounce: words.value("debounce"),
@@ -105,7 +108,7 @@ impl JobOptions {
             queue: &self.queue,
             kind: &self.kind,
             id: self.id_of(label),
-            key: self.key.as_deref(),
+            key: if self.has_own_key { Some(label) } else { self.key.as_deref() },
             partition: self.partition.as_deref(),
             unique: self.unique.as_deref(),
             debounce: self.debounce.as_deref(),
@@ -210,8 +213,11 @@ struct Outcome {
 }
 
 impl Outcome {
-    fn new(job: &Job, answer: &PushAnswer) -> Self {
-        let partition = job.message().partition_of(&answer.status).into_owned();
+    /// `batch` is the one that the job finishes.
+    fn new(job: &Job, answer: &PushAnswer, batch: Option<&Batch>) -> Self {
+        let own = job.message().partition_of(&answer.status);
+        let reached = batch.filter(|it| it.message_id == answer.message_id);
+        let partition = reached.map_or(&*own, |it| &it.partition).to_owned();
         let handle = |offset: Option<Offset>, timer_key: Option<String>| Handle {
             queue: job.queue.clone(),
             partition,
@@ -287,11 +293,16 @@ impl Client {
 
     /// Remembers the handles of some jobs, and shows their results.
     pub(super) fn show_results(&self, jobs: &[Job], answers: &[PushAnswer]) -> Vec<String> {
+        let state = self.views().read_state();
         let mut labels = self.labels.borrow_mut();
         let (mut lines, mut unlisted) = (Vec::new(), Vec::new());
         for (job, answer) in jobs.iter().zip(answers) {
-            let Outcome { status, found } = Outcome::new(job, answer);
             let role = job.placed.terms.batch.as_deref();
+            let batch = match role {
+                Some(BatchRole::Finishes(new)) => state.batches().find(TENANT, new.id),
+                _ => None,
+            };
+            let Outcome { status, found } = Outcome::new(job, answer, batch);
             if jobs.len() > LISTED_MAX && !matches!(role, Some(BatchRole::Finishes(_))) {
                 unlisted.push(status);
             } else if let Some((handle, due)) = &found {

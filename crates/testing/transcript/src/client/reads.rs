@@ -1,11 +1,15 @@
 //! Reads jobs, batches, dead letters and timers, and shows them.
 
+use std::ops::ControlFlow;
+
 use queen_api::{
     BatchStall, CallError, DeadLetterQuery, DuplicateOf, GroupReport, JobMatch, JobQuery, JobRead,
     JobStatus, ListedLetters, TimerQuery, TimerRow,
 };
 use queen_model::{Batch, BatchCounts, Partitions};
-use queen_views::{list_dead_letters, list_timers};
+use queen_record::ids::PartitionId;
+use queen_views::walk::Target;
+use queen_views::{list_dead_letters, list_timers, walk_key};
 use queen_views_jobs::{JobReads, find_job, running_jobs, stalled_batches};
 
 use super::labels::{label_in, short};
@@ -99,8 +103,11 @@ impl Client {
 
     /// Runs all steps of a lookup.
     pub(super) fn find(&self, words: &mut Words) -> Response {
+        let key = words.value("key").map(|key| Partitions::of_key(&key, Some("/")).unwrap());
         let mut query = JobQuery {
             tenant: TENANT,
+            scope: key.unwrap_or_default(),
+            kind: words.value("kind"),
             group: words.value("group"),
             transaction_id: words.next(),
             ..JobQuery::default()
@@ -114,6 +121,43 @@ impl Client {
                 return Ok(lines);
             }
         }
+    }
+
+    /// The number of partitions that a walk over those of one key reads.
+    pub(super) fn visit(&self, words: &mut Words) -> Vec<String> {
+        let target = Target::find(self.views(), TENANT, &queue_of(words)).unwrap();
+        let (key, mut own) = (words.next(), 0);
+        let read = walk_key::visit(self.views(), &target, (&key, "/"), PartitionId(0), &mut |at| {
+            own += usize::from(at.name().split('/').next() == Some(&key));
+            ControlFlow::Continue(())
+        });
+        vec![format!("{own} of its own, {read} read")]
+    }
+
+    pub(super) fn partitions(&self, words: &mut Words) -> Vec<String> {
+        let state = self.views().read_state();
+        let queue = state.queue(TENANT, &queue_of(words)).unwrap();
+        let show = |id| {
+            let row = state.partition(id).unwrap();
+            let kind = row.kind().and_then(|number| queue.kinds().name_of(number));
+            let mut facts = vec![word(&row.traits().priority)];
+            facts.extend(row.traits().line.map(|line| format!("line ({})", word(&line))));
+            facts.extend(kind.map(|kind| format!("kind {kind}")));
+            format!("{}: {}", short(state.partition_name(row)), facts.join(", "))
+        };
+        queue.partitions().map(show).collect()
+    }
+
+    pub(super) fn limits(&self, words: &mut Words) -> Vec<String> {
+        let state = self.views().read_state();
+        let queue = state.queue(TENANT, &queue_of(words)).unwrap();
+        Vec::from_iter(state.own_limits(queue, "").map(|limits| {
+            let separator = limits.separator.as_deref().unwrap_or("none");
+            let mut facts = vec![format!("separator {separator}, shares {}", word(&limits.share))];
+            facts.extend(limits.total.max_in_flight.map(|most| format!("{most} in flight")));
+            facts.extend(limits.per_key.max_in_flight.map(|most| format!("{most} for each key")));
+            facts.join(", ")
+        }))
     }
 
     /// Newest first.

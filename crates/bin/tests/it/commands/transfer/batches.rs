@@ -61,11 +61,6 @@ fn an_imported_batch_finishes_in_whichever_order_its_queues_come() {
             let export = source.cli(&format!("export {queue} --all")).out;
             let done = target.import("--timers", &export);
             assert_eq!(done.code, Some(0), "{}", done.out);
-            target.node.ask(
-                "PATCH",
-                &format!("/api/v1/limits/{queue}"),
-                r#"{"perKey":{"separator":"/"}}"#,
-            );
         }
         finish(&target);
         assert_eq!(

@@ -21,7 +21,6 @@ fn imported_jobs_stay_unique_debounced_and_scheduled() {
         assert_eq!(enqueue(&source, line), "enqueued 1, duplicates 0\n");
     }
     assert_eq!(target.import("--timers", &source.cli("export q --all").out).code, Some(0));
-    target.node.ask("PATCH", "/api/v1/limits/q", r#"{"perKey":{"separator":"/"}}"#);
     assert_eq!(target.items("q"), source.items("q"));
 
     let popped = target
@@ -55,4 +54,20 @@ fn schedules_with_ambiguous_days_are_imported_and_can_be_set_again() {
         rows(&listed["rows"]).map(|it| it["deliverAt"].clone()).collect::<Vec<_>>()
     };
     assert_eq!(timers(&target), timers(&source));
+}
+
+#[test]
+fn imported_jobs_are_in_lines_again() {
+    let (source, target) = (Fresh::new(&[]), Fresh::new(&[]));
+    for job in ["1 --key acme", "2 --key acme", "3 --priority high", "4 --key acme --in 1h"] {
+        source.cli(&format!("enqueue q bill {job}")).printed();
+    }
+    let export = source.cli("export q --all").out;
+    assert_eq!(export.matches(r#""line":true"#).count(), 4, "{export}");
+    assert_eq!(target.import("--timers", &export).code, Some(0));
+    assert_eq!(target.items("q"), source.items("q"));
+    for _ in 0..3 {
+        let pop = "/api/v1/pop/queue/q?consumerGroup=g&subscriptionMode=all&batch=1";
+        assert_eq!(rows(&target.node.get(pop)["messages"]).count(), 1);
+    }
 }

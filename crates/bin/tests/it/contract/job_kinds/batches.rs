@@ -134,8 +134,10 @@ fn at_its_deadline_the_finishing_job_runs_and_no_part_is_cancelled() {
     assert_eq!(rig.finish(), "deadline 2 2 0 0 0");
     let late = rig.fill(&json!({"parts": parts(2..3, &json!({}))}));
     assert_eq!([&late["status"], &late["batch"]["reason"]], ["duplicate", "deadline"]);
-    let left = rig.pop("r", "consumerGroup=g&subscriptionMode=all&batch=9&partitions=9");
-    rig.ack(Some("g"), &left, "completed");
+    for _ in 0..2 {
+        let left = rig.pop("r", "consumerGroup=g&subscriptionMode=all&batch=1");
+        rig.ack(Some("g"), &left, "completed");
+    }
     assert_eq!((summary(&rig.batch()), rig.work_off().len()), ("deadline 2 0 2 0 0".to_owned(), 0));
 }
 

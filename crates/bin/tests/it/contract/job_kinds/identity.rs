@@ -92,7 +92,6 @@ fn a_queue_that_was_configured_first_runs_unordered_jobs_side_by_side() {
     let jobs = vec![job(&json!({})); 200];
     rig.client.post(ENQUEUE, &json!({"jobs": jobs}));
     rig.client = rig.another().with_headers("x-queen-unordered: true\r\n");
-    // There are fewer spread partitions than jobs, so an ordered queue would stop earlier.
     for _ in 0..200 {
         assert_eq!(rig.pop("q", "consumerGroup=g&subscriptionMode=all&batch=1").len(), 1);
     }

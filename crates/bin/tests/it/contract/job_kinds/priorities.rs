@@ -34,7 +34,11 @@ fn the_levels_take_turns_with_and_without_customers_and_limits() {
         let mut rig = with_jobs(&[]);
         rig.add_many(300, &key, "normal");
         if !has_limits {
-            rig.client.send("DELETE", "/api/v1/limits/q", "");
+            rig.node.ask(
+                "PATCH",
+                "/api/v1/limits/q",
+                r#"{"perKey":{"separator":null,"share":null}}"#,
+            );
         }
         rig.run(3);
         rig.add_many(300, &key, "low");
