@@ -196,6 +196,7 @@ fn get(call: &Call<'_>, queue: String) -> Handled {
 /// Remove delivery limits.
 ///
 /// Removes the limits with exactly this scope. A group then has the queue's limits again.
+/// A queue with jobs keeps its [separator](limits.md#the-separator).
 #[utoipa::path(
     delete, path = "/api/v1/limits/{queue}", tag = "consumer groups", operation_id = "DeleteLimits",
     params(ScopeParameters),

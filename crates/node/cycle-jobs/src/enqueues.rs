@@ -201,7 +201,9 @@ impl JudgedPart {
                 .extend(all.into_iter().enumerate().filter(|(at, _)| omitted.get(*at).is_none()));
             // The first refusal reports room that these jobs have taken.
             let mut settled = self.omitted.clone();
-            verdicts.keys().for_each(|at| settled.set(*at, Omission::Job));
+            for at in verdicts.keys() {
+                settled.set(*at, Omission::Job);
+            }
             let rest = context.check_caps(part, &settled, &mut Earlier::default());
             refusal = rest.err().unwrap_or(refusal);
         }

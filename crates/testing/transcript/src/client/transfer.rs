@@ -24,7 +24,9 @@ impl Client {
         let mut items: Vec<Item> =
             items.iter().map(|line| serde_json::from_slice(line).unwrap()).collect();
         items.retain(|item| !only_letters || item.kind == Kind::DeadLetter);
-        items.iter_mut().for_each(|item| item.line |= edits_lines);
+        for item in &mut items {
+            item.line |= edits_lines;
+        }
 
         let mut start = ImportStart::new(all_of(&target), id);
         start.options = Some(header.options().unwrap());
