@@ -156,6 +156,7 @@ pub fn happenings() -> impl Iterator<Item = &'static str> {
         "key delays",
         "jobs beside open ones",
         "jobs beside trials",
+        "separate jobs",
         "batches finished",
         "failure jobs compared",
         "filter matches",

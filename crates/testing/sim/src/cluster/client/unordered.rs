@@ -1,4 +1,5 @@
-//! A worker with many leases on few `spread` partitions, whose queue is at times unordered.
+//! A worker with many leases on two lines, and on few `spread` partitions whose queue is at times
+//! unordered.
 //!
 //! - N1: a job whose completion was confirmed is never delivered again.
 //! - N2: no job is settled unless its completion was sent.
@@ -8,13 +9,16 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use queen_broker::api::prelude::*;
-use queen_broker::api::{AckStatus, LimitScope};
-use queen_model::{DeliveryLimits, OptionChanges, Share};
+use queen_broker::api::subjects::Jobs as _;
+use queen_broker::api::{AckStatus, LimitScope, NewJob, Pushes};
+use queen_model::{DeliveryLimits, OptionChanges, PartitionName, Share};
 use queen_record::ids::Tenant;
+use queen_sim_node::jobs::{BuiltJob, HeaderTerms};
 use tokio::time::{Instant, sleep};
 
+use super::calls::new_request;
 use super::control::{DRAIN_WITHIN, is_drained};
-use super::{CALL_MAX, Client, Held, ack_items, held_of, leased_pop};
+use super::{CALL_MAX, Client, Held, PUSH_WITHIN, ack_items, held_of, leased_pop};
 
 const QUEUE: &str = "unordered";
 const GROUP: &str = "slots";
@@ -28,6 +32,7 @@ const OUTAGE_DELAY_MS: u32 = 8000;
 #[derive(Default)]
 struct Ledger {
     pushed: u64,
+    enqueued: u64,
     /// Whether the option is known to be on.
     is_unordered: bool,
     held: Vec<Held>,
@@ -53,6 +58,7 @@ impl Client {
             if !self.world.is_over() {
                 self.switch_order(&mut ledger).await;
                 self.push_jobs(&mut ledger).await;
+                self.enqueue_jobs(&mut ledger).await;
             } else if let Some(node) = self.current_leader().await
                 && is_drained(&node.state.read(), QUEUE, GROUP)
             {
@@ -112,13 +118,65 @@ impl Client {
         }
     }
 
+    async fn enqueue_jobs(&mut self, ledger: &mut Ledger) {
+        if ledger.enqueued >= JOBS || self.rng.below(8) > 0 {
+            return;
+        }
+        let Some(node) = self.leader().await else { return };
+        let features = node.api.job_queue(Tenant::DEFAULT, QUEUE).features;
+        let (key, ids) =
+            (self.rng.below(2).to_string(), [(); 6].map(|()| format!("job {}", self.rng.draw())));
+        let build = |id: &String| {
+            let job = NewJob { queue: QUEUE, kind: "k", id, key: Some(&key), ..NewJob::default() };
+            BuiltJob::new(job, &HeaderTerms::default(), "1".to_owned(), features)
+        };
+        let jobs = match ids.iter().map(build).collect::<Result<Vec<_>, _>>() {
+            Ok(jobs) => jobs,
+            Err(error) => return self.judge().violated(format!("a job of a line: {error}")),
+        };
+        ledger.enqueued += jobs.len() as u64;
+        let messages: Vec<_> = jobs.iter().map(BuiltJob::message).collect();
+        let lanes = messages.iter().map(|job| (QUEUE.to_owned(), job.partition.to_owned()));
+        let lanes: Vec<_> = lanes.zip(&ids).collect();
+        for (lane, id) in &lanes {
+            self.judge().push_begins(lane, id, b"1");
+        }
+        let push = node.api.push(
+            Tenant::DEFAULT,
+            Pushes::Items(&messages),
+            new_request(&node),
+            PUSH_WITHIN,
+        );
+        let answers = self.wait_within(&node, "an enqueue", PUSH_WITHIN, push).await;
+        for ((lane, id), answer) in lanes.iter().zip(answers.iter().flatten()) {
+            self.note_push(lane, id, answer);
+            ledger.open.insert((*id).clone());
+        }
+    }
+
     async fn lease_jobs(&mut self, ledger: &mut Ledger) {
         let batch = if self.world.is_over() || self.rng.below(3) == 0 { 4 } else { 1 };
         let mut request = leased_pop(QUEUE, GROUP, batch, 2);
         request.shares_partitions = self.rng.below(5) > 0;
+        let separates = self.rng.below(2) == 0;
+        if separates {
+            (request.separates_jobs, request.batch, request.partitions) = (true, Some(4), Some(4));
+        }
         let Some(node) = self.leader().await else { return };
         let Some(consumed) = self.pop_on(&node, request).await else { return };
+        let mut claims = Vec::new();
         for held in held_of(&consumed) {
+            if separates && PartitionName::new(&held.name).looks_like_line() {
+                if held.messages.len() > 1 {
+                    self.judge().count("separate jobs");
+                }
+                let alone = |job| Held { messages: vec![job], name: held.name.clone(), ..held };
+                claims.extend(held.messages.iter().cloned().map(alone));
+            } else {
+                claims.push(held);
+            }
+        }
+        for held in claims {
             for (_, id) in &held.messages {
                 self.require(!ledger.completed.contains(id), "N1 a completed job is delivered", id);
             }

@@ -1,8 +1,9 @@
-//! The model test of `unorderedSpread`: its own scripts and model, on the same node.
+//! The model test of unordered partitions, which are lines or spread partitions: its own scripts and model, on the same node.
 
 mod acks;
 pub(super) mod client;
 mod late_acks;
+mod lines;
 mod loads;
 mod model;
 mod operators;
@@ -16,7 +17,7 @@ mod workers;
 mod world;
 
 use std::collections::BTreeSet;
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use parking_lot::Mutex;
@@ -42,6 +43,15 @@ enum Case {
     ParkedTrial,
     LateCompletionRejected,
     Breaker,
+    /// This case and the later ones need lines.
+    PopBesideLeaseWithoutSharing,
+    SeparateJobs,
+    SeparateJobsHandedOver,
+    ManySpans,
+    CompletedBeforeEarlierJobOfLease,
+    StaleAckUnderLiveLease,
+    MixedTransactionRefused,
+    JobReleasedAlone,
 }
 
 fn run(options: Options, steps: &[Step]) -> Result<BTreeSet<Case>, (usize, String)> {
@@ -53,19 +63,30 @@ fn run(options: Options, steps: &[Step]) -> Result<BTreeSet<Case>, (usize, Strin
     Ok(world.cases)
 }
 
-#[test]
-fn unordered_jobs_agree_with_the_model() {
+/// A full run must reach the `required` cases.
+fn check_scripts(has_lines: bool, required: RangeInclusive<Case>) {
     let seeds = seeds_or(SEEDS);
     let cases = Mutex::new(BTreeSet::new());
     check_seeds(&seeds, |seed| {
-        let (options, steps) = script::generate(seed);
+        let (options, steps) = script::generate(seed, has_lines);
         let reached = run_or_shrink(&steps, |steps| run(options, steps))
             .map_err(|report| format!("{options:?}: {report}"))?;
         cases.lock().extend(reached);
         Ok(())
     });
     if seeds.end - seeds.start >= SEEDS.end - SEEDS.start {
-        let cases = cases.into_inner();
-        assert_eq!(cases.len(), Case::Breaker as usize + 1, "the scripts reach only {cases:?}");
+        let (cases, count) =
+            (cases.into_inner(), *required.end() as usize + 1 - *required.start() as usize);
+        assert_eq!(cases.range(required).count(), count, "the scripts reach only {cases:?}");
     }
+}
+
+#[test]
+fn unordered_jobs_agree_with_the_model() {
+    check_scripts(false, Case::PopBesideLease..=Case::Breaker);
+}
+
+#[test]
+fn lines_agree_with_the_model() {
+    check_scripts(true, Case::PopBesideLeaseWithoutSharing..=Case::JobReleasedAlone);
 }

@@ -8,7 +8,7 @@ use queen_record::ids::Uuid;
 
 use super::Case;
 use super::client::TENANT;
-use super::model::{Fate, GROUPS, Key, Model};
+use super::model::{Fate, GROUPS, Key, Lease, Model};
 use super::script::{Route, Verdict};
 use super::world::{World, chosen};
 
@@ -27,7 +27,7 @@ impl World {
         items: &[(u64, Verdict)],
         is_transaction: bool,
     ) -> Result<(), String> {
-        let Some(call) = self.model.call(route, items) else { return Ok(()) };
+        let Some(mut call) = self.model.call(route, items) else { return Ok(()) };
         // Racing calls on one lease may be decided in either order, if one has to read the log.
         if !self.acked.insert((call.key, call.lease)) {
             return Ok(());
@@ -43,7 +43,24 @@ impl World {
             let is_too_late =
                 verdicts.any(|it| *it.1 == Verdict::Complete && jobs[*it.0].fate == Fate::Dead);
             self.note_if(is_too_late, Case::LateCompletionRejected);
+            let is_live = self.model.leases_of(call.key).any(|it| Some(it.id) == call.lease);
+            self.note_if(is_live, Case::StaleAckUnderLiveLease);
+        } else if let Route::Mixed(_) = route {
+            let Some((job, repeats)) = self.model.ended_sibling(&call) else { return Ok(()) };
+            succeeds = !is_transaction && repeats;
+            self.note_if(is_transaction, Case::MixedTransactionRefused);
+            if !is_transaction {
+                self.model.acknowledge(&call);
+            }
+            call.verdicts.insert(job, Verdict::Complete);
         } else {
+            let first = self.model.leases_of(call.key).find(|it| Some(it.id) == call.lease);
+            let first = first.filter(|it| it.is_separate).map(|it| it.jobs[0]);
+            let overtakes = first.is_some_and(|first| {
+                !call.verdicts.contains_key(&first)
+                    && call.verdicts.values().any(|it| *it == Verdict::Complete)
+            });
+            self.note_if(overtakes, Case::CompletedBeforeEarlierJobOfLease);
             self.model.acknowledge(&call);
         }
         let ack_of = |(offset, verdict): (&usize, &Verdict)| {
@@ -92,17 +109,31 @@ impl Model {
         }
     }
 
+    /// A job that the lease of a call no longer holds, and whether it has been completed.
+    fn ended_sibling(&self, call: &Call) -> Option<(usize, bool)> {
+        let own = self.granted.iter().filter(|it| it.is_separate && it.key == call.key);
+        let mut ended = own.filter(|it| Some(it.id) == call.lease && self.is_over(it));
+        let job = ended.find(|it| self.receives(call.key, it.jobs[0]))?.jobs[0];
+        Some((job, self.repeats(call.key, job, Verdict::Complete)?))
+    }
+
+    fn is_over(&self, lease: &Lease) -> bool {
+        self.leases.iter().all(|live| live.serial != lease.serial)
+    }
+
     /// The jobs that a call can name, and the lease that it presents.
     fn candidates(&self, route: Route) -> Option<(Key, Option<Uuid>, Vec<usize>)> {
         match route {
-            Route::Lease(pick) => {
-                chosen(&self.leases, pick).map(|it| (it.key, Some(it.id), it.jobs))
+            Route::Lease(pick) | Route::Mixed(pick) => {
+                let Lease { key, id, .. } = chosen(&self.leases, pick)?;
+                let own = self.leases_of(key).filter(|it| it.id == id);
+                Some((key, Some(id), own.flat_map(|it| it.jobs.clone()).collect()))
             }
             Route::Stale(pick) => {
                 let mut lease = chosen(&self.granted, pick)?;
                 let key = lease.key;
                 lease.jobs.retain(|it| self.receives(key, *it));
-                let is_over = self.leases_of(key).all(|live| live.id != lease.id);
+                let is_over = self.is_over(&lease);
                 (is_over && self.unordered_end(key) > 0).then_some((
                     key,
                     Some(lease.id),
@@ -179,14 +210,14 @@ impl Model {
                 }
             }
             if verdict != Verdict::Complete {
-                rejected_leases.extend(lease.map(|lease| lease.id));
+                rejected_leases.extend(lease.map(|lease| lease.serial));
                 if is_open {
                     self.reject(key, offset, verdict);
                 }
             }
         }
         self.end_leases(|it| {
-            it.key == key && (it.jobs.is_empty() || rejected_leases.contains(&it.id))
+            it.key == key && (it.jobs.is_empty() || rejected_leases.contains(&it.serial))
         });
     }
 

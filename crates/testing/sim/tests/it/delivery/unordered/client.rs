@@ -3,11 +3,12 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use queen_broker::api::{NewMessage, PopRequest, PopTarget, QueueChange};
+use queen_broker::api::{NewJob, NewMessage, PopRequest, PopTarget, QueueChange};
 use queen_broker::cycle::{Command, Pushed};
 use queen_model::{OptionChanges, OptionValue, Patch, QueueOption};
 use queen_record::headers::{HeaderLimits, HeadersBuilder};
 use queen_record::ids::Tenant;
+use queen_sim_node::jobs::{BuiltJob, HeaderTerms};
 
 use crate::delivery::node::{Node, Pending};
 use crate::delivery::tenants::TENANTS;
@@ -37,19 +38,36 @@ pub(super) fn push(
     partition: &str,
     offsets: Range<usize>,
 ) -> Result<Pending<Pushed>, String> {
+    // The jobs of a line are enqueued, with the customer and the kind of its name.
+    let line = partition.split_once("spread-normal-");
+    let features = node.state().features();
     let content = |offset: usize| {
-        let mut headers = HeadersBuilder::new(HeaderLimits::default());
+        let (id, mut headers) = (offset.to_string(), HeadersBuilder::new(HeaderLimits::default()));
         headers.add("color".to_owned(), color_of(offset).to_string()).unwrap();
-        (offset.to_string(), headers.finish())
+        let job = line.map(|(prefix, kind)| {
+            headers.add("kind".to_owned(), kind.to_owned()).unwrap();
+            let job = NewJob {
+                queue: QUEUE,
+                kind,
+                id: &id,
+                key: prefix.strip_suffix('/'),
+                ..NewJob::default()
+            };
+            BuiltJob::new(job, &HeaderTerms::default(), id.clone(), features).unwrap()
+        });
+        (id, headers.finish(), job)
     };
     let contents: Vec<_> = offsets.map(content).collect();
-    let items = contents.iter().map(|(id, headers)| NewMessage {
-        queue: QUEUE,
-        partition,
-        transaction_id: Some(id),
-        payload: id.as_bytes(),
-        headers: headers.block(),
-        ..NewMessage::default()
+    let items = contents.iter().map(|(id, headers, job)| {
+        let (transaction_id, payload) = (Some(id.as_str()), id.as_bytes());
+        let plain = NewMessage {
+            queue: QUEUE,
+            partition,
+            transaction_id,
+            payload,
+            ..NewMessage::default()
+        };
+        NewMessage { headers: headers.block(), ..job.as_ref().map_or(plain, BuiltJob::message) }
     });
     let parts = node.prepare(TENANT, &items.collect::<Vec<_>>()).parts;
     node.start(|reply| Command::Push(parts, reply))

@@ -10,9 +10,16 @@ pub(super) use crate::delivery::model::{Key, SECOND};
 
 pub(super) const GROUPS: [&str; 2] = ["plain", "filtered"];
 pub(super) const FILTERED: usize = 1;
-pub(super) const PARTITIONS: [&str; 4] = ["a/spread-0", "a/spread-1", "spread-0", "a/ordered"];
+pub(super) const PARTITIONS: [&str; 6] =
+    ["a/spread-0", "a/spread-1", "spread-0", "a/ordered", "a/spread-normal-k", "spread-normal-k"];
 const ORDERED: usize = 3;
+const KEYLESS_LINE: usize = 5;
+/// Of a spread partition. No script has enough jobs to stop a line.
 const FAILING_MAX: usize = 8;
+
+pub(super) fn is_line(partition: usize) -> bool {
+    partition > ORDERED
+}
 
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(super) enum Fate {
@@ -48,9 +55,13 @@ pub(super) struct Job {
     pub(super) is_released: bool,
 }
 
+/// What a lease has of one partition, or one of its separate jobs.
 #[derive(Clone, Debug)]
 pub(super) struct Lease {
     pub(super) id: Uuid,
+    /// Tells the separate jobs of one lease apart.
+    pub(super) serial: usize,
+    pub(super) is_separate: bool,
     pub(super) key: Key,
     /// Those that are not acknowledged, even if they have been removed.
     pub(super) jobs: Vec<usize>,
@@ -66,6 +77,8 @@ pub(super) struct Partition {
     pub(super) pushed: Vec<i64>,
     pub(super) start: usize,
     pub(super) cancelled: BTreeSet<usize>,
+    /// The finished jobs that retention has removed behind an open one.
+    pub(super) removed: BTreeSet<usize>,
     /// The offset and the group of each dead letter.
     pub(super) letters: Vec<(usize, &'static str)>,
     pub(super) readers: [Reader; GROUPS.len()],
@@ -125,6 +138,7 @@ impl Model {
         let partition = &self.partitions[key.1];
         offset >= partition.start
             && !partition.cancelled.contains(&offset)
+            && !partition.removed.contains(&offset)
             && (key.0 != FILTERED || color_of(offset) == 0)
     }
 
@@ -153,7 +167,7 @@ impl Model {
     pub(super) fn unordered_end(&self, key: Key) -> usize {
         match key.1 {
             ORDERED => 0,
-            _ if self.is_unordered => usize::MAX,
+            _ if self.is_unordered || is_line(key.1) => usize::MAX,
             _ => self.reader(key).frontier,
         }
     }
@@ -162,7 +176,7 @@ impl Model {
     pub(super) fn allowed(&self, key: Key, shares: bool) -> Vec<usize> {
         let is_leased = self.leases_of(key).next().is_some();
         let is_paused = self.pauses.contains(&None) || self.pauses.contains(&Some(key.1));
-        if is_paused || is_leased && !shares || self.is_at_limit(key) {
+        if is_paused || is_leased && !shares && !is_line(key.1) || self.is_at_limit(key) {
             return Vec::new();
         }
         let mut jobs = self.open(key);
@@ -233,7 +247,8 @@ impl Model {
         let all = || self.leases.iter().filter(|lease| lease.key.0 == group);
         let of_key = all().filter(|lease| key_of(lease.key.1) == key_of(partition));
         self.limits.leases.is_some_and(|max| all().count() >= max as usize)
-            || self.limits.key_leases.is_some_and(|max| of_key.count() >= max as usize)
+            || partition != KEYLESS_LINE
+                && self.limits.key_leases.is_some_and(|max| of_key.count() >= max as usize)
     }
 
     fn failing(&self, key: Key) -> usize {
@@ -251,7 +266,8 @@ impl Model {
     /// Whether the breaker may keep new jobs waiting.
     pub(super) fn may_stop(&self, key: Key) -> bool {
         let failing = self.failing(key);
-        (failing >= FAILING_MAX - 1 || self.reader(key).may_be_tripped)
+        !is_line(key.1)
+            && (failing >= FAILING_MAX - 1 || self.reader(key).may_be_tripped)
             && failing + self.leases_of(key).count() >= FAILING_MAX
     }
 

@@ -71,7 +71,7 @@ impl World {
         if let Some(lease) = self.model.lease_on(key, offset).cloned() {
             let reader = self.model.reader_mut(key);
             reader.may_wait_until = reader.may_wait_until.max(lease.expires);
-            self.model.end_leases(|it| it.key == key && it.id == lease.id);
+            self.model.end_leases(|it| it.serial == lease.serial);
         }
         Ok(())
     }
@@ -158,6 +158,15 @@ impl World {
                 );
             }
             self.model.partitions[partition].start = start;
+            let Partition { pushed, cancelled, .. } = &self.model.partitions[partition];
+            let is_gap = |it: &usize| self.node.state().removals().is_gap(id, Offset(*it as u64));
+            let gaps = (start..pushed.len()).filter(|it| !cancelled.contains(it)).filter(is_gap);
+            for job in gaps.collect::<Vec<_>>() {
+                let mut keys = self.model.keys().into_iter().filter(|key| key.1 == partition);
+                let reader = keys.find(|key| self.model.is_open(*key, job));
+                check!(reader.is_none(), "{reader:?}: retention removed the open job {job}");
+                self.model.partitions[partition].removed.insert(job);
+            }
         }
         Ok(())
     }

@@ -34,6 +34,7 @@ pub(super) struct Pop {
     /// Without a lease, it commits on delivery.
     pub(super) lease_s: Option<i32>,
     pub(super) shares: bool,
+    pub(super) separates: bool,
     pub(super) waits: bool,
 }
 
@@ -58,6 +59,8 @@ pub(super) enum Route {
     WithoutLease(Key),
     /// For a job of the chosen lease that is over.
     Stale(u64),
+    /// For a separate job of the chosen live lease, and one that the same lease no longer holds.
+    Mixed(u64),
 }
 
 #[derive(Clone, Debug)]
@@ -77,6 +80,7 @@ pub(super) enum Step {
     AbandonPolls,
     Extend(u64),
     Release(u64),
+    /// Releases one partition of a lease, or one of its separate jobs.
     ReleasePartition(u64),
     /// Releases a lease whose first open job had started.
     Interrupt(u64),
@@ -110,6 +114,7 @@ const STORM_WEIGHTS: [u64; 16] = [4, 14, 12, 0, 3, 0, 1, 2, 4, 4, 3, 1, 1, 1, 1,
 
 struct Dice {
     rng: Rng,
+    has_lines: bool,
     groups: &'static [usize],
     partitions: &'static [usize],
     shares: &'static [bool],
@@ -117,14 +122,20 @@ struct Dice {
     weights: Vec<u64>,
 }
 
-pub(super) fn generate(seed: u64) -> (Options, Vec<Step>) {
+pub(super) fn generate(seed: u64, has_lines: bool) -> (Options, Vec<Step>) {
     use Verdict::{Complete, Dead, Delay, DelayKey, Fail, Return};
     let mut rng = Rng::new(seed);
     let verdicts = [Complete, Complete, Complete, Fail, Dead, Return, Delay].into_iter();
     let weights = (0..).zip(WEIGHTS);
+    let partitions = if has_lines {
+        [&[4][..], &[5], &[4, 5], &[4, 0, 3], &[5, 4, 0, 2, 3]]
+    } else {
+        [&[0][..], &[2], &[0, 1], &[0, 3], &[0, 1, 2, 3]]
+    };
     let mut dice = Dice {
+        has_lines,
         groups: [&[0][..], &[0], &[1], &[0, 1]][index(rng.below(4))],
-        partitions: [&[0][..], &[2], &[0, 1], &[0, 3], &[0, 1, 2, 3]][index(rng.below(5))],
+        partitions: partitions[index(rng.below(5))],
         shares: [&[true][..], &[false], &[true, false], &[true, true, false]][index(rng.below(4))],
         verdicts: verdicts.filter(|_| rng.below(3) > 0).chain([Fail]).collect(),
         weights: weights.map(|(at, it)| it * rng.below(2).max((at < 4).into())).collect(),
@@ -151,6 +162,11 @@ pub(super) fn generate(seed: u64) -> (Options, Vec<Step>) {
         steps.splice(at..at, dice.outage());
         steps.truncate(96);
     }
+    if has_lines && seed % 4 == 1 {
+        let at = index(dice.rng.below(20));
+        steps.splice(at..at, dice.crowd());
+        steps.truncate(96);
+    }
     steps.extend(dice.chance(2).then(|| dice.storm()));
     steps.push(Step::Drain);
     (options, steps)
@@ -170,7 +186,7 @@ impl Dice {
     }
 
     fn pop(&mut self) -> Pop {
-        Pop {
+        let mut pop = Pop {
             group: self.pick(self.groups),
             pinned: self.chance(4).then(|| self.pick(self.partitions)),
             batch: self.pick(&[1, 1, 1, 2, 3, 6]),
@@ -178,7 +194,29 @@ impl Dice {
             lease_s: (!self.chance(12)).then(|| self.pick(&[1, 2, 20])),
             shares: self.pick(self.shares),
             waits: self.chance(3),
+            separates: self.has_lines && !self.chance(3),
+        };
+        if pop.separates {
+            (pop.batch, pop.partitions) = (self.pick(&[2, 3, 6, 6]), self.pick(&[1, 3, 5, 5]));
         }
+        pop
+    }
+
+    /// Gives a line so many spans that they stay loaded, and sometimes so many that they are stored
+    /// in blocks.
+    fn crowd(&mut self) -> [Step; 3] {
+        let (jobs, pinned) = (self.pick(&[20, 20, 70]), None);
+        let pop = Pop {
+            batch: jobs,
+            partitions: jobs,
+            separates: true,
+            waits: false,
+            pinned,
+            ..self.pop()
+        };
+        let items = (0..12).map(|_| (self.rng.below(70), self.pick(&self.verdicts.clone())));
+        let ack = Step::Ack(Route::Lease(0), items.collect());
+        [Step::Push(self.partitions[0], jobs as usize + 3), Step::Pop(pop), ack]
     }
 
     fn ack(&mut self, route: Route) -> Step {
@@ -230,6 +268,10 @@ impl Dice {
             1 => Step::Pop(self.pop()),
             2 if self.chance(4) => self.ack(Route::WithoutLease(key)),
             2 if self.chance(8) => self.ack(Route::Stale(pick)),
+            2 if self.has_lines && self.chance(5) => {
+                let route = self.pick(&[Route::Stale(pick), Route::Mixed(pick)]);
+                self.ack(route)
+            }
             2 => self.ack(Route::Lease(pick)),
             3 => Step::Advance(self.pick(&[3, 5, 10, 20])),
             4 => Step::Unordered(self.chance(2)),

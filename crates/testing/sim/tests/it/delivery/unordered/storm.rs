@@ -4,7 +4,7 @@
 //! every entry applies, and that each job that is open afterwards is delivered once.
 
 use queen_broker::cycle::{Command, RetryCommand};
-use queen_state::DeliveryStatus as Status;
+use queen_state::{DeliveryStatus as Status, NO_END};
 
 use super::client::{QUEUE, TENANT};
 use super::model::{Fate, GROUPS, Job, Key, SECOND};
@@ -63,7 +63,10 @@ impl World {
         self.model.reader_mut(key).jobs = self.statuses(key).into_iter().map(job).collect();
         self.model.partitions[key.1].letters = self.letters(key.1);
         let start = self.node.state().partition(id).unwrap().log_start();
-        self.model.partitions[key.1].start = index(start.0);
+        let (state, partition) = (self.node.state(), &mut self.model.partitions[key.1]);
+        partition.start = index(start.0);
+        let gaps = state.removals().gaps_in(id, start..NO_END);
+        partition.removed.extend(gaps.flat_map(|gap| index(gap.start.0)..index(gap.end.0)));
         Ok(())
     }
 }

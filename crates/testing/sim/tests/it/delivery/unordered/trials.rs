@@ -12,12 +12,12 @@ use super::client::{QUEUE, TENANT, configure};
 use super::model::SECOND;
 use super::workers::{CYCLE, GROUP, TICK, Workers};
 
-fn offset(ack: &Ack) -> usize {
+pub(super) fn offset(ack: &Ack) -> usize {
     ack.transaction_id.parse().unwrap()
 }
 
 /// Runs for so many seconds, in which the jobs below `bad` fail at once.
-fn run(workers: &mut Workers, seconds: i64, bad: usize) {
+pub(super) fn run(workers: &mut Workers, seconds: i64, bad: usize) {
     for _ in 0..seconds * SECOND / TICK {
         workers.tick_failing_at_once(|ack| offset(ack) < bad);
     }

@@ -16,6 +16,7 @@ use super::model::SECOND;
 use crate::delivery::node::{Node, Pending};
 
 pub(super) const GROUP: &str = "workers";
+pub(super) const LINE: &str = "key/spread-normal-k";
 pub(super) const TICK: i64 = SECOND / 4;
 /// The preset's ten delays, and the same with the most jitter.
 pub(super) const CYCLE: i64 = 811 * SECOND;
@@ -80,6 +81,12 @@ impl Workers {
             self.node.begin_step(self.node.now().0);
             push(&mut self.node, &format!("{key}/spread-{partition}"), offsets.clone()).unwrap();
         }
+    }
+
+    /// Enqueues the jobs with these offsets in the line [`LINE`].
+    pub(super) fn enqueue(&mut self, offsets: Range<usize>) {
+        self.node.begin_step(self.node.now().0);
+        push(&mut self.node, LINE, offsets).unwrap();
     }
 
     /// The pops that wait are lost.
@@ -160,6 +167,7 @@ impl Workers {
             for ack in &mut acks {
                 ack.status = AckStatus::Failed;
             }
+            self.node.begin_step(self.node.now().0);
             self.acknowledge(acks);
             self.take_jobs();
         }

@@ -183,6 +183,7 @@ impl World {
                 partitions: 1,
                 lease_s: Some(20),
                 shares: false,
+                separates: false,
                 waits: false,
             };
             loop {
@@ -280,7 +281,9 @@ impl World {
         }
         let Some(key) = chosen(&self.model.keys(), turn / 5) else { return Ok(()) };
         let partition = &self.model.partitions[key.1];
-        let retained: Vec<_> = (partition.start..partition.pushed.len()).collect();
+        let retained: Vec<_> = (partition.start..partition.pushed.len())
+            .filter(|it| !partition.removed.contains(it))
+            .collect();
         let Some(offset) = chosen(&retained, turn / 40) else { return Ok(()) };
         let jobs = find_job(&self.node, TENANT, &offset.to_string());
         let mut reports = jobs
