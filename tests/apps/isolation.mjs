@@ -9,10 +9,15 @@ const connection = { ...servers[0], maxRetriesPerRequest: null };
 const healthy = { customer: "acme", ms: 30, isHealthy: true };
 const failing = { customer: "acme", fails: true };
 const repeat = (count, make) => Array.from({ length: count }, (_, n) => make(n));
-const { slots, rate, count = rate * seconds, drainMs = 5000, isOrdered, backlog = [], arrival = () => healthy } = {
+// The worker starts together with the arrivals.
+const behind = (ahead, job, count = 100) => ({ slots: 16, rate: 100, count, leadMs: 0, drainMs: 30_000, backlog: repeat(ahead, () => job) });
+const { slots, rate, count = rate * seconds, leadMs = 1000, drainMs = 5000, isOrdered, backlog = [], arrival = () => healthy } = {
   failing: { slots: 64, rate: 100, arrival: (n) => (n % 100 ? healthy : failing) },
-  // It drains for longer than its goal, so that a job that never starts misses the goal.
-  poisoned: { slots: 16, rate: 100, count: 100, drainMs: 65_000, backlog: repeat(1000, () => failing) },
+  // These drain for longer than their goals, so that a job that never starts misses the goal.
+  poisoned: { ...behind(1000, failing), arrival: (n) => (n % 10 ? failing : healthy) },
+  buried: { ...behind(10_000, failing), arrival: (n) => (n % 10 ? failing : healthy) },
+  kinds: behind(1000, { ...failing, kind: "webhook", ms: 3000 }, 10),
+  expired: behind(20_000, { customer: "acme", kind: "expiring" }, 1),
   long: { slots: 64, rate: 50, arrival: (n) => (n % 20 ? healthy : { customer: "acme", ms: 10_000 }) },
   flood: { slots: 16, rate: 20, backlog: repeat(5000, () => ({ customer: "bulk", ms: 100 })) },
   slow: { slots: 16, rate: 20, backlog: repeat(500, (n) => ({ customer: "slow", ms: 2000 + ((n * 617) % 2000) })) },
@@ -23,8 +28,8 @@ const pushedAt = new Map();
 const waits = new Map();
 async function handler({ data }) {
   if (data.isHealthy && !waits.has(data.n)) waits.set(data.n, performance.now() - pushedAt.get(data.n));
+  if (data.ms) await sleep(data.ms);
   if (data.fails) throw new Error("refused");
-  await sleep(data.ms);
 }
 
 const libraries = {
@@ -33,10 +38,13 @@ const libraries = {
     const client = new Client(servers.map(({ host, port }) => `http://${host}:${port}`));
     await client.configure("jobs", options);
     if (share) await client.configureKeys("jobs", { separator: "/", share });
-    const kind = defineJob({ name: "job", queue: "jobs", group: "g", key: (job) => job.customer, ...(isOrdered && { partition: () => "main" }) });
+    const common = { queue: "jobs", group: "g", key: (job) => job.customer, ...(isOrdered && { partition: () => "main" }) };
+    const [job, webhook] = ["job", "webhook"].map((name) => defineJob({ name, ...common }));
+    // These are in the same line as the healthy jobs.
+    const kinds = { job, webhook, expiring: defineJob({ name: "job", expiryMs: 100, ...common }) };
     return {
-      push: (job) => client.enqueue(kind, job),
-      work: () => client.workerFor([kind.handle(handler)], { concurrency: slots }).run(),
+      push: (data) => client.enqueue(kinds[data.kind ?? "job"], data),
+      work: () => client.workerFor([job, webhook].map((kind) => kind.handle(handler)), { concurrency: slots }).run(),
     };
   },
   async bullmq() {
@@ -60,8 +68,10 @@ const libraries = {
 
 const { push, work } = await libraries[library]();
 await Promise.all(backlog.map(push));
+// Jobs that expire have done so by then.
+await sleep(200);
 work();
-await sleep(1000);
+await sleep(leadMs);
 const start = performance.now();
 for (let n = 0; n < count; n++) {
   await sleep(Math.max(0, start + (n * 1000) / rate - performance.now()));

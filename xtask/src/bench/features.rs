@@ -3,6 +3,8 @@
 //! It runs the drivers of the conformance suite. A cost is the node's CPU time, which depends less on
 //! a busy host than a rate does.
 
+mod scale;
+
 use std::fs;
 use std::io::ErrorKind;
 use std::ops::Range;
@@ -21,7 +23,6 @@ use crate::shell::Scratch;
 
 /// The calls, and the handlers, that run at once.
 const CALLERS: usize = 64;
-/// The spread partitions of so many customers are as many as the plain ones.
 const CUSTOMERS: usize = 10;
 const PARTITIONS: usize = 640;
 /// The group of a driver.
@@ -156,6 +157,14 @@ pub(super) fn run(words: &[String]) -> Result<()> {
             };
             let (mut push_us, mut job_us) = (None, None);
             let is_wanted = |at: usize, name: &str| at == 0 || name.contains(&args.only);
+            if !CALLS
+                .iter()
+                .map(|it| it.0)
+                .chain(JOBS.map(|it| it.name))
+                .any(|it| it.contains(&args.only))
+            {
+                continue;
+            }
             for (_, (name, command)) in (0..).zip(CALLS).filter(|(at, it)| is_wanted(*at, it.0)) {
                 let cost_us = bench.calls(command).context(name)?;
                 row(name, cost_us, *push_us.get_or_insert(cost_us));
@@ -166,7 +175,7 @@ pub(super) fn run(words: &[String]) -> Result<()> {
             }
         }
     }
-    Ok(())
+    scale::run(&binary, &libraries, &args.only)
 }
 
 struct Bench<'a> {
@@ -273,12 +282,20 @@ impl Site {
 
     /// The CPU time of the node's threads so far.
     fn cpu_us(&self) -> Result<f64> {
+        self.cpu_us_of("")
+    }
+
+    /// The same for the threads whose names start with this text.
+    fn cpu_us_of(&self, name: &str) -> Result<f64> {
         let mut nanoseconds = 0.0;
         for thread in fs::read_dir(format!("/proc/{}/task", self.node.id()))? {
-            let text = match fs::read_to_string(thread?.path().join("schedstat")) {
+            let thread = thread?.path();
+            let read = |file| fs::read_to_string(thread.join(file));
+            let text = match read("comm").and_then(|own| Ok((own, read("schedstat")?))) {
+                Ok((own, _)) if !own.starts_with(name) => continue,
                 // The thread has just ended.
                 Err(error) if error.kind() == ErrorKind::NotFound => continue,
-                read => read?,
+                read => read?.1,
             };
             nanoseconds += text.split(' ').next().unwrap_or_default().parse::<f64>()?;
         }

@@ -37,7 +37,7 @@ struct Args {
     /// Run only these cases
     #[arg(long, value_delimiter = ',', value_parser = CASES.map(|case| case.name))]
     cases: Vec<String>,
-    /// The time during which jobs arrive, except in `poisoned` and the failover cases
+    /// The time during which jobs arrive, in the cases that have no fixed number of them
     #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u16).range(1..))]
     seconds: u16,
     /// Also set the separator `/` and what the keys share, except in the failover cases
@@ -79,9 +79,12 @@ enum Goal {
     Outage(f64),
 }
 
-const CASES: [Case; 10] = [
+const CASES: [Case; 13] = [
     Case { name: "failing", trouble: Trouble::Jobs("bullmq"), goal: Goal::P99(250.0) },
-    Case { name: "poisoned", trouble: Trouble::Jobs("bullmq"), goal: Goal::Longest(60_000.0) },
+    Case { name: "poisoned", trouble: Trouble::Jobs("bullmq"), goal: Goal::Longest(3000.0) },
+    Case { name: "buried", trouble: Trouble::Jobs("bullmq"), goal: Goal::Longest(15_000.0) },
+    Case { name: "kinds", trouble: Trouble::Jobs("bullmq"), goal: Goal::Longest(4000.0) },
+    Case { name: "expired", trouble: Trouble::Jobs("bullmq"), goal: Goal::Longest(5000.0) },
     Case { name: "long", trouble: Trouble::Jobs("bullmq"), goal: Goal::P99(250.0) },
     Case { name: "flood", trouble: Trouble::Jobs("bullmq"), goal: Goal::P99(250.0) },
     Case { name: "slow", trouble: Trouble::Jobs("bullmq"), goal: Goal::Median(500.0) },
