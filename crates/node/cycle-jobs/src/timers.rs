@@ -433,6 +433,7 @@ fn empty_part(tenant: Tenant, queue: &str, partition: &str) -> PushPart {
         items: Vec::new(),
         frames: bytes::Bytes::new(),
         packed: None,
+        packed_runs: Vec::new(),
         // They were told when the timers were set.
         ids: IdsOf::Earlier,
         jobs: Vec::new(),

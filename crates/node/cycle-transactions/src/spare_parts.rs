@@ -44,7 +44,7 @@ impl Pool {
         }
         for part in &mut parts {
             (part.frames, part.packed) = (Bytes::new(), None);
-            part.jobs = Vec::new();
+            (part.jobs, part.packed_runs) = (Vec::new(), Vec::new());
             part.items.clear();
             part.items.shrink_to(ITEMS_MAX);
         }
@@ -74,6 +74,7 @@ mod tests {
             items: vec![PushPartItem { hash, id, end: 1, own_text: false, leader: None }; 9],
             frames: frames.clone(),
             packed: Some(frames.clone()),
+            packed_runs: Vec::new(),
             ids: IdsOf::Node,
             jobs: Vec::new(),
             traits: queen_model::PartitionTraits::default(),

@@ -215,6 +215,7 @@ impl<'a> Split<'a> {
             items: Vec::new(),
             frames: Bytes::new(),
             packed: None,
+            packed_runs: Vec::new(),
             ids,
             jobs: Vec::new(),
             traits: PartitionTraits::default(),
@@ -292,8 +293,14 @@ fn finish(part: &mut PushPart, frames: Vec<u8>, zstd_level: i32) {
             note_leaders_beside_jobs(part);
         }
     }
-    part.packed = compress(&frames, zstd_level);
     part.frames = frames.into();
+    if part.has_runs() {
+        let pack =
+            |(_, bytes): (_, std::ops::Range<usize>)| compress(part.frames.get(bytes)?, zstd_level);
+        part.packed_runs = part.runs().map(pack).collect();
+    } else {
+        part.packed = compress(&part.frames, zstd_level);
+    }
 }
 
 /// The planner finds the duplicates among jobs, because those depend on their kinds.

@@ -208,6 +208,7 @@ fn part(from: &mut Bytes, left: &mut u64) -> Read<PushPart> {
         items,
         frames,
         packed,
+        packed_runs: Vec::new(),
         ids: if flags & CALLERS_IDS == 0 { IdsOf::Node } else { IdsOf::Caller },
         jobs: Vec::new(),
         traits: PartitionTraits::default(),

@@ -1,12 +1,14 @@
 //! Planning a push: which items are new, at which offsets, under which ids.
 //!
-//! A request is split by (queue, partition) where it arrives; one part is one append or nothing. The whole decision
+//! A request is split by (queue, partition) where it arrives; one part is one append or nothing, unless it
+//! is a large part of a line (`push/runs.rs`). The whole decision
 //! is made here in one place and one order, so of racing pushes of one transactionId exactly one is stored.
 
 mod caps;
 mod ids;
 mod jobs;
 mod omissions;
+mod runs;
 
 use std::borrow::Cow;
 
@@ -30,6 +32,7 @@ use crate::limits::{Limits, check_names};
 use crate::origin::Origin;
 use crate::overlay::Namesake;
 use crate::overlay::{Original, Overlay, QueueView, Tip};
+use runs::Run;
 
 pub use ids::{IdOrder, is_stored_as, tick_max, tick_of};
 use ids::{created_min, reissued, tick_at};
@@ -62,6 +65,8 @@ pub struct PushPart {
     pub frames: Bytes,
     /// The same as one zstd frame, when that saves enough.
     pub packed: Option<Bytes>,
+    /// In place of that, the same for each of [`PushPart::runs`]. It may be empty.
+    pub packed_runs: Vec<Option<Bytes>>,
     /// Who made the ids.
     pub ids: IdsOf,
     /// For each item up to the last job, its terms if it is one.
@@ -352,7 +357,7 @@ impl PushContext<'_> {
                     part.kinds().flatten(),
                 );
             }
-            self.append(draft, part, &queue, id, &survivors)
+            self.append_runs(draft, part, (&queue, id), &survivors)
         };
         verdicts(part, omitted, &survivors, &written)
     }
@@ -489,7 +494,7 @@ impl PushContext<'_> {
         part: &PushPart,
         queue: &QueueView,
         id: PartitionId,
-        survivors: &[usize],
+        (survivors, run): (&[usize], &Run<'_>),
     ) -> PerMessage<Original> {
         let tip = self.overlay.tip(self.state, id);
         let tip = tip.unwrap_or(Tip { last_offset: -1, last_created: Micros(draft.now().0 - 1) });
@@ -500,7 +505,7 @@ impl PushContext<'_> {
             created = created.max(Micros((tip.last_created.0.div_euclid(MILLI_US) + 1) * MILLI_US));
         }
         let base = Offset(u64::try_from(tip.last_offset + 1).unwrap_or(0));
-        let (items, payload) = self.payload(draft, part, id, survivors);
+        let (items, payload) = self.payload(draft, part, id, (survivors, run));
         if part.ids == IdsOf::Node
             && let Some(last) = items.last()
         {
@@ -551,25 +556,21 @@ impl PushContext<'_> {
         draft: &Draft<'_>,
         part: &'p PushPart,
         partition: PartitionId,
-        survivors: &[usize],
+        (survivors, run): (&[usize], &Run<'_>),
     ) -> (Cow<'p, [PushPartItem]>, AppendPayload) {
         let last = self.order.last(partition);
-        let first_tick =
-            survivors.first().and_then(|at| part.items.get(*at)).map_or(0, |item| tick_of(item.id));
-        let last_tick = part.items.last().map_or(0, |item| tick_of(item.id));
-        let (whole, most) = (survivors.len() == part.items.len(), tick_max(draft.now()));
+        let all = part.items.get(run.items.clone()).unwrap_or_default();
+        let [first_tick, last_tick] =
+            [all.first(), all.last()].map(|it| it.map_or(0, |it| tick_of(it.id)));
+        let (whole, most) = (survivors.len() == all.len(), tick_max(draft.now()));
         if whole && (part.ids != IdsOf::Node || (first_tick > last && last_tick <= most)) {
-            let raw_len = u32::try_from(part.frames.len()).unwrap_or(u32::MAX);
-            let (bytes, compressed) = match &part.packed {
-                Some(packed) => (packed.clone(), true),
-                None => (part.frames.clone(), false),
-            };
-            return (
-                Cow::Borrowed(&part.items),
-                AppendPayload::Stored { bytes, compressed, raw_len },
-            );
+            let raw_len = u32::try_from(run.bytes.len()).unwrap_or(u32::MAX);
+            let bytes =
+                run.packed.map_or_else(|| part.frames.slice(run.bytes.clone()), Bytes::clone);
+            let compressed = run.packed.is_some();
+            return (Cow::Borrowed(all), AppendPayload::Stored { bytes, compressed, raw_len });
         }
-        let mut frames = Vec::with_capacity(part.frames.len());
+        let mut frames = Vec::with_capacity(run.bytes.len());
         let mut items = Vec::with_capacity(survivors.len());
         let mut tick = last;
         for at in survivors {

@@ -96,6 +96,7 @@ impl Sender<'_> {
             items,
             frames,
             packed: None,
+            packed_runs: Vec::new(),
             ids: IdsOf::Caller,
             jobs: Vec::new(),
             traits: queen_model::PartitionTraits::default(),

@@ -38,6 +38,7 @@ fn part_at(ahead_ms: u64, items: &[(u16, Option<&str>)]) -> PushPart {
         items,
         frames: Bytes::from(frames),
         packed: None,
+        packed_runs: Vec::new(),
         ids: IdsOf::Node,
         jobs: Vec::new(),
         traits: queen_model::PartitionTraits::default(),

@@ -167,6 +167,7 @@ impl World {
             items,
             frames: Bytes::from(frames),
             packed: None,
+            packed_runs: Vec::new(),
             ids,
             jobs: Vec::new(),
             traits: queen_model::PartitionTraits::default(),

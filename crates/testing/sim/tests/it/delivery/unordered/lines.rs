@@ -160,6 +160,19 @@ fn jobs_go_to_the_waiting_pops_in_the_entry_that_stores_them() {
 }
 
 #[test]
+fn a_large_enqueue_is_stored_in_records_that_one_job_can_afford_to_read() {
+    let mut workers = Workers::idle(0);
+    // The last job is a duplicate, so that its record is built again.
+    let ids: Vec<_> = (0..2000).chain([7]).map(|id| id.to_string()).collect();
+    enqueue(&mut workers, &ids, &HeaderTerms::default());
+    let granted = separate_pop(&mut workers, 1, 2000).try_recv().unwrap().unwrap();
+    assert_eq!(offsets(&granted), (0..2000).collect::<Vec<_>>());
+    let counts: Vec<_> =
+        granted.claims.iter().flat_map(|it| &it.records).map(|it| it.count).collect();
+    assert!(counts.len() > 1 && counts.iter().all(|count| *count < 1000), "{counts:?}");
+}
+
+#[test]
 fn a_lease_has_no_id_twice_in_a_line() {
     let mut workers = Workers::idle(0);
     configure(&mut workers.node, &[("dedupWindowSeconds", Number(0))]).unwrap();
