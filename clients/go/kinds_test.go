@@ -139,8 +139,9 @@ var atOnce queen.EnqueueOptions
 func TestAKeyNeedsASeparator(t *testing.T) {
 	client, queue, ctx := connect(t, queen.Options{})
 	kind := queen.Kind[string, any]{Name: "a", Queue: queue, Key: itself, Partition: func(string) string { return "p" }}
-	// A queue that has messages keeps its options.
-	push(ctx, t, client, queue, "x")
+	// A slash as the separator would change what this limit covers, so the queue gets none.
+	ok(t, second(client.Push(ctx, queen.Message{Queue: queue, Partition: "eu/p", Data: "x"})))
+	ok(t, client.Do(ctx, "PUT", "/api/v1/limits/"+queue, json.RawMessage(`{"perKey":{"maxInFlight":8}}`), nil))
 	expectError(t, second(kind.Enqueue(ctx, client, "acme", atOnce)), queen.ErrInvalid)
 	ok(t, client.ConfigureKeys(ctx, queue, queen.KeySettings{Separator: queen.LimitTo(":")}))
 	expect(t, enqueue(ctx, t, client, kind, "a/b", atOnce).Partition, "a/b:p")
@@ -250,8 +251,8 @@ func TestEachCustomerAndPartitionHasItsOwnSchedule(t *testing.T) {
 		return first(kind.Schedule(ctx, client, "yearly", "0 0 1 7 *", "UTC", payload))
 	}
 	keys := []string{schedule(keyed, "x"), schedule(keyed, "y"), schedule(ordered, "p")}
-	partition := enqueue(ctx, t, client, keyed, "x", queen.EnqueueOptions{ID: "yearly"}).Partition
-	expect(t, []string{keys[0], schedule(keyed, "x"), keys[2]}, []string{partition + "/yearly", keys[0], "p/yearly"})
+	expect(t, strings.HasPrefix(keys[0], "x/spread-") && strings.HasSuffix(keys[0], "/yearly"), true)
+	expect(t, []string{schedule(keyed, "x"), keys[2]}, []string{keys[0], "p/yearly"})
 	for _, key := range keys {
 		expect(t, first(client.CancelTimer(ctx, keyed.Queue, key)), true)
 	}

@@ -62,9 +62,15 @@ async def test_a_job_from_its_enqueue_to_its_result(connect, admin, queue, mail)
     assert [it.kind for it in await admin.find_job(queue, job.id)] == ["mail"]
 
 
+async def prevent_a_separator(admin, queue):
+    """A slash as the separator would change what this limit covers, so the queue gets none."""
+    await admin.push(queue, 0, partition="eu/p")
+    await admin.configure_keys(queue, max_in_flight=8)
+
+
 async def test_a_key_needs_a_separator_and_uses_the_queues_own(connect, admin, queue, mail):
     client, ordered = connect(), replace(mail, partition=lambda _: "p")
-    await admin.push(queue, 0)
+    await prevent_a_separator(admin, queue)
     with pytest.raises(Invalid, match="has no separator"):
         await client.enqueue(ordered, Mail("acme", 1))
     await admin.configure_keys(queue, separator=":")
@@ -83,7 +89,7 @@ async def test_a_handler_enqueues_with_its_ack(connect, admin, queue, mail):
         job.enqueue(replace(mail, queue=f"{queue}-{'plain' if n == 0 else 'new'}"), Mail("acme", n))
 
     client, first = connect(), JobKind("n", int, queue=queue, partition=lambda _: "p")
-    await admin.push(f"{queue}-plain", 0)
+    await prevent_a_separator(admin, f"{queue}-plain")
     await admin.configure(queue, {"retryLimit": 0})
     jobs = [await client.enqueue(first, n) for n in range(3)]
     async with working(client.worker_for("g", [first.handle(handle)])):
@@ -345,7 +351,7 @@ async def test_each_customer_has_its_own_schedule_of_a_name(connect, admin, queu
 
     client, debounced = connect(), replace(mail, debounce=lambda it: str(it.n), delay=1)
     acme, globex = [await schedule(mail, it, 1) for it in ("acme", "globex")]
-    assert acme == f"{(await client.enqueue(mail, Mail('acme', 1), id='yearly')).partition}/yearly"
+    assert acme.startswith("acme/spread-") and acme.endswith("/yearly")
     assert await schedule(mail, "acme", 2) == await schedule(debounced, "acme", 3) == acme
     assert await schedule(replace(mail, key=None, partition=lambda _: "p"), "acme", 1) == "p/yearly"
     assert await schedule(replace(mail, key=None), "acme", 1) == "yearly"

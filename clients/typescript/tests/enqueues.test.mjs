@@ -73,10 +73,12 @@ describe("enqueue", limits, () => {
 
   it("refuses a key until the queue has a separator, and then uses that", async (t) => {
     const { client, queue } = setup(t);
-    await client.push(queue, 1);
+    // A slash as the separator would change what this limit covers, so the queue gets none.
+    await client.push(queue, 1, { partition: "eu/p" });
+    await client.configureKeys(queue, { maxInFlight: 8 });
     await assert.rejects(client.enqueue(kind(queue, byTenant), { tenant: "acme" }), { name: "InvalidError", message: /separator/ });
     await client.configureKeys(queue, { separator: ":" });
-    assert.match((await client.enqueue(kind(queue, byTenant), { tenant: "a/b" })).partition, /^a\/b:spread-/);
+    assert.match((await client.enqueue(kind(queue, byTenant), { tenant: "a/b" })).partition, /^a\/b:spread-normal-/);
     await assert.rejects(client.enqueue(kind(queue, byTenant), { tenant: "a:b" }), { name: "InvalidError" });
     await assert.rejects(client.enqueue(kind(queue, byTenant), {}), /gives no key/);
   });

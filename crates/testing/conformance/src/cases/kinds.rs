@@ -75,15 +75,15 @@ fn across_languages(case: &mut Case<'_>) -> Result<()> {
         }
     }
     has(&worker.event("start", 0)?, &json!({"kind": "mail.digest"}))?;
-    mentions(&partitions[0], "spread-")?;
-    mentions(&partitions[1], "acme/spread-")?;
+    same(&partitions[..2], ["spread-normal-mail.digest", "acme/spread-normal-mail.digest"])?;
     same(&partitions, vec![&partitions[..2]; case.libraries.len()].concat())
 }
 
 fn with_a_key(case: &mut Case<'_>) -> Result<()> {
     let mut driver = case.producer(json!({}))?;
-    // A queue that has messages keeps its options, so this one gets no separator.
-    case.store("p", 1, json!({}))?;
+    // A slash as the separator would change what this limit covers, so the queue gets none.
+    case.store("eu/p", 1, json!({}))?;
+    driver.call(json!({"op": "configureKeys", "settings": {"maxInFlight": 8}}))?;
     store(&mut driver, 2, json!({}), json!({"partition": "p"}))?;
 
     let keyed = |key: &str| json!({"key": key, "partition": "p"});
@@ -96,7 +96,7 @@ fn with_a_key(case: &mut Case<'_>) -> Result<()> {
     has(&enqueue(&mut driver, 5, json!({}), keyed("a:b"))?, &json!({"type": "invalid"}))?;
     store(&mut driver, 6, json!({}), with(keyed("acme"), json!({"delayMs": 1})))?;
     retry(|| same(case.stored("", "acme:p")?, [4, 6]))?;
-    same(case.stored("", "p")?, [1, 2])
+    same(case.stored("", "p")?, [2])
 }
 
 fn unknown_kind(case: &mut Case<'_>) -> Result<()> {
