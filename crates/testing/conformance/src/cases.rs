@@ -10,6 +10,7 @@ mod keys;
 mod kind_options;
 mod kinds;
 mod leases;
+mod lines;
 mod lookups;
 mod lost_pops;
 mod options;
@@ -64,6 +65,7 @@ fn cases() -> impl Iterator<Item = (&'static str, Check)> {
         spares::CASES,
         keys::CASES,
         unordered::CASES,
+        lines::CASES,
         batch_retries::CASES,
         options::CASES,
         kinds::CASES,
@@ -128,7 +130,9 @@ impl<'a> Case<'a> {
         node: &'a NodeOptions,
     ) -> Result<Self> {
         let address = node.address;
-        let (broker, relay) = (Client::new(address, LIMIT), Relay::start(address)?);
+        // With this header, `pop_rest` gets all jobs of a line.
+        let broker = Client::new(address, LIMIT).with_header("queen-separate-jobs", "true");
+        let relay = Relay::start(address)?;
         let mut case = Self {
             library,
             libraries,

@@ -13,8 +13,8 @@ use crate::driver::Driver;
 use crate::relay::{Action, EVERY, Gate, Seen};
 
 pub(super) const CASES: &[(&str, Check)] = &[
-    ("spare leases", |case| released_behind(case, "waitFor")),
-    ("spare leases of a blocked worker", |case| released_behind(case, "blockUntil")),
+    ("spare leases", |case| released_behind(case, store_apart, "waitFor")),
+    ("spare leases of a blocked worker", |case| released_behind(case, store_apart, "blockUntil")),
     ("crash with spare leases", crash_with_spare_leases),
     ("no spare leases with a limit", no_spare_leases_with_a_limit),
     ("no spare leases with a prefetch", no_spare_leases_with_a_prefetch),
@@ -26,6 +26,13 @@ pub(super) const CASES: &[(&str, Check)] = &[
 const ACK: &str = "/ack/pop/";
 const SHORT_JOBS: u64 = 40;
 const JOBS: u64 = SHORT_JOBS + 4;
+
+/// Stores the job with this number and these orders.
+type Store = fn(&mut Case<'_>, u64, Value) -> Result<()>;
+
+fn store_apart(case: &mut Case<'_>, n: u64, data: Value) -> Result<()> {
+    case.store(&format!("p{n}"), n, data)
+}
 
 fn takes_spares(case: &Case<'_>) -> bool {
     !case.library.name.contains("python")
@@ -42,10 +49,15 @@ fn may_wait(ack: &Seen) -> bool {
 }
 
 /// Runs short jobs in one slot, until a job begins that has `order`.
-fn run_until_stuck(case: &mut Case<'_>, order: &str, options: Value) -> Result<Driver> {
+fn run_until_stuck(
+    case: &mut Case<'_>,
+    store: Store,
+    order: &str,
+    options: Value,
+) -> Result<Driver> {
     for n in 1..=JOBS {
         let data = if n > SHORT_JOBS { json!({order: case.file()}) } else { json!({}) };
-        case.store(&format!("p{n}"), n, data)?;
+        store(case, n, data)?;
     }
     let mut driver = case.worker(options)?;
     driver
@@ -55,8 +67,8 @@ fn run_until_stuck(case: &mut Case<'_>, order: &str, options: Value) -> Result<D
 }
 
 /// Other workers get the jobs behind a long one, at their first attempt, and no job runs twice.
-fn released_behind(case: &mut Case<'_>, order: &str) -> Result<()> {
-    let mut driver = run_until_stuck(case, order, json!({}))?;
+pub(super) fn released_behind(case: &mut Case<'_>, store: Store, order: &str) -> Result<()> {
+    let mut driver = run_until_stuck(case, store, order, json!({}))?;
     let mut rest = Vec::new();
     let mut all = |driver: &mut Driver, rest: &mut Vec<(u64, u64)>| -> Result<Vec<(u64, u64)>> {
         rest.extend(serde_json::from_value::<Vec<(u64, u64)>>(case.pop_rest()?)?);
@@ -82,7 +94,7 @@ fn released_behind(case: &mut Case<'_>, order: &str) -> Result<()> {
 fn crash_with_spare_leases(case: &mut Case<'_>) -> Result<()> {
     case.configure(&json!({"maxDeliveries": 5}))?;
     case.relay.on("/release", EVERY, Action::Respond(503, json!({"error": "no leader"})));
-    let mut first = run_until_stuck(case, "waitFor", json!({"leaseSeconds": 4}))?;
+    let mut first = run_until_stuck(case, store_apart, "waitFor", json!({"leaseSeconds": 4}))?;
     let mut runs: Vec<(u64, u64)> = serde_json::from_value(starts(&mut first)?)?;
     drop(first);
     case.relay.clear_script();
