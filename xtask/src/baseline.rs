@@ -143,3 +143,17 @@ pub(crate) fn source(Release { commit, .. }: Release) -> anyhow::Result<Scratch>
     shell::must(Command::new("tar").arg("-xmf").arg(&archive).current_dir(source.path()), LIMIT)?;
     Ok(source)
 }
+
+/// A built copy of the release's directory `clients`.
+pub(crate) fn libraries(release: Release) -> anyhow::Result<PathBuf> {
+    let name = format!("clients-{}", release.commit);
+    let clients = shell::target()?.join(&name);
+    shell::once(&name, || {
+        let source = source(release)?;
+        let mut copy = Command::new("cp");
+        shell::must(copy.arg("-RT").arg(source.path().join("clients")).arg(&clients), LIMIT)?;
+        // Its `prepare` script compiles the package.
+        crate::npm::install_locked(&clients.join("typescript"), &[])
+    })?;
+    Ok(clients)
+}

@@ -54,15 +54,17 @@ pub(super) fn search_first(python: &mut Command, packages: &Path) -> Result<()> 
 }
 
 pub(super) fn driver() -> Result<Vec<(&'static str, Command)>> {
-    let python = test_environment()?;
-    let driver = |name, mode| {
-        let mut command = python.command();
-        command.current_dir(directory().join("src"));
-        // Unlike a script, `-c` puts the current directory on the path.
-        command.args(["-c", "import runpy; runpy.run_path('../tests/driver.py')", mode]);
-        (name, command)
-    };
-    Ok(vec![driver("python-async", "async"), driver("python-sync", "sync")])
+    let driver = |mode| driver_in(&directory(), mode);
+    Ok(vec![("python-async", driver("async")?), ("python-sync", driver("sync")?)])
+}
+
+/// The driver of the library in this directory. `mode` is `async` or `sync`.
+pub(super) fn driver_in(library: &Path, mode: &str) -> Result<Command> {
+    let mut command = test_environment()?.command();
+    command.current_dir(library.join("src"));
+    // Unlike a script, `-c` puts the current directory on the path.
+    command.args(["-c", "import runpy; runpy.run_path('../tests/driver.py')", mode]);
+    Ok(command)
 }
 
 pub(super) fn tests(binary: &Path) -> Result<Tally> {

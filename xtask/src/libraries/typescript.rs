@@ -76,9 +76,14 @@ fn npm(directory: &Path, arguments: &[&str]) -> Command {
 }
 
 pub(super) fn driver() -> Result<Vec<(&'static str, Command)>> {
+    Ok(vec![("typescript", driver_in(&built()?.0))])
+}
+
+/// The driver of the library that was built in this directory.
+pub(super) fn driver_in(library: &Path) -> Command {
     let mut node = Command::new("node");
-    node.arg(built()?.0.join("tests/driver.mjs"));
-    Ok(vec![("typescript", node)])
+    node.arg(library.join("tests/driver.mjs"));
+    node
 }
 
 /// Runs the library's own tests against one node.

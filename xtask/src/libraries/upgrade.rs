@@ -3,15 +3,17 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use queen_conformance::broker::ok;
 use queen_conformance::driver::{Driver, Library};
+use queen_conformance::upgrade::{self as busy, Versions};
 use queen_testkit::wait::until;
 use serde_json::{Value, json};
 
-use super::python;
 use super::scenarios::{leader, urls};
+use super::{python, typescript};
 use crate::baseline::{self, LAST};
 use crate::cluster::Cluster;
 use crate::json::{items, text};
@@ -25,6 +27,27 @@ const HOUR: u64 = 3600;
 pub(crate) fn run(old: &Path, new: &Path) -> Result<Tally> {
     let released = baseline::source(LAST)?;
     Scratch::keep_on_error("upgrade", |base| upgrade(base, released.path(), old, new))?;
+    Ok(Tally::one(true))
+}
+
+/// The same with services in Python and TypeScript that are busy, and lose responses.
+pub(crate) fn run_busy(old: &Path, new: &Path) -> Result<Tally> {
+    let released = baseline::libraries(LAST)?;
+    let current = shell::root().join("clients/python");
+    let python = |library: &Path| python::driver_in(library, "sync");
+    let versions = |name, old: Command, new: Command| Versions {
+        old: Library { name, command: old },
+        new: Library { name, command: new },
+    };
+    let libraries = [
+        versions("python", python(&released.join("python"))?, python(&current)?),
+        versions(
+            "typescript",
+            typescript::driver_in(&released.join("typescript")),
+            typescript::driver_in(&typescript::built()?.0),
+        ),
+    ];
+    Scratch::keep_on_error("busy-upgrade", |base| busy::run(base, old, new, &libraries))?;
     Ok(Tally::one(true))
 }
 
@@ -85,17 +108,7 @@ fn upgrade(base: &Path, released: &Path, old: &Path, new: &Path) -> Result<()> {
         find_result(&mut first, (job, "acme"))?;
     }
     let mut broker = leader(&mut cluster)?;
-    until("the new build's cluster version on every node", || {
-        let is_new = |at| {
-            let health = cluster
-                .options(at)?
-                .ask("GET", "/health", &Value::Null, queen_testkit::wait::LIMIT)?
-                .json();
-            let newest = health.pointer("/raft/kinds").context("no highest version")?;
-            anyhow::Ok(health.pointer("/raft/clusterVersion") == Some(newest))
-        };
-        cluster.all().try_fold(true, |all, at| Ok(all && is_new(at)?))
-    })?;
+    busy::wait_for_newest_version(&cluster)?;
 
     let mut services = [first, start(&shell::root(), &cluster, &base.join("new"))?];
     // Each library replaces the other's timers, repeats its IDs, and finds its results.

@@ -130,6 +130,8 @@ pub(super) fn table(is_slow: bool) -> Result<Vec<Check>> {
         if release == LAST {
             row!(Extended, "libraries, service of the last release", Deadlines(60), [BROKER, LIBRARIES, &built],
                 move |run| libraries::upgrade::run(&old(run, release)?, &run.binary));
+            row!(Extended, "libraries, busy service of the last release", Deadlines(90), [BROKER, LIBRARIES, &built],
+                move |run| libraries::upgrade::run_busy(&old(run, release)?, &run.binary));
         }
         if release.commit == volumes::FILLING_RELEASE {
             row!(Slow, format!("small volumes, left by {}", release.commit), Deadlines(80), [BROKER, ROOT, &built],

@@ -6,6 +6,7 @@
 pub mod broker;
 pub mod cases;
 pub mod driver;
+pub mod upgrade;
 
 #[cfg(not(doc))]
 pub use queen_testkit::relay;
