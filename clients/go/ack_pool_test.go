@@ -125,9 +125,13 @@ func TestTheAcksOfSeveralWorkersShareARequest(t *testing.T) {
 func TestASharedRequestWithABatchSeparatesNoJobs(t *testing.T) {
 	r := newRelay(t, queen.Options{})
 	a, b := r.join("a", queen.WorkerOptions{}), r.join("b", queen.WorkerOptions{Prefetch: 2})
+	// Only the ack of a batch's last job pops.
+	b.finished <- nil
+	b.expectJob(1)
+	ok(t, second(r.Push(r.ctx, queen.Message{Queue: b.queue, Data: 2})))
 	r.ackTogether(a, b)
 	a.expectJob(1)
-	b.expectJob(1)
+	b.expectJob(2)
 	if seen := r.seen(ackParts); len(seen) != 1 || seen[0].Header.Get("Queen-Separate-Jobs") != "" {
 		t.Errorf("the shared requests are %+v", seen)
 	}
