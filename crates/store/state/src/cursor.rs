@@ -1,14 +1,10 @@
 //! A group's place in one partition.
 
-use std::num::NonZeroU32;
 use std::sync::Arc;
 
+pub use queen_internal_tables::GroupNumber;
 use queen_model::{CursorSet, Failures, Lease, NIL, Released, RetryState};
 use queen_record::ids::{Micros, Offset, PartitionId, Uuid};
-
-/// Number of a group inside its queue: from 1, never reused; a deleted and re-made group gets a new one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct GroupNumber(pub NonZeroU32);
 
 /// What an idle cursor does not have.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -381,7 +381,7 @@ mod tests {
     #[test]
     fn overtaken_spans_count_only_beyond_1024_or_in_a_half_full_group() {
         let room = |spans: usize, overtaken: usize, group_spans| {
-            Intake { group_spans, spans, ..intake(spans - overtaken, 0, 0) }.room()
+            Intake { spans, group_spans, ..intake(spans - overtaken, 0, 0) }.room()
         };
         assert_eq!([room(300, 300, 0), room(300, 50, 0), room(1000, 1000, 0)], [256, 6, 24]);
         assert_eq!(room(300, 300, 50_000), 0);

@@ -6,16 +6,13 @@
 use std::num::NonZeroU32;
 
 use compact_str::CompactString;
+pub use queen_internal_tables::QueueNumber;
 use queen_model::PartitionCreate;
 use queen_model::PartitionTraits;
 use queen_record::ids::{Micros, Offset, Uuid};
 
 use crate::KindNumber;
 use crate::cursor::{Cursor, GroupNumber};
-
-/// Number of a queue inside the state: from 1, never reused, the same on every node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct QueueNumber(pub NonZeroU32);
 
 /// What retention moved; absent while nothing was removed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

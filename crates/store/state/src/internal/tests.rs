@@ -3,9 +3,9 @@
 use std::fmt::Debug;
 use std::num::NonZeroU32;
 
-use queen_model::{Erasure, Partitions, Quota, Removed};
+use queen_model::{Effect, Erasure, KvPut, Partitions, Quota, Removed};
 use queen_record::hash::tx_hash;
-use queen_record::ids::{Offset, PartitionId, TxHash, Uuid};
+use queen_record::ids::{Offset, PartitionId, Tenant, TxHash, Uuid};
 
 use super::*;
 use crate::clock::Step;

@@ -260,7 +260,7 @@ fn a_healthy_key_keeps_its_share_and_its_spans_beside_ten_keys_in_an_outage() {
         let state = workers.node.state();
         let queue = state.queue(TENANT, QUEUE).unwrap();
         let group = queue.group(GROUP).map(|group| group.number);
-        let of = |id| state.progress().spans(id, group?).map(|spans| spans.count());
+        let of = |id| state.progress().spans(id, group?).map(queen_state::Spans::count);
         state.partitions().filter_map(|(id, _)| of(id)).sum::<usize>()
     };
     while spans(&workers) < 50_000 {
