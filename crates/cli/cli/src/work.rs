@@ -110,9 +110,7 @@ impl Args {
 
     fn worker(&self, node: &Node, handler: impl Handler) -> Result<Worker, Failure> {
         let lease = Duration::from_secs(self.lease);
-        // Without batching, each message has a lease of its own, so a release or a seek affects no other job.
         let options = ClientOptions::default()
-            .batch_size(1)
             .timeout(lease.clamp(TIMEOUT_MIN, TIMEOUT_MAX))
             .max_pause(RETRY_PAUSE_MAX);
         let mut worker = node

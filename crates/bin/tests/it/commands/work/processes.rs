@@ -1,6 +1,7 @@
 //! No process of a job runs once another job can have its partition.
 
 use rustix::process::{Pid, Signal, kill_process};
+use serde_json::json;
 
 use super::super::relay::Fate;
 use super::super::{Fresh, Running};
@@ -119,4 +120,28 @@ fn the_jobs_of_an_unordered_partition_run_side_by_side() {
     let work = Running::start(&fresh.url(), &arguments(&flags, "echo $$; exec sleep 40"));
     let processes = [work.line(), work.line(), work.line()];
     assert_eq!(processes.map(|id| is_running(&id)), [true; 3]);
+}
+
+#[test]
+fn one_pop_takes_several_jobs_of_a_line_and_each_ends_on_its_own() {
+    let fresh = Fresh::new(&[]);
+    let ids = ["1", "2", "3"];
+    let jobs = ids.map(|id| {
+        json!({"queue": "q", "kind": "bill", "key": "acme", "transactionId": id, "payload": id})
+    });
+    fresh.node.post("/api/v1/jobs/enqueue", &json!({"jobs": jobs}));
+    let relay = fresh.node.relay("/api/v1/lease/", &[]);
+    let script = "read n; echo $n; test $n = 3 || exec sleep 600";
+    let work = Running::start(&relay.url(), &arguments(&["--concurrency", "3", "--text"], script));
+    let mut started = [work.line(), work.line(), work.line()];
+    started.sort();
+    assert_eq!(started, ids);
+    assert!(relay.seen("/pop/")[0].path.contains("partitions=3"));
+
+    let state = |id: &str| {
+        let job = json!({"queue": "q", "consumerGroup": "g", "key": "acme", "transactionId": id});
+        fresh.node.post("/api/v1/jobs/read", &json!({"jobs": [job]}))["jobs"][0]["state"].take()
+    };
+    wait_or("the last job does not complete", || state("3") == "completed");
+    assert_eq!(["1", "2"].map(state), ["running"; 2]);
 }
