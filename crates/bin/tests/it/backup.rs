@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use serde_json::json;
+
 use crate::client::{Client, call_at};
 use crate::cluster::trio::eventually;
 use crate::program::Program;
@@ -131,6 +133,42 @@ fn a_node_under_load_is_backed_up_and_restored_with_everything_answered_before()
     node.stop();
     assert!(!dir.join("backup.staging").exists());
     succeeds(&["doctor", to(&dir)]);
+}
+
+#[test]
+fn a_restored_line_keeps_its_kind_and_the_state_of_each_job() {
+    let root = tempfile::tempdir().unwrap();
+    let node = Program::start(&root.path().join("data"), &[]).unwrap();
+    let enqueue = |node: &Program, id: &str| {
+        let job = json!({"queue": "q", "kind": "bill", "key": "acme", "transactionId": id,
+            "payload": 1});
+        node.post("/api/v1/jobs/enqueue", &json!({"jobs": [job]}))["jobs"][0].take()
+    };
+    let pop = |node: &Program| {
+        let path = "/api/v1/pop/queue/q?consumerGroup=g&subscriptionMode=all&batch=1";
+        node.get(&format!("{path}&leaseSeconds=3600&wait=true&timeout=60000"))["messages"][0].take()
+    };
+    for id in ["running", "completed", "first", "second"] {
+        enqueue(&node, id);
+    }
+    pop(&node);
+    let mut completed = pop(&node);
+    completed["status"] = json!("completed");
+    node.post("/api/v1/ack", &completed);
+
+    let (file, copy) = (root.path().join("b.tar"), root.path().join("copy"));
+    succeeds(&["backup", "--url", &node.url(), "--to", to(&file)]);
+    succeeds(&["restore", "--from", to(&file), "--to", to(&copy)]);
+    let restored = Program::start(&copy, &[]).unwrap();
+    assert_eq!(enqueue(&restored, "completed")["status"], "duplicate");
+    assert_eq!(enqueue(&restored, "third")["partition"], "acme/spread-normal-bill");
+    for id in ["first", "second", "third"] {
+        assert_eq!(pop(&restored)["transactionId"], id);
+    }
+    let plain = json!({"queue": "q", "partition": "acme/spread-normal-bill", "payload": 1});
+    let (_, refusal) =
+        restored.call("POST", "/api/v1/push", &json!({"items": [plain]}).to_string());
+    assert!(!refusal.contains("\"queued\"") && refusal.contains("line"), "{refusal}");
 }
 
 fn small_node(dir: &Path) -> Program {

@@ -79,3 +79,29 @@ fn a_promoted_standby_finishes_a_batch_and_runs_its_failure_job() {
     let counts = json!({"reason": "done", "total": 2, "pending": 0, "completed": 1, "failed": 1, "cancelled": 0});
     assert_eq!(run(&standby, "completed")["batch"], counts);
 }
+
+#[test]
+fn a_promoted_standby_runs_the_open_jobs_of_a_line_side_by_side() {
+    let (source, standby) = linked(voters(), &[]);
+    let job = |id: &str| json!({"queue": "work", "kind": "bill", "key": "acme", "transactionId": id, "payload": 1});
+    let pop = |site: &Site| {
+        let path = "/api/v1/pop/queue/work?consumerGroup=g&subscriptionMode=all&batch=1&leaseSeconds=3600&wait=true&timeout=60000";
+        site.ok("GET", path, "")["messages"][0].take()
+    };
+    let complete = |site: &Site, mut job: Value| {
+        job["status"] = json!("completed");
+        assert_eq!(site.ok("POST", "/api/v1/ack", &job.to_string())[0]["success"], true);
+    };
+    enqueue(&source, &["running", "completed", "first", "second"].map(job));
+    let running = pop(&source);
+    complete(&source, pop(&source));
+    switch(&source, &standby);
+
+    let added = enqueue(&standby, &["completed", "third"].map(job));
+    assert_eq!(added[0]["status"], "duplicate");
+    assert_eq!(added[1]["partition"], "acme/spread-normal-bill");
+    for id in ["first", "second", "third"] {
+        assert_eq!(pop(&standby)["transactionId"], id);
+    }
+    complete(&standby, running);
+}
