@@ -25,7 +25,9 @@ use queen_model::PartitionTraits;
 use queen_model::{Entry, Flag};
 use queen_ops::timer::{TimerAction, TimerChange, TimerResult};
 use queen_planner_ingest::origin::Origin;
-use queen_planner_ingest::push::{IdsOf, PushPart, PushPartItem, PushVerdict, refusal_of_line};
+use queen_planner_ingest::push::{
+    IdsOf, PushPart, PushPartItem, PushVerdict, inherited_line, refusal_of_line,
+};
 use queen_planner_ingest::timer::Pending;
 use queen_planner_ingest::timer::{self, TimerOverlay};
 use queen_record::frame::Frame;
@@ -125,6 +127,7 @@ impl Timers {
         for TimerChange { op, options, .. } in changes {
             if let TimerAction::Set { partition, .. } = &op.action
                 && round.overlay.names_line(round.state, tenant, &op.queue, partition)
+                && inherited_line(round.state, tenant, (&op.queue, partition)).is_none()
             {
                 return Err(refusal_of_line(partition).into());
             }

@@ -36,7 +36,7 @@ use runs::Run;
 
 pub use ids::{IdOrder, is_stored_as, tick_max, tick_of};
 use ids::{created_min, reissued, tick_at};
-pub use jobs::{Namesakes, refusal_of_line};
+pub use jobs::{Namesakes, inherited_line, refusal_of_line};
 pub use omissions::{Omission, Omissions};
 
 /// Bytes that a message costs in the logs beside its frame: two copies of its hash and a share of heads.
@@ -347,13 +347,14 @@ impl PushContext<'_> {
             draft.note_partial_push();
             PerMessage::new()
         } else {
+            let traits = if partition.is_some() { part.traits } else { self.first_traits(part) };
             let (queue, id) = self.place(draft, part, queue, partition);
-            if part.traits != PartitionTraits::default() {
+            if traits != PartitionTraits::default() {
                 self.add_traits(
                     draft,
                     (&queue, id),
                     &part.partition,
-                    part.traits,
+                    traits,
                     part.kinds().flatten(),
                 );
             }

@@ -1,9 +1,9 @@
 //! What planning a job needs of a push: the stored messages with its ID, and the traits of its partition.
 
-use queen_model::{ExtensionEffect, PartitionTraits, Refusal};
+use queen_model::{ExtensionEffect, PartitionName, PartitionTraits, Refusal};
 use queen_ops::enqueue::{Home, line_of_kind};
 use queen_record::hash::KindHash;
-use queen_record::ids::{Micros, PartitionId, TxHash};
+use queen_record::ids::{Micros, PartitionId, Tenant, TxHash};
 use queen_state::State;
 
 use super::{HashQuestion, IdsOf, Place, PushContext, PushFacts, PushPart, PushVerdict};
@@ -100,9 +100,39 @@ pub fn refusal_of_line(partition: &str) -> Refusal {
     ))
 }
 
+/// The traits that a partition inherits from the line with its name in another queue of the tenant.
+///
+/// A handler often pushes to another queue under its job's partition. The broker has chosen that
+/// name, so it promises no order there either.
+pub fn inherited_line(
+    state: &State,
+    tenant: Tenant,
+    (queue, partition): (&str, &str),
+) -> Option<PartitionTraits> {
+    if !PartitionName::new(partition).looks_like_line() {
+        return None;
+    }
+    let others = state.catalog().queues(tenant).filter(|it| *it.name != *queue);
+    let rows = others.filter_map(|it| state.partition(state.partition_named(it, partition)?));
+    let source = rows.map(queen_state::Partition::traits).find(|it| it.is_line())?;
+    Some(PartitionTraits { line: source.line, priority: source.priority, ..Default::default() })
+}
+
 impl PushContext<'_> {
-    /// Refuses a part for a line unless the broker has placed all its items there. A timer was
-    /// checked when it was set.
+    /// The traits of a partition that this part creates.
+    #[inline]
+    pub(super) fn first_traits(&self, part: &PushPart) -> PartitionTraits {
+        let is_compacted = || {
+            let options = self.overlay.options(self.state, part.tenant, &part.queue);
+            options.is_some_and(|it| it.cleanup.compaction)
+        };
+        inherited_line(self.state, part.tenant, (&part.queue, &part.partition))
+            .filter(|_| part.kinds().all(|kind| kind.is_none()) && !is_compacted())
+            .unwrap_or(part.traits)
+    }
+
+    /// Refuses a part for a line unless the broker has placed its jobs there, and its plain messages
+    /// have an [inherited](inherited_line) name. A timer was checked when it was set.
     #[inline]
     pub(super) fn check_line(
         &self,
@@ -115,7 +145,11 @@ impl PushContext<'_> {
         if !is_line || part.ids == IdsOf::Earlier || (0..part.items.len()).all(is_placed) {
             return Ok(());
         }
-        Err(refusal_of_line(&part.partition))
+        let fits = |(at, kind): (usize, Option<&str>)| kind.is_none() || is_placed(at);
+        inherited_line(self.state, part.tenant, (&part.queue, &part.partition))
+            .filter(|_| part.kinds().enumerate().all(fits))
+            .map(drop)
+            .ok_or_else(|| refusal_of_line(&part.partition))
     }
 
     /// Gives traits to a partition that is about to get messages of these kinds.
