@@ -113,6 +113,7 @@ impl PendingPop {
         asked
             .sharing_partitions(request.shares_partitions)
             .with_unordered_max(self.per_unordered)
+            .for_slots(request.per_partition.map_or(1, |_| self.slots()))
             .separating_jobs(request.separates_jobs && !request.commit_on_delivery)
     }
 

@@ -46,6 +46,8 @@ pub struct Claimant<'r> {
     /// The most jobs that it takes from an unordered partition.
     unordered_max: u32,
     separates_jobs: bool,
+    /// The free slots of a worker that takes batches.
+    slots: u32,
 }
 
 impl ClaimRequest {
@@ -57,6 +59,7 @@ impl ClaimRequest {
             shares_partitions,
             unordered_max: u32::MAX,
             separates_jobs: false,
+            slots: 1,
         }
     }
 }
@@ -86,6 +89,21 @@ impl Claimant<'_> {
     #[must_use]
     pub fn separating_jobs(self, separates: bool) -> Self {
         Self { separates_jobs: separates && !self.conflates, ..self }
+    }
+
+    /// Says among how many free slots the waiting jobs of a line are divided. A pop takes one batch
+    /// of a line, which would otherwise put a small backlog into one slot and leave the others idle.
+    #[must_use]
+    pub fn for_slots(self, slots: u32) -> Self {
+        Self { slots: slots.max(1), ..self }
+    }
+
+    /// The most jobs that one batch takes, if so many wait in this partition.
+    pub(super) fn share_of(&self, parts: &CursorParts, waiting: u64) -> u32 {
+        if self.slots == 1 || !parts.is_line() {
+            return u32::MAX;
+        }
+        u32::try_from(waiting).unwrap_or(u32::MAX).div_ceil(self.slots).max(1)
     }
 
     pub(super) fn shares_partitions(&self) -> bool {
@@ -312,7 +330,8 @@ impl Pop<'_> {
             if !self.request.may_take(view, parts) || intake.stop(view.is_unordered()).is_some() {
                 return None;
             }
-            wanted = self.jobs_max(view, &intake).min(wanted);
+            wanted =
+                self.jobs_max(view, &intake).min(wanted).min(self.request.share_of(parts, count));
         }
         // No message of this plan is older than the plan.
         let has_started = match self.start.at {

@@ -251,6 +251,9 @@ impl Engine {
         }
         let retry = Pop { messages_max: pop.jobs_max(view, &intake), ..*pop };
         let (start, stop) = (Pop { is_trial, ..retry }, stop.filter(|_| !is_trial));
+        let waiting = view.row.next_offset().0.saturating_sub(parts.head.wanted().0);
+        let share = pop.request.share_of(parts, waiting);
+        let new = Pop { messages_max: start.messages_max.min(share), ..start };
         // Jobs of unknown kinds go first in half of the pops, so that neither they nor new jobs starve.
         let goes_first = checksum(&pop.request.token.to_le_bytes()).is_multiple_of(2);
         // `None` stands for the head.
@@ -258,7 +261,7 @@ impl Engine {
             (Some(Free::Retry), true, &retry),
             (Some(Free::Unknown), goes_first, &retry),
             (Some(Free::Returned), stop != Some(Stop::Failing), &start),
-            (None, stop.is_none(), &start),
+            (None, stop.is_none(), &new),
             (Some(Free::Unknown), !goes_first, &retry),
         ];
         for (free, _, pop) in order.into_iter().filter(|(_, is_allowed, _)| *is_allowed) {
