@@ -97,6 +97,8 @@ pub struct CancelledJob {
     pub timers: usize,
     /// What became of its messages.
     pub messages: Cancelled,
+    /// The number of messages that were cancelled in the customer's other partitions.
+    pub elsewhere: usize,
 }
 
 /// What an enqueue needs to know about a queue.

@@ -131,21 +131,26 @@ impl Scoped<'_> {
             let results = self.api.state.change_timers(tenant, ops, request, deadline).await?;
             timers = results.iter().filter(|result| **result != TimerResult::Absent).count();
         }
-        let mut messages = None;
+        let (mut messages, mut elsewhere) = (None, 0);
         for partition in [job.partition.clone()].into_iter().chain(job.other_partitions) {
             let request = CancelRequest {
                 kind: kind.clone(),
                 message_ids: message_ids.clone(),
                 ..CancelRequest::new(tenant, queue.clone(), partition, id.clone())
             };
+            let cancelled = self.api.tenants.cancel(request, deadline).await?;
             // The result describes the partition of the newest job.
-            messages = messages.or(self.api.tenants.cancel(request, deadline).await?);
+            if messages.is_none() {
+                messages = cancelled;
+            } else {
+                elsewhere += cancelled.map_or(0, |it| it.offsets.len());
+            }
         }
         if timers == 0 && messages.is_none() {
             return Ok(Resolution::Missing);
         }
         let messages = messages.unwrap_or_default();
-        Ok(Resolution::One(CancelledJob { partition: job.partition, timers, messages }))
+        Ok(Resolution::One(CancelledJob { partition: job.partition, timers, messages, elsewhere }))
     }
 
     async fn resolve_for(

@@ -54,6 +54,8 @@ struct Cancelled {
     #[serde(default)]
     timers: u64,
     offsets: Vec<u64>,
+    #[serde(default)]
+    elsewhere: u64,
     completed_by: Vec<String>,
     held_by: Vec<String>,
 }
@@ -117,7 +119,7 @@ impl Cancelled {
             None | Some(Whereabouts::Partition(_)) => ("message", "timer"),
             Some(_) => ("job", "delayed job"),
         };
-        let messages = counted(self.offsets.len() as u64, message);
+        let messages = counted(self.offsets.len() as u64 + self.elsewhere, message);
         let what = match (self.timers, self.offsets.is_empty()) {
             (0, _) => messages,
             (timers, true) => counted(timers, timer),

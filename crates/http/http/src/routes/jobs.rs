@@ -153,12 +153,13 @@ pub(crate) struct ResolvedJobResponse<'a> {
 async fn cancel(call: &Call<'_>, body: &[u8]) -> Handled {
     let job = (read::body::<JobNameRequest>(body)?.checked(call)?, caller(call));
     let done = call.api()?.cancel_job(job, call.request, call.deadline()).await?;
-    let CancelledJob { partition, timers, messages } = one(done)?;
+    let CancelledJob { partition, timers, messages, elsewhere } = one(done)?;
     wire::ok(&CancelledJobResponse {
         success: true,
         partition,
         timers,
         offsets: messages.offsets.iter().map(|offset| offset.0).collect(),
+        elsewhere: (elsewhere > 0).then_some(elsewhere),
         completed_by: messages.completed_by,
         held_by: messages.held_by,
     })
@@ -209,6 +210,9 @@ pub(crate) struct CancelledJobResponse {
     /// The number of timers that were removed.
     timers: usize,
     offsets: Vec<u64>,
+    /// The number of messages with the ID that were cancelled in the customer's other lines.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    elsewhere: Option<usize>,
     /// The groups that had already completed its newest message.
     completed_by: Vec<String>,
     /// The groups that are running it.

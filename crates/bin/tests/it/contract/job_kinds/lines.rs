@@ -13,7 +13,10 @@ fn an_id_without_a_kind_names_the_jobs_in_all_lines_of_its_customer() {
     assert_eq!(jobs[1]["partition"], "acme/spread-normal-ship");
     assert_eq!(rig.resolve("transactionId=7&key=acme").1["kind"], "ship");
     assert_eq!(rig.resolve("transactionId=7&key=acme&kind=bill").1["kind"], "bill");
-    assert_eq!(rig.cancel_job("7").0, 200);
+    let url = rig.node.url();
+    let said =
+        crate::succeeds(&["cancel", "q", "--key", "acme", "--id", "7", "--yes", "--url", &url]);
+    assert_eq!(said, "cancelled 2 jobs of customer acme\n");
     assert_eq!(jobs.map(|job| rig.state_of(&job)), ["cancelled"; 2]);
 
     rig.add(&json!({"key": "globex", "transactionId": "7"}));
