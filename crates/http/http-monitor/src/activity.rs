@@ -374,7 +374,7 @@ fn stopped(stop: Stop) -> (&'static str, &'static str) {
     match stop {
         Stop::Failing => (
             "failing",
-            "The partition holds new jobs back while its jobs keep failing or wait for room, or their leases expire: one success ends that. If only these jobs are at fault, dead-letter them: see --failing in queen unblock --help.",
+            "The partition holds new jobs back while its jobs keep failing or wait for room, or their leases expire. Successes end that. If only these jobs are at fault, dead-letter them: see --failing in queen unblock --help.",
         ),
         Stop::Parked => (
             "failing",
