@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use queen_broker::api::prelude::*;
 use queen_broker::api::subjects::Jobs as _;
-use queen_broker::api::{AckStatus, LimitScope, NewJob, Pushes};
+use queen_broker::api::{AckStatus, LimitScope, NewJob};
 use queen_model::{DeliveryLimits, OptionChanges, PartitionName, Share};
 use queen_record::ids::Tenant;
 use queen_sim_node::jobs::{BuiltJob, HeaderTerms};
@@ -141,12 +141,7 @@ impl Client {
         for (lane, id) in &lanes {
             self.judge().push_begins(lane, id, b"1");
         }
-        let push = node.api.push(
-            Tenant::DEFAULT,
-            Pushes::Items(&messages),
-            new_request(&node),
-            PUSH_WITHIN,
-        );
+        let push = node.api.enqueue(Tenant::DEFAULT, &messages, new_request(&node), PUSH_WITHIN);
         let answers = self.wait_within(&node, "an enqueue", PUSH_WITHIN, push).await;
         for ((lane, id), answer) in lanes.iter().zip(answers.iter().flatten()) {
             self.note_push(lane, id, answer);
