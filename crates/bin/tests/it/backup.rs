@@ -168,7 +168,7 @@ fn a_restored_line_keeps_its_kind_and_the_state_of_each_job() {
     let plain = json!({"queue": "q", "partition": "acme/spread-normal-bill", "payload": 1});
     let (_, refusal) =
         restored.call("POST", "/api/v1/push", &json!({"items": [plain]}).to_string());
-    assert!(!refusal.contains("\"queued\"") && refusal.contains("line"), "{refusal}");
+    assert!(refusal.contains("the unordered jobs of one kind"), "{refusal}");
 }
 
 fn small_node(dir: &Path) -> Program {
