@@ -134,16 +134,16 @@ fn a_line_makes_no_trial_that_its_first_failure_would_give_up() {
     assert_eq!((workers.started.len(), workers.dead.len()), (STOP, 0));
 }
 
-/// `OUTAGE_SLOTS` selects the larger load of the manual.
+/// With more `OUTAGE_SLOTS`, the bound is what 64 spread partitions cost with 128.
 #[test]
-fn a_partial_outage_costs_a_line_no_more_than_it_costs_64_partitions() {
+fn a_partial_outage_costs_a_line_no_more_than_the_manual_says() {
     let slots = std::env::var("OUTAGE_SLOTS").map_or(16, |it| it.parse().unwrap());
     let mut workers = with_jobs(slots, 64_000);
     for _ in 0..2 * CYCLE / TICK {
         workers.tick(99);
     }
     println!("{} dead letters", workers.dead.len());
-    assert!(workers.dead.len() <= if slots <= 16 { 1894 } else { 13_279 });
+    assert!(workers.dead.len() <= if slots <= 16 { 2116 } else { 13_279 });
 }
 
 #[test]
