@@ -26,6 +26,8 @@ pub(crate) struct Client {
     stream: Stream,
     /// The header line of the tenant that pushes, if any.
     tenant: String,
+    /// The further header lines of its pops.
+    pop_headers: &'static str,
     is_ended: bool,
     out: Vec<u8>,
     input: Vec<u8>,
@@ -81,13 +83,18 @@ impl Client {
         credentials: Option<Arc<Credentials>>,
     ) -> anyhow::Result<Self> {
         let stream = Stream::open(port, credentials.as_deref()).await?;
-        let (tenant, out, input) = Default::default();
-        Ok(Self { port, credentials, stream, tenant, is_ended: false, out, input })
+        let (tenant, pop_headers, out, input) = Default::default();
+        Ok(Self { port, credentials, stream, tenant, pop_headers, is_ended: false, out, input })
     }
 
     /// Sends its `POST` requests as a tenant.
     pub(crate) fn with_tenant(self, tenant: &str) -> Self {
         Self { tenant: format!("x-queen-tenant: {tenant}\r\n"), ..self }
+    }
+
+    /// Asks for several jobs of a line with each pop, as the libraries do.
+    pub(crate) fn with_separate_jobs(self) -> Self {
+        Self { pop_headers: "queen-separate-jobs: true\r\n", ..self }
     }
 
     /// Opens many connections; each has had an answer of this status to a `GET path`.
@@ -134,7 +141,8 @@ impl Client {
     async fn bare(&mut self, method: &str, path: &str) -> anyhow::Result<()> {
         self.out.clear();
         let token = self.credentials.as_ref().map_or("", |credentials| &credentials.header);
-        write!(self.out, "{method} {path} HTTP/1.1\r\nhost: 127.0.0.1\r\n{token}\r\n")?;
+        let headers = self.pop_headers;
+        write!(self.out, "{method} {path} HTTP/1.1\r\nhost: 127.0.0.1\r\n{token}{headers}\r\n")?;
         self.send().await
     }
 

@@ -20,7 +20,8 @@ pub(super) async fn measure(
     functions: usize,
     is_checked: bool,
 ) -> anyhow::Result<bool> {
-    let (mut client, mut totals, mut is_within) = (node.connect().await?, Vec::new(), true);
+    let mut client = node.connect().await?.with_separate_jobs();
+    let (mut totals, mut is_within) = (Vec::new(), true);
     for queue in ["job", "part"] {
         let (pop, mut passes) = (pop_path(queue, TAKEN), Vec::new());
         for pass in (0..).take(PASSES + 1) {
