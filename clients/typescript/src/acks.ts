@@ -74,6 +74,8 @@ export interface Owner {
   receive(next: Next | undefined): void;
   /** The pop for a request with these acks, or `undefined` if the worker takes no messages for them. */
   beginPop(acks: Ack[]): Pop | undefined;
+  /** If these acks have freed slots, no job starts until the result is called. A job that blocks the event loop would keep them unsent. */
+  holdStarts(acks: Ack[]): (() => void) | undefined;
   attemptFailed: (reason: string) => void;
   readonly lostPops: LostPops;
   /** With a stop timeout: aborted when the worker gives up its last requests. */
@@ -294,14 +296,19 @@ export class Acks {
     const end = now() + this.#transport.settings.timeoutMs;
     for (const ack of acks) ack.repeatUntil ??= end;
     const deadline = () => acks.reduce((latest, ack) => Math.max(latest, deadlineOf(ack)), 0);
-    const { attemptFailed: onFailure, lostPops, signal } = this.#owner;
+    const { attemptFailed, lostPops, signal } = this.#owner;
     const pop = acks[0]!.pause ? undefined : this.#owner.beginPop(acks);
+    const onWrite = acks[0]!.pause ? undefined : this.#owner.holdStarts(acks);
+    const onFailure = (reason: string): void => {
+      onWrite?.();
+      attemptFailed(reason);
+    };
     let isRepeated = false;
     if (pop || shared) {
       const accepts = (body: unknown) => isObject(body) && plain.accepts(body.result) && (!body.next || isPopped(body.next));
       let key = "";
       const popKeys = pop && { next: () => pop.attempt((key = randomUUID())), lost: () => lostPops.add(key) };
-      const call = { ...plain, accepts, deadline, onFailure, popKeys, signal, onWrite: pop?.sent };
+      const call = { ...plain, accepts, deadline, onFailure, popKeys, signal, onWrite };
       try {
         const { body, source, sentAt } = await (shared
           ? shared.add<ResultAndNext<T>>({ queue: this.#queue, ackCount: acks.length, pop, call })
@@ -317,9 +324,11 @@ export class Acks {
         pop?.end(undefined);
         // A refusal can be about the pop alone. If it is not, the plain request is refused too.
         isRepeated = (error as QueenError).mayHaveTakenEffect;
+        onWrite?.();
       }
     }
-    const reply = await this.#transport.send<T>({ ...plain, deadline, onFailure, signal }).catch((error: Error) => {
+    const reply = await this.#transport.send<T>({ ...plain, deadline, onFailure, onWrite, signal }).catch((error: Error) => {
+      onWrite?.();
       throw error instanceof Paused && isRepeated ? new Paused(copy(error.error, true)) : error;
     });
     return { result: reply.body, isRepeated: isRepeated || reply.isRepeated };

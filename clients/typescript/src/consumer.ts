@@ -216,6 +216,10 @@ export class Consumer<T> implements Owner {
     return pop;
   }
 
+  holdStarts(acks: Ack[]): (() => void) | undefined {
+    return acks.some((ack) => ack.lane.isFinished) ? this.#slots.holdStarts() : undefined;
+  }
+
   #pop(partitions: number, replaced: Lane[], mayWait: boolean): Pop {
     const target = `${this.#plan.target}&partitions=${partitions}&batch=${Math.min(partitions * this.#plan.prefetch, POP_MESSAGES_MAX)}`;
     return new Pop(this.#slots, target, partitions, replaced, { mayWait, separatesJobs: this.#plan.separatesJobs });

@@ -26,7 +26,6 @@ export class Pop {
   readonly #growth: number;
   readonly #hasSpares: boolean;
   #offer: number | undefined;
-  #isUnsent: boolean;
 
   /** With `mayWait`, the broker can hold the request until another one needs a sync. */
   constructor(slots: Slots, target: string, partitions: number, replaced: Lane[], { mayWait, separatesJobs }: { mayWait: boolean; separatesJobs: boolean }) {
@@ -36,10 +35,8 @@ export class Pop {
     this.#slots = slots;
     this.#partitions = partitions;
     this.#growth = Math.max(partitions - replaced.length, 0);
-    this.#isUnsent = replaced.some((lane) => lane.isFinished);
-    this.#hasSpares = slots.hasSpares || this.#isUnsent;
+    this.#hasSpares = slots.hasSpares || replaced.some((lane) => lane.isFinished);
     slots.asked += this.#growth;
-    if (this.#isUnsent) slots.addUnsent(1);
   }
 
   /** Its query and headers, as the fields of a part of a shared request. */
@@ -47,11 +44,6 @@ export class Pop {
     const { target, headers } = this;
     return { query: target.slice(target.indexOf("?") + 1), spareLeases: headers === WITH_SPARES || headers === MAY_WAIT, mayWait: headers === MAY_WAIT };
   }
-
-  readonly sent = (): void => {
-    if (this.#isUnsent) this.#slots.addUnsent(-1);
-    this.#isUnsent = false;
-  };
 
   /** Notes the key of an attempt, and returns it. */
   attempt(key: string): string {
@@ -64,7 +56,6 @@ export class Pop {
 
   /** Returns false if its key has been released meanwhile, so that its messages must not run. */
   end(popped: Popped | null | undefined): boolean {
-    this.sent();
     this.#slots.asked -= this.#growth;
     // This matters only for spares, and a worker that takes those has one message in each lane.
     if (this.replaced.length > 0) this.#slots.hasBacklog = (popped?.messages.length ?? 0) >= this.#partitions;

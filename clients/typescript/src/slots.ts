@@ -159,13 +159,23 @@ export class Slots {
       }
       [next.hasSlot, next.waitedMs] = [true, time - next.since];
       this.#starting.push(next);
-      return this.addUnsent(0);
+      return this.#addUnsent(0);
     }
     this.#busy -= 1;
   }
 
+  /** No lane starts until the result is called. Further calls of it do nothing. */
+  holdStarts(): () => void {
+    let isHeld = true;
+    this.#addUnsent(1);
+    return () => {
+      if (isHeld) this.#addUnsent(-1);
+      isHeld = false;
+    };
+  }
+
   /** Counts the requests with acks of finished lanes that have not been written. */
-  addUnsent(count: number): void {
+  #addUnsent(count: number): void {
     this.#unsent += count;
     if (this.#unsent === 0 && this.#starting.length > 0) setImmediate(this.#start);
   }
