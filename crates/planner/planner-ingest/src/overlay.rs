@@ -37,6 +37,8 @@ pub struct QueueView {
     pub lease_time_s: i32,
     /// Option of the same name.
     pub retry_limit: i32,
+    /// Whether the option `maxDeliveries` is 1.
+    pub delivers_once: bool,
     /// Whether an exhausted message is filed.
     pub files_dead_letters: bool,
     /// Option of the same name.
@@ -65,6 +67,7 @@ impl QueueView {
             dedup_window_us: micros(options.dedup_window_seconds),
             lease_time_s: options.lease_time,
             retry_limit: options.retry_limit,
+            delivers_once: options.max_deliveries == 1,
             files_dead_letters: options.files_dead_letters(),
             encryption_enabled: options.encryption_enabled,
             delay_us: micros(options.delayed_processing),

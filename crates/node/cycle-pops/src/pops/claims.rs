@@ -365,6 +365,7 @@ impl Pops {
         granted.lease = (!commits).then(|| pop.request.lease.unwrap_or_else(|| round.draft.mint()));
         granted.claims.reserve_exact(claims.len());
         let (mut last, mut separate_ids) = (LastOf::default(), Table::default());
+        let mut has_lone_job = false;
         for PendingClaim { group, claim, sealed, read } in claims {
             let Read::Done(Some(Ok(ClaimRead { mut delivered, records, .. }))) = read else {
                 continue;
@@ -393,8 +394,12 @@ impl Pops {
                 None => LeaseTerms::Commit,
             };
             let terms = (now, delay_us, terms);
-            if !commits {
-                only_delivery::isolate_job(round, claim.partition, &mut delivered, &records);
+            let is_alone = !commits
+                && view.is_some_and(|view| view.delivers_once)
+                && only_delivery::isolate_job(&mut delivered, &records);
+            if has_lone_job || is_alone && !granted.claims.is_empty() {
+                round.engine.give_back(state, group, token, &claim);
+                continue;
             }
             let Expiries { expired, start_within_us } =
                 expiry::apply(round, (claim.partition, group), &mut delivered, &records, !commits);
@@ -409,6 +414,7 @@ impl Pops {
             if let Taken::Granted(grant) = taken {
                 delivered.hashes.truncate(grant.messages);
                 granted.sealed |= sealed;
+                has_lone_job = is_alone;
                 granted.start_within_us =
                     granted.start_within_us.into_iter().chain(start_within_us).min();
                 if let ClaimFrom::Newest { .. } = claim.from {
