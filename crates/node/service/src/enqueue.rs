@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use queen_api::{CallError, JobQueue, NewMessage, PushAnswer, Pushes, RequestId};
+use queen_api::{CallError, JobQueue, NewJob, NewMessage, PushAnswer, Pushes, RequestId};
 use queen_cycle::{BatchCommand, Command, awaits_jobs_preset};
-use queen_model::{Batch, Features, OWN_TIMER_PREFIX, Refusal};
-use queen_planner_ingest::push::PushPart;
+use queen_model::{Batch, DeliveryLimits, Features, OWN_TIMER_PREFIX, PartitionName, Refusal};
+use queen_planner_ingest::push::{PushPart, lines_named};
 use queen_record::ids::{Tenant, UUID_TEXT_LEN};
 use queen_state::internal::{LimitKey, LimitTable};
+use queen_state::{Queue, State};
 use tokio::time::Instant;
 
 use crate::handed::{Handed, hand_over, push_answers};
@@ -16,6 +17,12 @@ use crate::{Node, Service};
 
 /// The length of the timer key of a finishing job.
 const OWN_KEY_BYTES: usize = 1 + UUID_TEXT_LEN;
+
+/// The limits of a queue, without those of single keys.
+fn limits_of(state: &State, queue: &Queue) -> Option<DeliveryLimits> {
+    let row = state.value::<LimitTable>(LimitKey::new(queue.id, ""))?;
+    Some(LimitTable::limits_in(row, [].into_iter()).1)
+}
 
 #[expect(clippy::missing_errors_doc, reason = "as `Api`")]
 impl<N: Node> Service<N> {
@@ -26,8 +33,7 @@ impl<N: Node> Service<N> {
         let Some(queue) = state.queue(tenant, name) else {
             return JobQueue { awaits_preset: true, separator: None, features };
         };
-        let row = state.value::<LimitTable>(LimitKey::new(queue.id, ""));
-        let limits = row.map(|row| LimitTable::limits_in(row, [].into_iter()).1);
+        let limits = limits_of(&state, queue);
         JobQueue {
             awaits_preset: awaits_jobs_preset(
                 &state,
@@ -38,6 +44,28 @@ impl<N: Node> Service<N> {
             separator: limits.and_then(|limits| limits.separator),
             // Compaction relies on order, so such a queue has no lines.
             features: if queue.options.cleanup.compaction { Features::default() } else { features },
+        }
+    }
+
+    /// See [`queen_api::Jobs::replace_lines`].
+    pub fn replace_lines(&self, tenant: Tenant, jobs: &mut [NewJob<'_>]) {
+        for job in jobs {
+            let Some(name) = job.partition.filter(|it| PartitionName::new(it).looks_like_line())
+            else {
+                continue;
+            };
+            let state = self.data.state.read();
+            let own = state.queue(tenant, job.queue).and_then(|it| state.partition_named(it, name));
+            // The application has chosen the same name, and relies on the order of its messages.
+            if own.and_then(|id| state.partition(id)).is_some_and(|row| !row.is_line()) {
+                continue;
+            }
+            if let Some((queue, _)) = lines_named(&state, tenant, name).next() {
+                let separator = limits_of(&state, queue).and_then(|limits| limits.separator);
+                let key = name.split_once(separator.as_deref().unwrap_or("/")).map(|(key, _)| key);
+                let has_customer = PartitionName::new(name).prefix_of_line() != Some("");
+                (job.key, job.partition) = (job.key.or(key.filter(|_| has_customer)), None);
+            }
         }
     }
 

@@ -36,7 +36,7 @@ use runs::Run;
 
 pub use ids::{IdOrder, is_stored_as, tick_max, tick_of};
 use ids::{created_min, reissued, tick_at};
-pub use jobs::{Namesakes, inherited_line, refusal_of_line};
+pub use jobs::{Namesakes, inherited_line, lines_named, refusal_of_line};
 pub use omissions::{Omission, Omissions};
 
 /// Bytes that a message costs in the logs beside its frame: two copies of its hash and a share of heads.

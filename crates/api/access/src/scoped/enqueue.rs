@@ -23,9 +23,11 @@ impl Scoped<'_> {
     pub async fn place_jobs(
         self,
         tenant: Tenant,
-        jobs: &[NewJob<'_>],
+        jobs: &mut [NewJob<'_>],
         deadline: Duration,
     ) -> Result<Vec<PlacedJob>, Error> {
+        self.api.jobs.replace_lines(tenant, jobs);
+        let jobs = &*jobs;
         let mut queues = BTreeMap::new();
         for job in jobs {
             if !queues.contains_key(job.queue) {

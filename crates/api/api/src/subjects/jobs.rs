@@ -7,7 +7,7 @@ use queen_model::Batch;
 use queen_record::ids::{Tenant, Uuid};
 
 use crate::{
-    BatchStall, CallError, JobQueue, JobRead, JobStatus, NewMessage, PushAnswer, RequestId,
+    BatchStall, CallError, JobQueue, JobRead, JobStatus, NewJob, NewMessage, PushAnswer, RequestId,
 };
 
 /// Enqueues jobs of a kind, and reads their states.
@@ -15,6 +15,13 @@ use crate::{
 pub trait Jobs: Send + Sync {
     /// What an enqueue needs to know about a queue, from memory only.
     fn job_queue(&self, tenant: Tenant, queue: &str) -> JobQueue;
+
+    /// Takes the partition from each job that names a line of the tenant. A job without a customer
+    /// key gets that of the line. It reads from memory only.
+    ///
+    /// A handler can enqueue under its own job's partition. The broker has chosen that name, so it
+    /// asks for no order.
+    fn replace_lines(&self, tenant: Tenant, jobs: &mut [NewJob<'_>]);
 
     /// Stores messages that each have [`NewMessage::job`]. Returns one answer for each, in order.
     /// Only the leader takes them.

@@ -4,7 +4,7 @@ use queen_model::{ExtensionEffect, PartitionName, PartitionTraits, Refusal};
 use queen_ops::enqueue::{Home, line_of_kind};
 use queen_record::hash::KindHash;
 use queen_record::ids::{Micros, PartitionId, Tenant, TxHash};
-use queen_state::State;
+use queen_state::{Queue, State};
 
 use super::{HashQuestion, IdsOf, Place, PushContext, PushFacts, PushPart, PushVerdict};
 use crate::draft::{Draft, Route};
@@ -112,10 +112,20 @@ pub fn inherited_line(
     if !PartitionName::new(partition).looks_like_line() {
         return None;
     }
-    let others = state.catalog().queues(tenant).filter(|it| *it.name != *queue);
-    let rows = others.filter_map(|it| state.partition(state.partition_named(it, partition)?));
-    let source = rows.map(queen_state::Partition::traits).find(|it| it.is_line())?;
+    let (_, source) = lines_named(state, tenant, partition).find(|(it, _)| *it.name != *queue)?;
     Some(PartitionTraits { line: source.line, priority: source.priority, ..Default::default() })
+}
+
+/// The tenant's queues that have a line with this name, each with the traits of that line.
+pub fn lines_named<'s>(
+    state: &'s State,
+    tenant: Tenant,
+    partition: &'s str,
+) -> impl Iterator<Item = (&'s Queue, PartitionTraits)> {
+    state.catalog().queues(tenant).filter_map(move |queue| {
+        let traits = state.partition(state.partition_named(queue, partition)?)?.traits();
+        traits.is_line().then_some((queue, traits))
+    })
 }
 
 impl PushContext<'_> {

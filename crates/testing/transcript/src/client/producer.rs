@@ -256,9 +256,11 @@ impl Client {
         options: &JobOptions,
         membership: Membership,
     ) -> Result<Job, CallError> {
-        let queue = self.prepared_queue(&options.queue, options.key.is_some()).await?;
+        let mut job = options.new_job(&label);
+        self.service.replace_lines(TENANT, std::slice::from_mut(&mut job));
+        let queue = self.prepared_queue(&options.queue, job.key.is_some()).await?;
         let features = options.placed_by.map_or(queue.features, Features::of);
-        let mut placed = options.new_job(&label).place(queue.separator.as_deref(), features)?;
+        let mut placed = job.place(queue.separator.as_deref(), features)?;
         if let Some(role) = options.role(&label, membership, &placed) {
             placed.terms.join(role);
         } else {

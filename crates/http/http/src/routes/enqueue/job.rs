@@ -279,9 +279,9 @@ pub(crate) async fn place<'a>(
             |(_, headers)| Ok(headers.clone()),
         )?);
     }
-    let new_jobs: Vec<_> =
+    let mut new_jobs: Vec<_> =
         jobs.iter().zip(&ids).map(|(job, id)| job.new_job(id)).collect::<Result<_, _>>()?;
-    let mut placed = call.api()?.place_jobs(call.tenant, &new_jobs, call.deadline()).await?;
+    let mut placed = call.api()?.place_jobs(call.tenant, &mut new_jobs, call.deadline()).await?;
     if let Origin::Enqueue = origin {
         let (owner, mut digests) = (Tenant(Uuid(key::owner(call))), Digests::default());
         for (at, (job, placed)) in jobs.iter().zip(&mut placed).enumerate() {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use queen_api::subjects::Jobs;
 use queen_api::{
-    BatchStall, CallError, JobQueue, JobRead, JobStatus, NewMessage, PushAnswer, RequestId,
+    BatchStall, CallError, JobQueue, JobRead, JobStatus, NewJob, NewMessage, PushAnswer, RequestId,
     async_trait,
 };
 use queen_model::Batch;
@@ -23,6 +23,11 @@ impl Jobs for Broker {
     fn job_queue(&self, tenant: Tenant, queue: &str) -> JobQueue {
         let _fatal = queen_api::panic::fatal();
         self.shared.service.job_queue(tenant, queue)
+    }
+
+    fn replace_lines(&self, tenant: Tenant, jobs: &mut [NewJob<'_>]) {
+        let _fatal = queen_api::panic::fatal();
+        self.shared.service.replace_lines(tenant, jobs);
     }
 
     async fn enqueue(
