@@ -103,7 +103,7 @@ impl Cursors {
     /// Completes the messages up to `last` at their delivery.
     pub(crate) fn commit(&mut self, view: &View<'_>, last: Offset) {
         let Some(parts) = self.of_mut(cursor_key(view.key)) else { return };
-        let next = Offset(last.0 + 1);
+        let (next, took_room) = (Offset(last.0 + 1), parts.takes_room(view.key.2));
         let committed = parts.change(view.key.2, |part| {
             if view.is_conflating_pop {
                 part.step(view, Step::Pass(last, Reason::Conflated));
@@ -111,7 +111,7 @@ impl Cursors {
             part.step(view, Step::Pass(next, Reason::Completed));
             (part.retry.not_before, part.offsets) = (None, None);
         });
-        committed.inspect(|()| parts.note_success(next));
+        committed.inspect(|()| parts.note_success(next, took_room));
     }
 
     /// Carries a settlement out, ends the lease if it says so, and stores the time of a retry.
@@ -128,6 +128,7 @@ impl Cursors {
         if view.key.2 != NO_END && settlement.given_up().next().is_some() {
             parts.note_give_up(view, settlement, *rows_in_flight + 1);
         }
+        let took_room = parts.takes_room(view.key.2);
         let (advanced, next) = parts.change(view.key.2, |part| {
             let advanced = advance(view, part, settlement);
             if let Some(until) = retry_at {
@@ -141,7 +142,7 @@ impl Cursors {
             (advanced, part.wanted())
         })?;
         if advanced.completed > 0 {
-            parts.note_success(next);
+            parts.note_success(next, took_room);
         }
         advanced.ended.inspect(|lease| self.leases.remove(view.key, lease));
         Some(advanced)

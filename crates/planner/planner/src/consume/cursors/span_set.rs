@@ -430,13 +430,23 @@ impl SpanSet {
         self.mark_changed(end);
     }
 
+    /// Whether the end of a span alone lets another job start in a stopped partition. The end of a
+    /// trial only lets another trial start.
+    pub(super) fn takes_room(&self, end: Offset) -> bool {
+        let (bounds, counted_from) = self.sum_terms();
+        let counted = self.open.get(&end).filter(|_| end > counted_from);
+        counted.is_some_and(|it| !it.marks.facts.is_trial || it.marks.facts.is_at_risk(bounds))
+    }
+
     /// A job below `next` has been completed. That overtakes every failure so far, except that in a
     /// line it overtakes only a few. A line would otherwise risk all its jobs after each success.
-    pub(super) fn note_success(&mut self, next: Offset) {
+    /// The room that the job itself [has taken](Self::takes_room) counts as one of those.
+    pub(super) fn note_success(&mut self, next: Offset, took_room: bool) {
         let (bounds, before) = self.sum_terms();
         let last = |tag| self.index.ends(tag, before).next_back();
         let from = if bounds.is_line() {
-            let mut rest = self.index.ends(Tag::AtRisk, before).skip(Bounds::ROOM_PER_SUCCESS - 1);
+            let overtaken = Bounds::ROOM_PER_SUCCESS - usize::from(took_room);
+            let mut rest = self.index.ends(Tag::AtRisk, before).skip(overtaken - 1);
             let last_overtaken = rest.next().filter(|_| rest.next().is_some());
             last_overtaken.or_else(|| last(Tag::Late).or_else(|| last(Tag::Early)).max(Some(next)))
         } else {

@@ -310,10 +310,16 @@ impl CursorParts {
         }
     }
 
-    /// A job below `next` has been completed.
+    /// See [`SpanSet::takes_room`].
     #[inline]
-    pub(super) fn note_success(&mut self, next: Offset) {
-        self.change_set(|set| set.note_success(next));
+    pub(super) fn takes_room(&self, end: Offset) -> bool {
+        self.set().is_some_and(|set| set.takes_room(end))
+    }
+
+    /// See [`SpanSet::note_success`].
+    #[inline]
+    pub(super) fn note_success(&mut self, next: Offset, took_room: bool) {
+        self.change_set(|set| set.note_success(next, took_room));
     }
 
     /// Adds the changes of the spans to the draft, and then the cursor's row.

@@ -107,6 +107,21 @@ fn a_success_makes_room_for_eight_more_failures() {
 }
 
 #[test]
+fn the_place_of_a_job_that_succeeds_is_one_of_those_eight() {
+    let mut workers = with_jobs(16, 1000);
+    configure(&mut workers.node, &[("retryDelay", Number(300_000))]).unwrap();
+    // This job outlasts the failures of all others.
+    let (_, slow) = workers.running.pop().unwrap();
+    (0..200).for_each(|_| workers.tick(100));
+    let at_risk = |workers: &Workers| count_spans(workers, |it| it.retry_state().trial.is_none());
+    assert_eq!(at_risk(&workers), STOP);
+    workers.acknowledge(slow);
+    (0..40).for_each(|_| workers.tick(100));
+    // The first trial has failed as the last of the 512, so the line was one job over its bound.
+    assert_eq!(at_risk(&workers) - (STOP - 1), 8 - 1);
+}
+
+#[test]
 fn a_healthy_job_starts_behind_failing_ones_also_after_restarts() {
     let mut workers = with_jobs(16, 1500);
     let fails = |ack: &Ack| offset(ack) != 1200;
@@ -134,7 +149,7 @@ fn a_line_makes_no_trial_that_its_first_failure_would_give_up() {
     assert_eq!((workers.started.len(), workers.dead.len()), (STOP, 0));
 }
 
-/// With more `OUTAGE_SLOTS`, the bound is what 64 spread partitions cost with 128.
+/// 64 spread partitions cost 1,894 with 16 slots, and 13,279 with 128 `OUTAGE_SLOTS`.
 #[test]
 fn a_partial_outage_costs_a_line_no_more_than_the_manual_says() {
     let slots = std::env::var("OUTAGE_SLOTS").map_or(16, |it| it.parse().unwrap());
@@ -143,7 +158,7 @@ fn a_partial_outage_costs_a_line_no_more_than_the_manual_says() {
         workers.tick(99);
     }
     println!("{} dead letters", workers.dead.len());
-    assert!(workers.dead.len() <= if slots <= 16 { 2116 } else { 13_279 });
+    assert!(workers.dead.len() <= if slots <= 16 { 2075 } else { 4500 });
 }
 
 #[test]
