@@ -100,6 +100,11 @@ impl Engine {
         else {
             return claims.push(claim);
         };
+        // Until the read has shown that the job is due, its claim holds the jobs behind it too. No
+        // later job may start before those.
+        if parts.at(job).end.0 > job.0 + 1 {
+            return claims.push(claim);
+        }
         let is_new = |job: Offset| {
             let span = parts.at(job);
             let has_history =

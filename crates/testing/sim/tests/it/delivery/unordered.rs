@@ -21,7 +21,7 @@ use std::ops::{Range, RangeInclusive};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use parking_lot::Mutex;
-use script::{Options, Step};
+use script::{Options, Pop, Route, Step, Verdict};
 
 use super::{check, check_seeds, run_or_shrink, seeds_or};
 
@@ -89,4 +89,36 @@ fn unordered_jobs_agree_with_the_model() {
 #[test]
 fn lines_agree_with_the_model() {
     check_scripts(true, Case::PopBesideLeaseWithoutSharing..=Case::JobReleasedAlone);
+}
+
+#[test]
+fn delayed_jobs_that_were_given_back_start_before_later_ones() {
+    let options = Options {
+        retry_limit: 5,
+        retry_ms: 9000,
+        max_deliveries: 3,
+        holds: false,
+        drops: false,
+        delay_s: 1,
+        window_s: 0,
+    };
+    let one = Pop {
+        group: 0,
+        pinned: None,
+        batch: 1,
+        partitions: 1,
+        lease_s: Some(20),
+        shares: false,
+        separates: false,
+        waits: true,
+    };
+    let steps = [
+        Step::Push(4, 9),
+        Step::Pop(one),
+        Step::Ack(Route::WithoutLease((0, 4)), vec![(4, Verdict::Return)]),
+        Step::Advance(20),
+        Step::Push(4, 3),
+        Step::Pop(Pop { batch: 6, partitions: 3, separates: true, waits: false, ..one }),
+    ];
+    run(options, &steps).unwrap();
 }

@@ -125,7 +125,8 @@ impl World {
                 let is_final =
                     total == 1 && (1..=attempt).contains(&self.model.options.max_deliveries);
                 let acquired = self.model.now;
-                let (serial, is_separate) = (self.model.granted.len(), pop.separates(key.1));
+                let serial = self.model.granted.last().map_or(0, |it| it.serial + 1);
+                let is_separate = pop.separates(key.1);
                 let runs_once = is_line(key.1) && self.model.options.max_deliveries == 1;
                 check!(!runs_once || total == jobs.len(), "{jobs:?} of {key:?} may run twice");
                 let has_sibling = self.model.leases_of(key).any(|other| other.id == id);
