@@ -22,6 +22,7 @@ type Table<K, V> = HashMap<K, V, FixedState>;
 
 /// A queue as planning sees it: applied or in flight. Only what the hot paths read; small and `Copy`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 pub struct QueueView {
     /// Routes its effects.
     pub route: QueueId,
